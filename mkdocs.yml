@@ -76,6 +76,7 @@ nav:
           - guide/kubernetes.md
           - guide/cluster.md
           - guide/hub-failover.md
+          - guide/hub-sites.md
           - guide/security.md
           - guide/access-control.md
           - guide/monitoring.md
@@ -129,7 +130,7 @@ nav:
           - reference/hub/removal.md
           - reference/hub/history.md
           - reference/hub/failover.md
-          - Sites: reference/hub/sites.md
+          - reference/hub/sites.md
           - reference/hub/partitions.md
           - reference/hub/tracing.md
       - Connectors:

@@ -328,6 +328,14 @@ class JoinError(EnvironmentFault):
     exit_code = 3
 
 
+class InvitationRefused(EnvironmentFault):
+    """A site's invitation is used, expired or altered, or the server at its address is not the office."""
+
+    hint = "Get a new one at the office, with `crdtsync hub invite`."
+    changed = ""
+    exit_code = 4
+
+
 class ClusterMismatch(EnvironmentFault):
     """Two nodes belong to different clusters or differ in a cluster-wide setting."""
 

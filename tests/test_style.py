@@ -79,6 +79,7 @@ ARROWS = {
     | {"access", "handles", "listener", "node", "query.descriptions", "security", "storage", "transport.descriptors"}
     | {"transport.loop"},
     "daemon": PUBLIC | {"listener", "hub", "redis", "web", "transport.descriptors"},
+    "daemon.sites": PUBLIC | {"daemon", "hub", "storage.directory", "storage.util.atomic_file", "transport"},
     "daemon.workers": PUBLIC | {"daemon", "hub", "storage.directory", "storage.filenames", "storage.util.atomic_file"},
     "cli": PUBLIC
     | {

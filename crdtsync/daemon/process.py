@@ -265,7 +265,12 @@ def _run_hub(
 
     tune_for_hub()
     start = partial(run_hub, node, hub, places_partitions=False, has_set_ranges=True, reload_workers=reload_workers)
-    return stack.enter_context(after_resync(node, start))
+    running = stack.enter_context(after_resync(node, start))
+    if node.tls is not None and not hub.site:
+        from crdtsync.daemon.sites.reception import receive_sites
+
+        stack.enter_context(receive_sites(running))
+    return running
 
 
 def _run_with_workers(stack: ExitStack, node: Node, hub: HubConfig | None, workers: Setup) -> Hub | None:

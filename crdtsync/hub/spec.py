@@ -146,6 +146,7 @@ class Settings(Table):
     leases: Leases = msgspec.field(default_factory=Leases)
     notify: list[Notify] = []
     unusual: Unusual | None = None
+    sites: bool = False  # databases of any kind may join by invitation, so new tables get local ids
 
 
 class Field(Table):
@@ -593,6 +594,15 @@ class Written(NamedTuple):
     environment: Mapping[str, str]
 
 
+class Sites(NamedTuple):
+    """How invited sites figure in a file; see `config/sites/`."""
+
+    own: HubConfig | None  # the file as this node has loaded it.  None if this is that file
+    names: list[str]  # of their systems
+    here: str = ""  # that of the site whose node this is.  Empty at the office
+    is_partial: bool = False  # the site's file lacks something that the office's has
+
+
 @dataclass
 class HubConfig:
     """A validated hub file."""
@@ -618,6 +628,8 @@ class HubConfig:
     sagas: dict[str, Saga] = field(default_factory=dict)  # its entities and flows include theirs
     stated_policies: set[tuple[str, str]] = field(default_factory=set)  # (entity, field) for each `merge` in the file
     widened_flows: set[str] = field(default_factory=set)  # that have got `all_columns` from `config/counters.py`
+    sites: Sites | None = field(default=None, repr=False)
+    without_settings: dict[str, str] = field(default_factory=dict)  # by system, why; see `config/elsewhere.py`
 
     def __repr__(self) -> str:
         return f"HubConfig({str(self.path)!r})"
@@ -634,6 +646,20 @@ class HubConfig:
     @property
     def without_additions(self) -> HubConfig:
         return self.original or self
+
+    @property
+    def as_loaded(self) -> HubConfig:
+        """Return the file without anything that has come from the store."""
+        return self.sites.own if self.sites and self.sites.own else self.without_additions
+
+    @property
+    def site(self) -> str:
+        """Return the system of the invited site that runs this file, or an empty text."""
+        return self.sites.here if self.sites else ""
+
+    @property
+    def is_partial(self) -> bool:
+        return self.sites is not None and self.sites.is_partial
 
     def flows_of(self, system: str) -> list[Flow]:
         return list(self._flows_by_system.get(system, ()))

@@ -1,6 +1,7 @@
 """Calls between members: named handlers, who may call them, and the errors that a caller gets.
 
-RULE: only a member is answered. An edge node, a joiner and a node that has left or was evicted are not.
+RULE: only a member is answered. An edge node, a joiner and a node that has left or was evicted are not. The
+exception is the call for enrolment, which the holder of an invitation can make, and nobody else.
 """
 
 from __future__ import annotations
@@ -181,6 +182,12 @@ class Calls:
         return future
 
     def _admit(self, call: Call, certificate: str) -> None:
+        from crdtsync.transport.base import ENROL, INVITED
+
+        if (certificate == INVITED) != (call.name == ENROL):
+            raise Denied("enrolment needs an invitation, which is valid for nothing else")
+        if certificate == INVITED:
+            return
         identity = self._store.identity
         if (call.cluster, call.callee) != (identity.cluster(), self._store.node):
             raise Unreachable("another node has its address")

@@ -44,6 +44,7 @@ def status(
         "catching_up": local.start_gate.is_closed,
         "bootstrap": engine["bootstrap"],
         "address": network.address,
+        "advertise": local.config.advertise or network.address,
         "path": resources.path,
         "start": store.identity.start,
         "up_seconds": round(local.clock.monotonic() - resources.since, 3),

@@ -23,7 +23,7 @@ from crdtsync.redis.parser import Parser, ProtocolError
 from crdtsync.redis.poller import Poller
 from crdtsync.redis.session import Session, Shared
 from crdtsync.redis.tls import Tls
-from crdtsync.security.identity import identity_in
+from crdtsync.security.identity import client_in
 from crdtsync.security.revocations import NodeCertificate
 from crdtsync.support.epoll import READABLE, WRITABLE
 
@@ -146,9 +146,7 @@ class Connection:
 
     def _certify(self, certificate: dict[str, Any]) -> None:
         session = self.session
-        session.who = session.shared.access.guard.authenticate(
-            identity=identity_in(certificate), address=session.address
-        )
+        session.who = session.shared.access.guard.authenticate(identity=client_in(certificate), address=session.address)
         session.certified, session.certified_until = session.who, ssl.cert_time_to_seconds(certificate["notAfter"])
         if (of_node := NodeCertificate.of_details(certificate)) is not None:
             self._host.of_nodes[self] = of_node

@@ -12,6 +12,7 @@
     algorithms         rejects keys and signatures that OpenSSL accepts but gRPC cannot use
     rejections         decides from failed dials whether a node is cut off by its own files
     issue              issues certificates for `crdtsync tls` and tests; needs `cryptography`
+    invitations        makes and reads the token of a site, and signs its certificate; needs `cryptography`
     inspection         describes PEM files for `crdtsync tls inspect`; needs `cryptography`
 
 A server with mutual TLS:

@@ -8,9 +8,9 @@ from typing import Any
 
 import grpc
 
-from crdtsync.errors import BadIdentity, RefusedRole
+from crdtsync.errors import BadIdentity
 from crdtsync.security.files import TlsFiles
-from crdtsync.security.identity import EDGE, NODE, Identity, identity_of
+from crdtsync.security.identity import EDGE, INVITATION, NODE, SITE, Identity, identity_of, only_for_replication
 from crdtsync.security.keypair import Material
 from crdtsync.security.revocations import NodeCertificate
 from crdtsync.security.validity import not_after
@@ -66,7 +66,7 @@ def caller(context: Any, *, edges: bool = False) -> Identity:
     """Return the identity of an RPC's caller. Raises BadIdentity if its certificate has none or has expired.
 
     `context` is a grpc or grpc.aio servicer context on a TLS port. The certificate of an edge node raises RefusedRole
-    unless `edges` is set, because only replication limits it to the buckets of its role.
+    unless `edges` is set, because only replication limits it to the buckets of its role. So does an invited site's.
 
     A full handshake rejects an expired certificate, but a resumed session skips that check, so it is done here. A
     removed CA needs no such check, because session keys are discarded with the configuration that created them. gRPC
@@ -77,9 +77,8 @@ def caller(context: Any, *, edges: bool = False) -> Identity:
     identity = identity_of(uri.decode("utf-8", "replace") for uri in auth.get("peer_uri", ()))
     if b"true" in auth.get("ssl_session_reused", ()) and time.time() >= not_after(auth["x509_pem_cert"][0]):
         raise BadIdentity(f"The certificate of {identity} has expired.", hint="Replace it and reconnect.")
-    if identity.role == EDGE and not edges:
-        text = f"The certificate of {identity} is valid only for replication."
-        raise RefusedRole(text, hint="Use a certificate from `crdtsync tls client NAME`.")
+    if not edges and (identity.role == EDGE or SITE.encode() in auth["peer_uri"]):
+        raise only_for_replication(identity)
     return identity
 
 
@@ -89,3 +88,12 @@ def node_certificate(context: Any) -> NodeCertificate | None:
         return None
     identity = caller(context, edges=True)
     return NodeCertificate.of_pem(identity.name, pems[0]) if identity.role == NODE else None
+
+
+def invitation_of(context: Any) -> str:
+    """Return "SITE/ID" if an RPC's caller has the certificate of an invitation that has not expired, or else ""."""
+    auth = context.auth_context()
+    uris: list[str] = [uri.decode("utf-8", "replace") for uri in auth.get("peer_uri", ())]
+    if len(uris) != 1 or not uris[0].startswith(INVITATION) or time.time() >= not_after(auth["x509_pem_cert"][0]):
+        return ""
+    return uris[0].removeprefix(INVITATION)

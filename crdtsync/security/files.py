@@ -228,7 +228,7 @@ class TlsFiles:
             "identity": material.identity.uri, "hosts": list(material.hosts), "issuer": material.issuer,
             "serial": material.serial, "not_after": _date(material.not_after),
             "ca_not_after": _date(material.ca_not_after), "days_left": round(self.days_left(), 2),
-            "last_error": self._error,
+            "last_error": self._error, "ca_file": self.paths.tls_ca,
         }  # fmt: skip
 
 

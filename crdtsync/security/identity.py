@@ -24,13 +24,15 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from crdtsync.config import EDGE_ROLE
-from crdtsync.errors import BadIdentity
+from crdtsync.errors import BadIdentity, RefusedRole
 from crdtsync.membership.workers import parent_of
 
 NODE, CLIENT, OPERATOR, EDGE = "node", "client", "operator", "edge"
 ROLES = (NODE, CLIENT, OPERATOR)  # the roles that may use the Data service
 ADMINISTRATORS = (OPERATOR, NODE)  # the roles that may use the Admin service
 SCHEME = "crdtsync://"
+INVITATION = SCHEME + "invitation/"  # + SITE/ID. It is no identity; see `invitations`
+SITE = "urn:crdtsync:site"  # a second URI of an invited site's node, which may only replicate
 ANY_NODE = "node.crdtsync"  # in the certificate of every node
 NAME_BYTES = 64  # maximum UTF-8 length of a name, the same as for node names
 _LABEL = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")  # a DNS label; its length limit is checked separately
@@ -89,6 +91,19 @@ def identity_of(uris: Iterable[str]) -> Identity:
 def identity_in(certificate: Mapping[str, Any]) -> Identity:
     """Like `identity_of`, for a verified certificate as the `ssl` module returns it."""
     return identity_of(name for kind, name in certificate.get("subjectAltName", ()) if kind == "URI")
+
+
+def client_in(certificate: Mapping[str, Any]) -> Identity:
+    """Like `identity_in`, on a port for clients. Raises RefusedRole for an invited site."""
+    identity = identity_in(certificate)
+    if ("URI", SITE) in certificate["subjectAltName"]:
+        raise only_for_replication(identity)
+    return identity
+
+
+def only_for_replication(identity: Identity) -> RefusedRole:
+    text = f"The certificate of {identity} is valid only for replication."
+    return RefusedRole(text, hint="Use a certificate from `crdtsync tls client NAME`.")
 
 
 def server_name(node: str) -> str:

@@ -1,13 +1,13 @@
 """Issues certificates: a CA, and the certificates of nodes and clients that it signs. Keys are ECDSA P-256.
 
-Only this module and `inspection` need `cryptography`. A running node reads certificates with `ssl`.
+Only this module, `invitations` and `inspection` need `cryptography`. A running node reads certificates with `ssl`.
 """
 
 from __future__ import annotations
 
 import datetime as dt
 import ipaddress
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
@@ -64,19 +64,26 @@ def issue(authority: Pair, identity: Identity, hosts: Iterable[str], days: float
     if identity.role in (NODE, EDGE) and is_worker(identity.name):
         text = f"{identity.name!r} is the name of a worker, which uses the certificate of its node."
         raise CertificateError(text, hint="")
+    key = ec.generate_private_key(ec.SECP256R1())
+    return _pair(sign(authority, identity, alt_names(identity, hosts), key.public_key(), days), key)
+
+
+def sign(
+    authority: Pair, identity: Identity, names: Sequence[x509.GeneralName], key: ec.EllipticCurvePublicKey, days: float
+) -> x509.Certificate:
+    """Return a certificate with these names, and the subject and purposes of `identity`. Raises CertificateError."""
     ca, ca_key = read_pair(authority)
     _check_not_expired(ca, authority.path)
-    key = ec.generate_private_key(ec.SECP256R1())
     subject = _subject(identity.name, f"crdtsync {identity.role}")
     builder = _builder_valid_for(days, ca.not_valid_after_utc).subject_name(subject)
-    builder = builder.issuer_name(ca.subject).public_key(key.public_key())
+    builder = builder.issuer_name(ca.subject).public_key(key)
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
     builder = builder.add_extension(_usage(signs=False), critical=True)
     builder = builder.add_extension(x509.ExtendedKeyUsage(_purposes(identity.role)), critical=False)
-    builder = builder.add_extension(x509.SubjectAlternativeName(_alt_names(identity, hosts)), critical=False)
-    builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+    builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
-    return _pair(builder.add_extension(issuer, critical=False).sign(ca_key, hashes.SHA256()), key)
+    return builder.add_extension(issuer, critical=False).sign(ca_key, hashes.SHA256())
 
 
 def read_certificates(text: bytes) -> list[x509.Certificate]:
@@ -129,7 +136,7 @@ def _check_not_expired(ca: x509.Certificate, path: str) -> None:
         )
 
 
-def _alt_names(identity: Identity, hosts: Iterable[str]) -> list[x509.GeneralName]:
+def alt_names(identity: Identity, hosts: Iterable[str]) -> list[x509.GeneralName]:
     names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(identity.uri)]
     if identity.role == NODE:
         names += [x509.DNSName(name) for name in (ANY_NODE, server_name(identity.name))]
@@ -178,6 +185,10 @@ def _usage(signs: bool) -> x509.KeyUsage:
 
 
 def _pair(cert: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> Pair:
+    return Pair(cert.public_bytes(serialization.Encoding.PEM), key_text(key))
+
+
+def key_text(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Return a private key in PEM, unencrypted."""
     encoding, plain = serialization.Encoding.PEM, serialization.NoEncryption()
-    text = key.private_bytes(encoding, serialization.PrivateFormat.PKCS8, plain)
-    return Pair(cert.public_bytes(encoding), text)
+    return key.private_bytes(encoding, serialization.PrivateFormat.PKCS8, plain)

@@ -21,6 +21,9 @@ log = logging.getLogger("crdtsync.transport")
 NOT_READING = "dropped: the peer is not reading"
 SILENT = "dropped: the peer sent nothing"
 
+# The only call that the holder of an invitation can make, and what stands for its certificate. No node has that name.
+ENROL, INVITED = "~enrol", "\0invited"
+
 
 class TransportEvents(Protocol):
     """Callbacks from a transport. They may run on any thread, so they must enqueue, return quickly and not raise."""

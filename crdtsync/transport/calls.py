@@ -28,7 +28,7 @@ from crdtsync.errors import (
 )
 from crdtsync.security.hello import is_handshake_failure
 from crdtsync.transport.addresses import dial_target
-from crdtsync.transport.base import BaseTransport, Call, Reply
+from crdtsync.transport.base import INVITED, BaseTransport, Call, Reply
 from crdtsync.transport.encryption import Encryption
 from crdtsync.transport.pb import replication_pb2 as pb
 from crdtsync.transport.streams import ascii_text
@@ -146,8 +146,10 @@ class Callee:
 
     async def handle(self, data: bytes, context: Any) -> bytes:
         """Handle `Call`."""
+        first = self._is_new(context.peer())
+        invitation = self._tls.invitation(context, first=first)
         try:
-            certificate, edge_role = self._tls.caller(context, first=self._is_new(context.peer()))
+            certificate, edge_role = (INVITED, None) if invitation else self._tls.caller(context, first=first)
             request = pb.CallRequest.FromString(data)
         except (BadIdentity, Revoked) as error:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, ascii_text(error.message))
@@ -157,7 +159,9 @@ class Callee:
             raise
         if edge_role is not None:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "an edge node cannot call a member")
-        call = Call(request.cluster, request.caller, request.epoch, request.callee, request.name, request.body)
+        call = Call(
+            request.cluster, invitation or request.caller, request.epoch, request.callee, request.name, request.body
+        )
         reply = await self._reply(call, certificate)
         return pb.CallResponse(body=reply.body, error=reply.error, message=reply.message).SerializeToString()
 

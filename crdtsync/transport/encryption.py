@@ -22,7 +22,14 @@ import grpc.aio
 
 from crdtsync.config import Config, is_loopback, split_address
 from crdtsync.errors import BadIdentity
-from crdtsync.security.credentials import ServerCredentials, caller, channel_credentials, name_options, node_certificate
+from crdtsync.security.credentials import (
+    ServerCredentials,
+    caller,
+    channel_credentials,
+    invitation_of,
+    name_options,
+    node_certificate,
+)
 from crdtsync.security.diagnosis import TIMEOUT, Diagnosis, certificate_at, diagnose
 from crdtsync.security.failed_handshakes import FailedHandshakes
 from crdtsync.security.files import DATES_HINT, TlsFiles
@@ -112,6 +119,13 @@ class Encryption:
             raise BadIdentity(f"The certificate belongs to {identity}, but only nodes may replicate.", hint="")
         self.files.revocations.check(node_certificate(context))
         return identity.name, identity.edge_role or None
+
+    def invitation(self, context: Any, *, first: bool) -> str:
+        """Return "SITE/ID" if the caller has the certificate of an invitation, or "". `first` is as for `caller`."""
+        invitation = "" if self.files is None else invitation_of(context)
+        if invitation and first:
+            self._handshakes.arrived()
+        return invitation
 
     def refusal(self, certificate: NodeCertificate | None) -> str:
         """Return why a peer's certificate is revoked, or ""."""

@@ -16,7 +16,7 @@ from starlette.requests import Request
 
 from crdtsync.access import ANONYMOUS, Guard, Principal, Unauthenticated
 from crdtsync.listener.asgi import PEER_CERTIFICATE
-from crdtsync.security.identity import Identity, identity_in
+from crdtsync.security.identity import Identity, client_in
 from crdtsync.web.sites import is_cross_origin
 
 COOKIE = "crdtsync_session"
@@ -100,4 +100,4 @@ def _certified(request: Request) -> Identity | None:
         return None
     if time.time() > ssl.cert_time_to_seconds(certificate["notAfter"]):  # the connection is older
         raise Unauthenticated("The client certificate has expired.", hint="Renew it with `crdtsync tls client`.")
-    return identity_in(certificate)
+    return client_in(certificate)

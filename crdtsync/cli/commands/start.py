@@ -17,11 +17,13 @@ from crdtsync.cli.flags import SettingsCommand, config_option, gather_settings
 from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import ADMIN_SOCKET
 from crdtsync.cli.output import say
+from crdtsync.cli.site_options import site_options, take_secret
 from crdtsync.errors import ConfigError, ListenFailed, StoreInUse
 
 if TYPE_CHECKING:
     from crdtsync.daemon.process import Addresses
     from crdtsync.daemon.settings.service import ServiceSettings
+    from crdtsync.daemon.settings.sources import Effective
     from crdtsync.daemon.terminal import TerminalLog
     from crdtsync.hub import HubConfig
     from crdtsync.node.node import Node
@@ -42,6 +44,7 @@ LOADING_GC_THRESHOLD = 1_000_000
     metavar="FILE",
     help="Also run the hub that this file configures. `crdtsync hub init` writes one.",
 )
+@site_options
 def command(directory: str | None, config: Path | None, hub_file: Path | None, **flags: Any) -> int:
     """Run a node that stores its data in DIR.
 
@@ -52,6 +55,9 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     first start it also starts offline.
 
     With --http HOST:PORT it also serves the web console, the JSON API, metrics and health checks.
+
+    With --invite and --database it joins an office as a site, and runs the hub beside that database. It only dials the
+    office, and opens no port. Later starts need no token, and --database only if the URL has a password.
 
     With --hub FILE --workers N, it and N-1 child processes divide the hub's partitions among them.
 
@@ -64,23 +70,17 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     second signal exits immediately, without losing acknowledged writes. Exit status 0 after SIGTERM, 130 after ^C.
     """
     if hub_file is not None:
-        gc.set_threshold(LOADING_GC_THRESHOLD)
-        from crdtsync.hub.runtime.allocators import tune_allocators
-
-        tune_allocators()
+        prepare_for_hub()
     from crdtsync.daemon.grpclog import GrpcLog
     from crdtsync.daemon.logs import configure
     from crdtsync.daemon.process import run
-    from crdtsync.daemon.settings.sources import DEFAULT, effective
+    from crdtsync.daemon.settings.sources import DEFAULT
     from crdtsync.daemon.terminal import TerminalLog
 
     if directory is not None:
         flags["directory"] = directory
-    settings = effective(gather_settings(config, flags))
+    settings, hub_config = load_settings(config, hub_file, flags)
     service = settings.service
-    if not service.directory:
-        raise click.UsageError("Missing argument 'DIR': the node's data directory.")
-    hub_config = None if hub_file is None else load_hub(hub_file, bool(service.http))
     # With a log level, or under a service manager or in a container, standard error is the log.
     is_brief = service.log_format == "text" and settings.origins["log_level"] == DEFAULT and sys.stderr.isatty()
     with ExitStack() as stack:
@@ -104,6 +104,44 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
                 raise
             hint = f"To restart it, first run: crdtsync stop --node {shlex.quote(service.directory)}"
             raise type(error)(f"A node is already running in {service.directory}.", hint=hint) from None
+
+
+def prepare_for_hub() -> None:
+    """Call it before the hub's modules are loaded."""
+    gc.set_threshold(LOADING_GC_THRESHOLD)
+    from crdtsync.hub.runtime.allocators import tune_allocators
+
+    tune_allocators()
+
+
+def load_settings(
+    config: Path | None, hub_file: Path | None, flags: dict[str, Any]
+) -> tuple[Effective, HubConfig | None]:
+    """Return the settings of the node and its hub's file. With an invitation, the site joins its office first."""
+    from crdtsync.daemon.settings.sources import effective
+    from crdtsync.daemon.sites import directory as site_files
+
+    token, url = take_secret(flags, "invite"), take_secret(flags, "database")
+    given = gather_settings(config, flags)
+    name = next((each.value for each in reversed(given) if each.name == "directory" and not each.problem), "")
+    if not name:
+        effective(given)
+        raise click.UsageError("Missing argument 'DIR': the node's data directory.")
+    directory = Path(name)
+    site = site_files.load(directory)
+    if (token or site) and hub_file is None:
+        prepare_for_hub()
+    if token:
+        from crdtsync.daemon.sites.joining import join
+
+        site = join(directory, token, url, hub_file, given)
+    if site is not None:
+        settings = site_files.node_settings(directory, site, given)
+        return settings, site_files.hub_config(site, url, hub_file, insecure=settings.config.insecure)
+    if url:
+        raise click.UsageError(f"--database is for a site, and none has joined in {directory}. Pass --invite too.")
+    settings = effective(given)
+    return settings, None if hub_file is None else load_hub(hub_file, bool(settings.service.http))
 
 
 def is_running(directory: Path) -> bool:
@@ -170,6 +208,8 @@ def terminal_summary(hub: HubConfig | None, node: Node, addresses: Addresses, fi
 
 def hub_summary(hub: HubConfig) -> str:
     """Return what the hub does with which systems, such as "reads erp; it writes branch"."""
+    if hub.site:
+        return f"keeps the database of {hub.site} in step with the office"
     groups: dict[str, list[str]] = {}
     for system in hub.systems:
         flows = hub.flows_of(system)

@@ -31,6 +31,8 @@ OTHER_VARIABLES = {
     "CRDTSYNC_BUCKET": "bucket, like `--bucket`",
     "CRDTSYNC_TOKEN": "bearer token for access control",
     "CRDTSYNC_TOKEN_FILE": "file with a bearer token, like `--token-file`",
+    "CRDTSYNC_INVITE": "invitation of a site, like `start --invite`",
+    "CRDTSYNC_DATABASE": "URL of a site's database, like `start --database`",
     "CRDTSYNC_TIMEOUT": "request timeout, like `--timeout`",
     "CRDTSYNC_OUTPUT": "output format, like `--output`",
     "CRDTSYNC_KERNELS": "native or pure: use these kernels instead of the fastest available",

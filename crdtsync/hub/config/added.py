@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
 
 import msgspec
@@ -13,9 +13,11 @@ from crdtsync.hub.config.counters import ANSWERS, with_counters
 from crdtsync.hub.config.file import read_again
 from crdtsync.hub.config.ids import counts_in_ranges, is_database, is_local
 from crdtsync.hub.config.renames import NAMINGS, TRACKED, Followed, namings_in, stored_namings, with_namings
+from crdtsync.hub.config.sites import allowed, branch, office
 from crdtsync.hub.spec import Addition, Group, HubConfig, Naming
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.inventory import decisions
+from crdtsync.hub.store.sites import SharedFile, Site
 from crdtsync.hub.store.state import State
 
 ADDITIONS = state.ROOT + "additions/"  # + system: a list of `Addition`.  It exists from the first look at its tables
@@ -35,7 +37,8 @@ def store_additions(store: State, system: str, additions: Sequence[Addition]) ->
 def revision(config: HubConfig, store: State) -> list[bytes | None]:
     """Changes when the additions, the names, the sites or the answers about counters do."""
     databases = [name for name, system in config.systems.items() if system.type in TRACKED]
-    return [item.value for item in store.bucket.items(sites.ROOT)] + store.rows.packed(
+    prefixes = (sites.FILE,) if config.site else (sites.SITES, sites.OFFICE) if config.sites else (sites.SITES,)
+    return [item.value for prefix in prefixes for item in store.bucket.items(prefix)] + store.rows.packed(
         "", [ANSWERS, *(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
     )
 
@@ -70,13 +73,31 @@ class KnownTables:
         self._names.add(name)
 
 
-def with_additions(config: HubConfig, store: State) -> HubConfig:
-    """The file as a hub with this state runs it.  Raises ConfigError."""
+def with_additions(config: HubConfig, store: State, joining: Site | None = None) -> HubConfig:
+    """Return the file as a hub with this state runs it, or would with a site that is `joining`.  Raises ConfigError."""
     if config.file is not None:
         return config
-    namings = [each for system in config.systems for each in stored_namings(store, system)]
-    config = _with_kept_ranges(extended(config, _additions_to(config, store, namings), namings), store)
-    return with_counters(config, store)
+    if config.site:
+        shared = sites.load_file(store)
+        config = at_site(config.as_loaded, shared, _namings(store, shared.document.get("systems", ())))
+    else:
+        registry = sites.load_all(store) | ({joining.name: joining} if joining else {})
+        joined = [site for _, site in sorted(registry.items()) if site.state == "joined"]
+        config = office.with_sites(config.as_loaded, joined, sites.office_nodes(store) if joined else ())
+        namings = _namings(store, config.systems)
+        config = extended(config, _additions_to(config, store, namings), namings)
+    return with_counters(_with_kept_ranges(config, store), store)
+
+
+def at_site(own: HubConfig, shared: SharedFile, namings: Sequence[Naming] = ()) -> HubConfig:
+    """Return a site's file, with the additions that the office has taken.  Raises ConfigError."""
+    if own.site not in shared.sites:  # it has been removed, or the office has not taken it yet
+        return own
+    return extended(branch.with_shared_part(own, shared), shared.additions, namings)
+
+
+def _namings(store: State, systems: Iterable[str]) -> list[Naming]:
+    return [each for system in systems for each in stored_namings(store, system)]
 
 
 def followed_in(stores: Sequence[State], config: HubConfig) -> Followed:
@@ -128,6 +149,8 @@ def extended(config: HubConfig, additions: Sequence[Addition], namings: Sequence
     additions = [_beside_the_file(file, each) for each in additions]
     if not additions:
         return with_namings(file, namings)
+    for keys in (keys for each in additions for keys in allowed.forbidden_in(each)):
+        raise branch.refusal(keys)
     try:
         return with_namings(read_again(file, additions), namings)
     except ConfigError as error:

@@ -135,7 +135,8 @@ def problems(config: HubConfig) -> Findings:
     )
     for name in () if mistakes else config.systems:
         connector = new_connector(config, name)
-        found = [*_directions(config, connector), *partitions.unfit_flows(config, connector), *connector.validate()]
+        found = [*_directions(config, connector), *partitions.unfit_flows(config, connector)]
+        found += () if name in config.without_settings else connector.validate()
         found += schedules.unfit_flows(config, connector)
         yield from ((keys_of(config, name, problem), problem.message) for problem in found if not problem.warning)
         connector.close()

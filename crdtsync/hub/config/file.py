@@ -8,8 +8,9 @@ import re
 import sys
 import tomllib
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
+from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar, get_args, get_origin
 from urllib.parse import unquote
@@ -17,7 +18,7 @@ from urllib.parse import unquote
 import msgspec
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config import keyless, sagas, shorthands, stock
+from crdtsync.hub.config import elsewhere, keyless, sagas, shorthands, stock
 from crdtsync.hub.config.additions import merge
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.extension import file_extension_of
@@ -39,6 +40,7 @@ from crdtsync.hub.spec import (
     LooseKey,
     Saga,
     Settings,
+    Sites,
     Step,
     System,
     Table,
@@ -81,8 +83,7 @@ SECRET_LENGTH_MIN = 4  # redacting anything shorter would garble messages
 class Loaded(Written):
     """A text that was read from a file, and can be read again."""
 
-    file: Path  # absolute
-    given_environment: Mapping[str, str] | None  # by a program, in place of the process's
+    load_again: Callable[[], HubConfig]
 
 
 def load(path: str | os.PathLike[str], environment: Mapping[str, str] | None = None) -> HubConfig:
@@ -92,40 +93,51 @@ def load(path: str | os.PathLike[str], environment: Mapping[str, str] | None = N
 
 def load_again(config: HubConfig) -> HubConfig:
     """Return a file that `load` has read, as it is now.  Raises ConfigError."""
-    loaded = config.written
-    assert isinstance(loaded, Loaded)
-    advice = "The hub reads only the file that it was started with."
-    return _load(loaded.file, config.path, loaded.given_environment, advice)
+    assert isinstance(config.written, Loaded)
+    return config.written.load_again()
 
 
 def _load(file: Path, path: Path, environment: Mapping[str, str] | None, if_unreadable: str) -> HubConfig:
-    """Messages name the `file` as `path`."""
+    loaded = Loaded(read_text(file, path, if_unreadable), dict(os.environ) if environment is None else environment)
+    advice = "The hub reads only the file that it was started with."
+    loaded.load_again = partial(_load, file, path, environment, advice)
+    return parse_written(loaded, path)
+
+
+def read_text(file: Path, path: Path, if_unreadable: str) -> str:
+    """Raises ConfigError, whose message names the `file` as `path`."""
     try:
-        text = file.read_text(encoding="utf-8-sig")
+        return file.read_text(encoding="utf-8-sig")
     except OSError as error:
         raise _error(f"Cannot read {path}: {error.strerror}. {if_unreadable}") from None
     except UnicodeDecodeError:
         raise _error(f"{path} is not UTF-8. Save it in that encoding.") from None
-    loaded = Loaded(text, dict(os.environ) if environment is None else environment)
-    loaded.file, loaded.given_environment = file, environment
-    return _parse(loaded, path, ())
 
 
 def parse(text: str, path: Path = Path("hub.toml"), environment: Mapping[str, str] | None = None) -> HubConfig:
     """Validate the text of a hub file as if it were at `path`.  Raises ConfigError."""
-    return _parse(Written(text, dict(os.environ) if environment is None else environment), path, ())
+    return parse_written(Written(text, dict(os.environ) if environment is None else environment), path)
+
+
+def parse_with_sites(text: str, sites: Sites) -> HubConfig:
+    """Validate a text that was made from a node's own file and from the store.  Raises ConfigError."""
+    assert sites.own is not None and sites.own.written is not None
+    return parse_written(Written(text, sites.own.written.environment), sites.own.path, sites)
 
 
 def read_again(config: HubConfig, additions: Sequence[Addition]) -> HubConfig:
     """A file that has been read, with what the hub adds to it.  Raises ConfigError."""
     assert config.written is not None
-    extended = _parse(config.written, config.path, additions)
+    extended = parse_written(config.written, config.path, config.sites, additions)
     extended.hub, extended.systems = config.hub, config.systems  # which a program may have changed
     extended.additions, extended.original = list(additions), config
     return extended
 
 
-def _parse(written: Written, path: Path, additions: Sequence[Addition]) -> HubConfig:
+def parse_written(
+    written: Written, path: Path, sites: Sites | None = None, additions: Sequence[Addition] = ()
+) -> HubConfig:
+    """Raises ConfigError."""
     text = written.text
     try:
         document = tomllib.loads(text)
@@ -136,7 +148,7 @@ def _parse(written: Written, path: Path, additions: Sequence[Addition]) -> HubCo
         raise _error(f"{place}: Not valid TOML: {error}.{remedy}") from None
     except RecursionError:
         raise _error(f"{path}:{deepest_line(text)}: {TOO_DEEP}") from None
-    config = HubConfig(Settings(), {}, {}, [], path, key_lines(text), written=written)
+    config = HubConfig(Settings(), {}, {}, [], path, _lines_of(text, sites), written=written, sites=sites)
     if ":" in text and str(config.folder) not in sys.path:
         sys.path.append(str(config.folder))  # for "module:function"; last, so that it hides no installed module
     if additions:
@@ -145,6 +157,13 @@ def _parse(written: Written, path: Path, additions: Sequence[Addition]) -> HubCo
     if found := [f"{config.where(*keys)}: {message}" for keys, message in problems(config)]:
         raise _error(config.redact("\n".join(found)))
     return config
+
+
+def _lines_of(text: str, sites: Sites | None) -> dict[Keys, int]:
+    """Return the lines of the keys that a person has written, which at the office are the first."""
+    if sites is None:
+        return key_lines(text)
+    return key_lines(sites.own.written.text) if sites.own and sites.own.written and not sites.here else {}
 
 
 def _error(message: str) -> ConfigError:
@@ -163,6 +182,7 @@ class _Reader:
     def __init__(self, config: HubConfig, text: str, environment: Mapping[str, str]) -> None:
         self.config, self.text, self.environment = config, text, environment
         self.connectors: dict[str, type[Connector]] = {}
+        self.unset: dict[str, str] = {}  # by system, the error about the first variable that its settings lack
 
     def fail(self, keys: Keys, message: str) -> ConfigError:
         return _error(self.config.redact(f"{self.config.where(*keys)}: {message}"))
@@ -238,7 +258,13 @@ class _Reader:
                 raise self.fail(keys, f"The environment variable {match[2]} {UNSET_VARIABLE}")
             return found
 
-        text = VARIABLE.sub(lookup, value)
+        try:
+            text = VARIABLE.sub(lookup, value)
+        except ConfigError as error:
+            if keys[0] != "systems" or len(keys) < 3 or keys[2] in System.__struct_encode_fields__:
+                raise
+            self.unset.setdefault(str(keys[1]), error.message)
+            return elsewhere.NOWHERE
         secrets = {found for groups in PASSWORD.findall(text) for part in groups for found in (part, unquote(part))}
         if keys[0] in ("hub", "systems") and any(SECRET_KEY.search(str(key)) for key in keys[1 + (keys[0] != "hub") :]):
             secrets |= set() if str(keys[-1]).endswith(("_file", "tls_key", "_prefix")) else {text}
@@ -327,9 +353,22 @@ class _Reader:
             connector = self.connectors[name] = connector_class(str(table.get("type", "")))
         except LookupError as error:
             raise self.fail((*keys, "type"), str(error)) from None
-        system, settings = self.split({**table, "name": name}, System, connector.Settings, keys)
+        kind = connector.Settings
+        if reason := self.lack_of_settings(name, table):
+            self.config.without_settings[name] = reason
+            table, kind = elsewhere.with_stand_ins(table, kind), elsewhere.unchecked(kind)
+        system, settings = self.split({**table, "name": name}, System, kind, keys)
         system.settings = settings
         return system
+
+    def lack_of_settings(self, name: str, table: dict[str, Any]) -> str:
+        """Return why this process cannot connect to a system, if so.  Raises ConfigError if any node may run it."""
+        if name in self.unset and not table.get("nodes"):
+            raise _error(self.unset[name])
+        sites = self.config.sites
+        if sites is not None and (name != sites.here if sites.here else name in sites.names):
+            return f"Only the node at the site of {name} has its settings."
+        return self.unset.get(name, "")
 
     def saga(self, name: str, value: Any) -> Saga:
         keys = ("sagas", name)
@@ -373,9 +412,16 @@ class _Reader:
         flow.options, flow.fields, flow.foreign_keys = options, entity.fields, entity.foreign_keys
         flow.has_local_ids, flow.match_fields = entity.ids == "local", match_fields(entity)
         keyless.spell_out(self.config, flow)
+        if self.config.sites is not None and flow.system in self.config.sites.names:
+            flow.resource = self.table_at_site(flow)
         if flow.sells is not None and not flow.sells.field:
             flow.sells.field = stock.only_ledger(entity.fields)
         return flow
+
+    def table_at_site(self, flow: Flow) -> str:
+        """Return the name of a site's table.  In another kind of database it includes the schema, as `init` has it."""
+        is_same_kind = self.connectors[flow.system] is self.connectors.get(flow.table_like)
+        return flow.resource if is_same_kind else flow.resource.replace(".", "_").rstrip()
 
     def with_defaults(self, table: dict[str, Any]) -> dict[str, Any]:
         """A flow's table with what the extension and its connector fill in."""

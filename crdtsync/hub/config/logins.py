@@ -8,7 +8,7 @@ from crdtsync.hub.spec import Findings, HubConfig
 def problems(config: HubConfig) -> Findings:
     owners: dict[str, str] = {}
     for name, system in config.systems.items():
-        oauth = system.settings.oauth if system.type == "http" else None
+        oauth = system.settings.oauth if system.type == "http" and name not in config.without_settings else None
         if not (oauth and oauth.refresh_token and oauth.rotates):
             continue
         if (owner := owners.setdefault(oauth.refresh_token, name)) != name:

@@ -8,6 +8,8 @@ from crdtsync.hub.store.state import State
 
 def reaches(config: HubConfig, system: str, store: State | None) -> bool:
     """Return whether this process may connect to a system.  A command is on no node, so `nodes` does not limit it."""
+    if system in config.whole.without_settings:
+        return False
     spec, node = config.whole.systems[system], store.hub_node if store else ""
     return not (node and spec.nodes) or node in spec.nodes
 

@@ -141,6 +141,10 @@ def check_system(
 
     `answers` has the identities of the systems that were checked before, and gets this one's.
     """
+    if reason := config.without_settings.get(name):
+        nodes = ", ".join(config.systems[name].nodes)
+        yield finding("warning", config.where("systems", name), name, f"It was not checked. On {nodes}: {reason}")
+        return
     problems, seen = _system(config, name, connect, {} if answers is None else answers)
     for flow, text in seen:
         yield finding("ok", config.where(*keys_of(config, name, Problem(text, flow))), name, config.redact(text))

@@ -433,7 +433,7 @@ def _refused_files(beats: dict[str, Row]) -> list[str]:
 def differing_files(beats: dict[str, Row]) -> list[str]:
     """Return a warning if the hubs disagree on systems, entities or flows.  `beats` are from `heartbeats`."""
     outcomes = _reloads(beats)
-    groups = grouped(outcomes, lambda node: outcomes[node].digest).values()
+    groups = grouped((node for node in outcomes if outcomes[node].digest), lambda node: outcomes[node].digest).values()
     if len(groups) < 2:
         return []
     sides = " and another on ".join(", ".join(nodes) for nodes in groups)

@@ -81,7 +81,7 @@ class Roles:
             free = all(self._heard[node][2] and role not in beat["roles"] for node, beat in alive.items())
             if role in held or self.alone or (waited and free):
                 wanted.add(role)
-        return wanted
+        return wanted - {MERGE} if self._config.is_partial else wanted  # merging needs all entities and flows
 
     def _in_turn(self, nodes: list[str]) -> list[str]:
         """Each partition prefers another of the nodes that hold it, which spreads the work."""

@@ -11,6 +11,7 @@ import msgspec
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import verified_as
+from crdtsync.hub.config.elsewhere import require_settings
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.records import flow_conflicts
@@ -34,6 +35,7 @@ FIRST_FIELD_KEYS = {"merge", "type", "order", "review_above", "min", "references
 def check(pipeline: Pipeline) -> None:
     """Raises ConfigError for a change that the stored records cannot follow.  It must write nothing."""
     config, rows, cipher = pipeline.config, pipeline.state.rows, pipeline.cipher
+    require_settings(config.whole, pipeline.state.writer)
     pipeline.state.check_format()
     retirement.refuse_what_was_removed(config.whole, pipeline.state)
     try:
@@ -41,6 +43,8 @@ def check(pipeline: Pipeline) -> None:
             cipher.unseal(rows.get(state.KEY_CHECK))
     except ValueError as error:
         raise ConfigError(f"{config.where('hub', 'pii_key')}: {error}") from None
+    if config.site:  # the office has checked the rest before it shared the file
+        return
     _check_partitions(pipeline)
     continuity.check(pipeline)
     saga_changes.check(config, pipeline.state)
@@ -219,6 +223,8 @@ def _plain(value: Any) -> Any:
 
 def drop_leftovers(pipeline: Pipeline) -> None:
     """Remove the cursors and backfills of flows that have gone or changed, so that one that returns starts again."""
+    if pipeline.config.site:  # its file may be behind the office's
+        return
     store, routes = pipeline.state, pipeline.routes
     outbound = {name: route for name, route in routes.items() if route.flow.outbound}
     for name in [name for name, _ in store.rows.items(state.LOG_PLACES) if name not in outbound]:

@@ -14,6 +14,7 @@ from crdtsync.errors import ConfigError, ListenFailed, MembershipMisuse, Startin
 from crdtsync.hub.commerce.actions.starts import note_starts
 from crdtsync.hub.config import added, load
 from crdtsync.hub.config.counters import ANSWERS
+from crdtsync.hub.config.sites import office
 from crdtsync.hub.rules.ids.new_references import note_new_references
 from crdtsync.hub.rules.ids.origins import store_origins
 from crdtsync.hub.rules.roles import MERGE, heartbeat_interval
@@ -38,7 +39,7 @@ from crdtsync.hub.stages.inbound.webhooks import WebhookApp
 from crdtsync.hub.stages.partitions import layout
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.tracing.startup import check_tracing, replace_spans, spans_for
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.inventory import removed_sites, retirement, usage
 from crdtsync.hub.store.logs import heartbeats, reloads
@@ -110,7 +111,7 @@ class Hub:
         store = State(node, config.hub.bucket)
         store.check_held()
         self._scheduler, self._reload_workers = scheduler or Threads(), reload_workers
-        target = Target(lambda: self.config, self._check_file, self._reload_partitions, self._take_file)
+        target = Target(lambda: self.config, self.check_file, self._reload_partitions, self._take_file)
         self._reloader = Reloader(target, config, store, self._scheduler)
         file = (added.with_additions if config.partition is None else layout.with_stored_namings)(config, store)
         config = file if file.partition is not None else layout.main_part(file)
@@ -140,7 +141,7 @@ class Hub:
         self._watching = ExitStack()
         try:
             self._watching.enter_context(closing(Changes(store, state.PAUSED, self.context.changed)))
-            for prefix in (added.ADDITIONS, ANSWERS, reloads.REQUEST, retirement.RETIRED):
+            for prefix in (added.ADDITIONS, ANSWERS, reloads.REQUEST, retirement.RETIRED, sites.ROOT):
                 self._watching.enter_context(closing(Changes(store, prefix, self._reloader.due)))
             self._stop_confirming = offer_confirmations(self.pipeline.state)
             if self.pipeline.spans:
@@ -158,7 +159,7 @@ class Hub:
             raise
         self._supervisor.start(self._scheduler)
         for name, system in config.systems.items():
-            if system.nodes and not {node.name, *node.members()}.intersection(system.nodes):
+            if system.nodes and not config.sites and not {node.name, *node.members()}.intersection(system.nodes):
                 place = config.where("systems", name, "nodes")
                 log.warning(
                     "%s: nothing runs %s until one of its nodes joins. This node is %s.", place, name, node.name
@@ -224,6 +225,8 @@ class Hub:
         pipeline = self.pipeline
         pipeline.layouts.stop_merging()
         reconfiguration.check(pipeline)
+        if pipeline.config.site:  # the office has done the rest, with the whole file
+            return
         store_origins(pipeline.config, pipeline.state)
         for _, sentence in continuity.note(pipeline):
             log.warning("%s", sentence)
@@ -231,6 +234,8 @@ class Hub:
 
     def _publish(self) -> None:
         pipeline = self.pipeline
+        if pipeline.config.site:
+            return
         if pipeline.config.partition is None:
             added.note_written_tables(self.config, pipeline.state)
             usage.note_file(self.config, pipeline.state)
@@ -238,9 +243,11 @@ class Hub:
         note_addresses(pipeline.state, pipeline.routes)
         reconfiguration.publish(pipeline)
         publish_names(pipeline.config, pipeline.state)
+        if pipeline.config.partition is None:
+            office.share(self.config, pipeline.state)
 
-    def _check_file(self, file: HubConfig) -> None:
-        """Raises ConfigError and ListenFailed.  It changes nothing."""
+    def check_file(self, file: HubConfig) -> None:
+        """Raise the ConfigError or ListenFailed that a reload with this whole file would.  It changes nothing."""
         partitions_max = 0 if self.partitions is None else self.partitions.count_max
         checks.check_state(self.pipeline.state, self.config, file, partitions_max)
         self._receivers.check(self.config, file)
@@ -257,7 +264,7 @@ class Hub:
         """Go through the steps of a start.  No task of a role may be running.  Raises ConfigError and ListenFailed."""
         before, store = self.config, self.pipeline.state
         try:
-            self._configure(file, renews_tls=file.without_additions is not before.without_additions)
+            self._configure(file, renews_tls=file.as_loaded is not before.as_loaded)
         except (ConfigError, ListenFailed):
             self._configure(before, renews_tls=file.hub != before.hub)
             raise

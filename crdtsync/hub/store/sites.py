@@ -1,34 +1,52 @@
 """The registry of invited sites, and the part of the hub file that the office shares with them.
 
-A site's node and its system both have the site's name.  The office is every other node that runs a hub.
+A site's node has the site's name.  The office is every other node that runs a hub.
 Any member can write these rows, so they hold no secret, and their readers take no code, path or address from them.
 """
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 
+from crdtsync.hub.kit import codec
+from crdtsync.hub.spec import Addition
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 ROOT = state.ROOT + "invited/"
 SITES = ROOT + "sites/"  # + name: a `Site`
+OFFICE = ROOT + "office/"  # + node: it has run the office's file
+FILE = ROOT + "file"  # a `SharedFile`
+
+DatabaseType = Literal["", "postgres", "mysql", "sqlite"]
 
 
 class Site(msgspec.Struct, frozen=True):
     """One entry of the registry.  It is stored as a dict."""
 
     name: str
-    # Only a site that has joined has a system and flows.  The name of a removed one is never used again.
+    # Only a site that has joined has a system and flows.
     state: Literal["invited", "joined", "removed"] = "invited"
     where: str = ""  # the condition on its own rows; empty for all rows
     source: str = ""  # the office's system whose tables it gets
-    type: Literal["", "postgres", "mysql", "sqlite"] = ""  # of its database, once it has joined
-    invitation: str = ""  # the serial number of the only invitation that counts
+    type: DatabaseType = ""  # of its database, once it has joined
+    invitation: str = ""  # the id of the only invitation that counts
     expires: float = 0.0  # when that invitation does
     certificates: tuple[str, ...] = ()  # in PEM, the latest last.  All have the same public key
+    system: str = ""  # its name, or NAME_2 and so on, so that it inherits nothing from an earlier system
+
+
+class SharedFile(msgspec.Struct):
+    """What the sites get of the file that the office runs.  It is stored as a dict."""
+
+    document: dict[str, Any] = {}  # as a reader of TOML returns it, with the sites' systems and flows
+    additions: list[Addition] = []
+    sites: list[str] = []  # their systems
+    withheld: list[list[str]] = []  # the paths of the entities' keys that a site has to have in a file of its own
+    is_partial: bool = False  # the document lacks entities, flows or such keys
+    obstacle: str = ""  # why the office can have no sites
 
 
 def load(store: State, name: str) -> Site | None:
@@ -45,3 +63,22 @@ def save(store: State, site: Site) -> None:
     """Store an entry, and return once it is on disk."""
     store.rows.put(SITES + site.name, msgspec.to_builtins(site))
     store.node.sync()
+
+
+def office_nodes(store: State) -> list[str]:
+    return [node for node, _ in store.rows.items(OFFICE)]
+
+
+def note_office_node(store: State) -> None:
+    if store.rows.get(OFFICE + store.writer) is None:
+        store.rows.put(OFFICE + store.writer, True)
+
+
+def load_file(store: State) -> SharedFile:
+    return msgspec.convert(store.rows.get(FILE, {}), SharedFile)
+
+
+def save_file(store: State, shared: SharedFile) -> None:
+    """Store it if it has changed, since that makes every site reload."""
+    if store.rows.packed("", [FILE]) != [packed := codec.pack(msgspec.to_builtins(shared))]:
+        store.rows.put_packed({FILE: packed})

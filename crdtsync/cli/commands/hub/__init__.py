@@ -12,6 +12,7 @@ from crdtsync.cli.commands.hub import (
     dlq,
     flows,
     history,
+    invite,
     plan,
     records,
     reload,
@@ -53,7 +54,8 @@ SECTIONS = {
         "forget": "Erase a person's data everywhere.",
         "discard": "List or drop the data that was saved during migrations.",
     },
-    "Leave": {
+    "Join and leave": {
+        "invite": "Print a token with which another site joins.",
         "remove": "Take out a table, a system or the whole hub. The rows stay.",
     },
 }
@@ -80,6 +82,7 @@ COMMANDS = (
     setup.init, setup.check, plan.plan, flows.status, flows.backfill, flows.pause, flows.resume, views.events,
     conflicts.conflicts, dlq.dlq, records.why, history.history, history.undo, verify.verify, records.reconcile,
     records.forget, discard.discard, views.report, views.view, reload.reload, remove.remove, sagas.saga,
+    invite.invite,
 )  # fmt: skip
 
 

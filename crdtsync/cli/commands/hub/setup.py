@@ -65,6 +65,8 @@ def init(
     databases, which are not changed yet. A URL is postgresql://user@host/database, mysql://user@host/database or
     sqlite:///file.db. --to also takes Delta Lake: delta:///folder or delta+s3://bucket/prefix.
 
+    With --from and --two-way alone, the file is for an office whose sites join with `crdtsync hub invite`.
+
     --from also takes a shop: https://shop.example for WooCommerce, with WOO_KEY and WOO_KEY_SECRET in the environment,
     or https://NAME.myshopify.com, with SHOPIFY_CLIENT_ID and SHOPIFY_CLIENT_SECRET. The first start then creates tables
     for its products, stock, customers, orders and shipments in the database.
@@ -87,8 +89,10 @@ def init(
     has_options = bool(source is not None or targets or two_way or one_way or tables or counters or insecure or add)
     if add or (has_options and file.exists() and not force):
         _edit(file, request, node)
-    elif has_options and not (source and targets):
-        raise click.UsageError("Name the databases with both --from and --to.")
+    elif has_options and not (source and (targets or two_way)):
+        raise click.UsageError(
+            "Name the databases with both --from and --to. An office of sites needs --from and --two-way."
+        )
     else:
         _write(file, request if has_options else None, node, force=force)
 

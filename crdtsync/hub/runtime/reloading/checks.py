@@ -62,7 +62,8 @@ def check_state(store: State, running: HubConfig, file: HubConfig, partitions_ma
     """Raise the ConfigError that a start with this file would.  The node has started with `partitions_max`."""
     pipeline = Pipeline(store.node, layout.main_part(file))
     reconfiguration.check(pipeline)
-    check_origins(pipeline.config, store)
+    if not file.site:
+        check_origins(pipeline.config, store)
     for name, entity in file.entities.items():
         if entity.is_partitioned and entity.partitions > partitions_max:
             started = f"with {partitions_max}" if partitions_max else "without any"

@@ -35,7 +35,13 @@ def differences(old: HubConfig, new: HubConfig) -> list[str]:
 
 
 def shared_digest(file: HubConfig) -> str:
-    """Return a digest of what all nodes must agree on.  That leaves out [hub], and how each reaches the systems."""
+    """Return a digest of what all nodes must agree on.  That leaves out [hub], and how each reaches the systems.
+
+    It is empty at an invited site, which follows the office by itself.
+    """
+    if file.site:
+        return ""
+    file = file.as_loaded
     document = tomllib.loads(file.written.text) if file.written else {}
     document |= {"hub": None, "systems": {name: [each.type, each.nodes] for name, each in file.systems.items()}}
     return state.short_digest(json.dumps(document, sort_keys=True, default=str))

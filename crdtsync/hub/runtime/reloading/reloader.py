@@ -83,7 +83,7 @@ class Reloader:
 
     def reload(self, file: HubConfig | None, timeout: float) -> list[str]:
         """See `Hub.reload`."""
-        reload = Reload(is_asked_for=True, file=file and file.without_additions)
+        reload = Reload(is_asked_for=True, file=file and file.as_loaded)
         self._of_program.append(reload)
         self.due.set()
         for _ in looks(timeout, clock=self._store.clock):
@@ -159,7 +159,8 @@ class Reloader:
         running, node = self._hub.file(), self._store.node.name
         error = "" if reload.error is None else self._explain(reload.error, reload.file)
         if not reload.is_asked_for:
-            refusal = error and f"The hub on {node} cannot follow the new tables. {error}"
+            news = "the office's file" if running.site else "the new tables" + (" or sites" if running.sites else "")
+            refusal = error and f"The hub on {node} cannot follow {news}. {error}"
             if refusal not in ("", self.refused_additions):
                 log.error("%s", refusal)
             self.refused_additions = refusal
@@ -193,13 +194,14 @@ class Reloader:
 
     def _checked(self, reload: Reload, running: HubConfig) -> HubConfig | None:
         """Return the file with its additions, or None if the hub has those already.  Raises ConfigError."""
-        reload.file = reload.file or checks.read_file(running)
+        reload.file = reload.file or checks.read_file(running.as_loaded)
         checks.check_bucket(running, reload.file)
         revision = added.revision(reload.file, self._store)
         try:
             file = added.with_additions(reload.file, self._store)
             is_needed = reload.is_asked_for or (file.additions, file.namings) != (running.additions, running.namings)
             is_needed |= file.entities != running.entities  # an answer has made a counter
+            is_needed |= (file.systems, file.written, file.sites) != (running.systems, running.written, running.sites)
             if is_needed:
                 self._hub.check(file)
         except ConfigError:  # after any other failure, the additions are tried again

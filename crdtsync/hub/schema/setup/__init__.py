@@ -36,5 +36,7 @@ These edit an existing one, with the same rules and with `config/editor.py`:
 | `differences`    | says what has changed, or what `--force` has discarded        |
 | `revision`       | runs these steps                                              |
 
+`site_database` reads and checks the database of `crdtsync start --invite`.
+
 A running hub applies the same rules to the tables that a source gains: see `hub/schema/new_tables`.
 """

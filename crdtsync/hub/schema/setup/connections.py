@@ -23,9 +23,13 @@ def parse_system(text: str, path: Path, system: str, environment: Mapping[str, s
     try:
         return parse(text, path, environment)
     except ConfigError as error:
-        message = re.sub(rf"^{re.escape(str(path))}(:\d+)?: ", "", error.message)
-        message = re.sub(r"`(dsn|url)`", "the URL", message).replace("set insecure = true", "pass --insecure")
-        raise Rejected(f"{system}: {message}") from None
+        raise Rejected(f"{system}: {in_terms_of_options(error.message, path)}") from None
+
+
+def in_terms_of_options(message: str, path: Path) -> str:
+    """Return a message about a system of the file at `path` as one about the command line."""
+    message = re.sub(rf"^{re.escape(str(path))}(:\d+)?: ", "", message)
+    return re.sub(r"`(dsn|url)`", "the URL", message).replace("set insecure = true", "pass --insecure")
 
 
 @contextmanager

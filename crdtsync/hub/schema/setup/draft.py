@@ -43,6 +43,8 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     """Raises FileThere unless `force` is set, Rejected, NotFound for a database that cannot be read, and OSError."""
     shop = shops.shop_address(request.source)
     refuse_to_replace(path, force=force)
+    if shop is not None and not request.targets:
+        raise Rejected("Name the shop's database with --to.")
     if shop is not None:
         return _write_shop_file(path, shop, request)
     everything = addresses(request.source, request.targets, path.parent)
@@ -79,7 +81,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
                 notes += about_copied_triggers(source, address, connector.numbering())
     about_migrations = list(migrations.set_apart(subjects, targets))
     placed = {each.subject.name for target in targets for each in target.placements}
-    subjects = [subject for subject in subjects if subject.name in placed or not subject.is_one_way]
+    subjects = [subject for subject in subjects if subject.name in placed or not (subject.is_one_way and targets)]
     entities.link(subjects)
     for subject in subjects:
         subject.reports_clashes = request.two_way
@@ -98,7 +100,9 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     write_file(path, counters.declared_in(draft()))
 
     verb = "kept in step with" if request.two_way else "copied to"
-    summary = f"Tables of {source.name} that are {verb} {', '.join(each.name for each in everything[1:])}"
+    summary = (
+        f"Tables of {source.name} that are {verb} {', '.join(each.name for each in everything[1:]) or 'its sites'}"
+    )
     notes = [f"{summary}: {len(subjects)}.", *notes, *about_migrations, *loose_ends(subjects)]
     notes += [*about_references, *choice.notes]
     notes += [note for target in targets for note in about_target(target, two_way=request.two_way)]
@@ -122,6 +126,8 @@ def _usual_ids(
     """Ranges, and local ids that a hub has used, are not given up for interleaved ids."""
     if not request.two_way:
         return interleaving.Choice("shared")
+    if len(databases) == 1:  # an office, whose sites may have any kind of database
+        return interleaving.Choice("local")
     connect = partial(connected_to, path=path, insecure=request.insecure)
     with connect(databases[0]) as source:
         assert isinstance(source, NumbersRows)

@@ -31,6 +31,8 @@ def usual_ids(config: HubConfig, systems: Iterable[str]) -> Ids:
     """For a further table of a file, between these of its databases."""
     if has_interleaved_ids(config):
         return "interleaved"
+    if config.hub.sites:
+        return "local"
     return "ranges" if all(config.systems[name].type == "postgres" for name in systems) else "local"
 
 

@@ -41,6 +41,7 @@ GUARD_TRIGGERS = "guard_triggers = true  # the hub may alter a trigger, so that 
 OVERTAKE = "overtake = true  # a row that the application keeps locked holds up only the changes that depend on it"
 LOCKING_ROWS = ("postgres", "mysql", "mariadb")  # types of system
 RANGES = 'ids = "ranges"  # a row has the same id in all such databases, even if its entity has local ids'
+OFFICE = "[hub]\nsites = true  # databases of any kind join with `crdtsync hub invite`, so new tables get local ids too"
 FLOWS = """\
 # entity = "*" stands for every entity that has no flow of its own in the system.
 # all_columns reads and writes every column, new ones too, and not only the listed fields.
@@ -113,7 +114,10 @@ def hub_text(
         flows += _target_flows(target, source, subjects, "both" if two_way else "out")
     entities = [entity_text(subject) for subject in subjects]
     comment = f"{ENTITIES}\n{TWO_WAY}" if two_way else ENTITIES
-    return "\n\n".join([HEADER.rstrip(), systems, FLOWS, *flows, comment, *entities]) + "\n"
+    return (
+        "\n\n".join([HEADER.rstrip(), *([] if targets else [OFFICE]), systems, FLOWS, *flows, comment, *entities])
+        + "\n"
+    )
 
 
 def _new_tables(selection: Selection) -> str:

@@ -1,0 +1,103 @@
+"""`crdtsync hub invite`."""
+
+from __future__ import annotations
+
+import datetime as dt
+import shlex
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from crdtsync.cli.commands.hub.common import with_whole_hub
+from crdtsync.cli.options import Duration, output_option
+from crdtsync.cli.output import Printer, say
+from crdtsync.config import Config, is_loopback, split_address
+from crdtsync.errors import ConfigError
+
+if TYPE_CHECKING:
+    from crdtsync.hub.store.state import State
+
+DAY = 86_400
+PORT_OPTIONS = "--listen 0.0.0.0:7400 --advertise HOST:7400"
+HOST = "HOST is the name or address at which the sites reach this machine."
+
+
+@click.command("invite")
+@click.argument("name", metavar="NAME")
+@click.option("--where", metavar="CONDITION", help='Its database holds only these rows, such as "branch_id = 7".')
+@click.option("--from", "source", metavar="SYSTEM", help="The database whose tables it gets, if the hub has several.")
+@click.option("--address", metavar="HOST:PORT", help="Where the site reaches this node.  [default: its `advertise`]")
+@click.option(
+    "--expires", type=Duration(min=1, max=30 * DAY), default=DAY, metavar="DURATION",
+    help="How long the token is valid.  [default: 24h]",
+)  # fmt: skip
+@with_whole_hub
+@output_option
+def invite(
+    store: State, output: str, name: str, where: str | None, source: str | None, address: str | None, expires: float
+) -> None:
+    """Print a token with which the site NAME joins this hub, once.
+
+    Run it on the office's machine, with --node DIR. The node needs TLS, and its authority's ca.key beside its tls_ca.
+    The site then runs `crdtsync start DIR --invite TOKEN --database URL`. Its node is trusted, and holds all records.
+
+    A new invitation replaces an earlier one for NAME. For a site that has joined, --where applies at once.
+    """
+    from msgspec.structs import replace
+
+    from crdtsync.client.admin import AdminClient
+    from crdtsync.hub.operations.invitations import entry_for, notes_about
+    from crdtsync.hub.store import sites
+    from crdtsync.security.invitations import load_authority, new_token
+
+    status = AdminClient(store.node).status()  # type: ignore[arg-type]  # a command's state is on a client
+    _check_office(store, status)
+    members = {node for node, member in status["members"].items() if member["state"] == "member"}
+    site = entry_for(store, name, where, source, {status["node"], *members})
+    address = _address(status, address)
+    token = new_token(load_authority(status["tls"]["ca_file"]), name, address, status["node"], expires)
+    sites.save(store, replace(site, invitation=token.id, expires=token.expires))
+    end = dt.datetime.fromtimestamp(token.expires, dt.UTC)
+    row = {"site": name, "token": token.encode(), "address": address, "expires": end.isoformat()}
+    Printer(output).one(row, [row["token"]])
+    if site.state == "joined":
+        say(f"{name} has joined already. It needs this token only for a new certificate or a new address.")
+    say(f"This token lets {name} join at {address}, once, until {end:%Y-%m-%d %H:%M} UTC. Keep it secret. At the site:")
+    say("  crdtsync start DIR --invite TOKEN --database URL")
+    for note in notes_about(store, site):
+        say(note)
+
+
+def _check_office(store: State, status: dict[str, Any]) -> None:
+    from crdtsync.hub.operations.status import heartbeats
+    from crdtsync.hub.store import sites
+
+    node = status["node"]
+    if sites.load(store, node) is not None:
+        raise ConfigError(f"{node} is an invited site.", hint="Run this command at the office.")
+    if status["tls"] is None:
+        name, stem = shlex.quote(node), shlex.quote(f"certs/{node}")
+        raise ConfigError(
+            f"Sites connect with TLS, which the node {node} does not have.",
+            hint=f"Run `crdtsync tls ca certs` and `crdtsync tls node {name} --ca certs --host HOST`. Then restart the "
+            f"node with `--tls-ca certs/ca.crt --tls-cert {stem}.crt --tls-key {stem}.key {PORT_OPTIONS}`. {HOST}",
+        )
+    if heartbeats(store).get(node, {}).get("state") != "running" or node not in sites.office_nodes(store):
+        raise ConfigError(f"No hub of this release runs on {node}.", hint="Start it: crdtsync start DIR --hub FILE")
+
+
+def _address(status: dict[str, Any], given: str | None) -> str:
+    """Return the address that the site dials."""
+    from crdtsync.transport.addresses import dial_target
+
+    restart = f"Restart the node with `{PORT_OPTIONS}`. {HOST}"
+    if not status["address"]:
+        raise ConfigError(f"{status['node']} has no port for other nodes.", hint=restart)
+    address: str = given or status["advertise"]
+    if is_loopback(split_address("--address", address)[0]) and not given:
+        raise ConfigError(
+            f"{status['node']} has the address {address}, which no other machine can reach.",
+            hint=f"{restart} For a tunnel, or a site on this machine, pass --address {address}",
+        )
+    dial_target(address, Config(insecure=True))
+    return address

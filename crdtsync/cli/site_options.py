@@ -1,0 +1,43 @@
+"""The options with which `crdtsync start` runs an invited site."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import click
+
+from crdtsync.cli.options import FilePath, Function
+
+TEXT_MAX = 65_536  # characters that are read from a file
+
+
+def site_options(function: Function) -> Function:
+    """Add --invite and --database.  Each also has a file and a variable, since `ps` shows flags."""
+    for name, metavar, text in (
+        ("database", "URL", "The site's database: postgresql://, mysql://, mariadb:// or sqlite:///."),
+        ("invite", "TOKEN", "Join an office as a site, with the token of `crdtsync hub invite`."),
+    ):
+        from_file = click.option(
+            f"--{name}-file", type=FilePath(exists=True), metavar="FILE", help=f"Read the {metavar} from this file."
+        )
+        as_text = click.option(f"--{name}", metavar=metavar, help=f"{text}  [env: CRDTSYNC_{name.upper()}]")
+        function = as_text(from_file(function))
+    return function
+
+
+def take_secret(flags: dict[str, Any], name: str) -> str:
+    """Remove one of those options from the flags.  Return its text, which is empty only if it was not given."""
+    text: str | None = flags.pop(name)
+    file: Path | None = flags.pop(f"{name}_file")
+    if file is not None:
+        if text is not None:
+            raise click.UsageError(f"Pass either --{name} or --{name}-file.")
+        with file.open(encoding="utf-8-sig", errors="replace") as opened:
+            text = opened.read(TEXT_MAX)
+    if text is None:
+        return os.environ.get(f"CRDTSYNC_{name.upper()}", "").strip()
+    if not text.strip():
+        raise click.UsageError(f"--{name}{'-file' if file else ''} is empty.")
+    return text.strip()

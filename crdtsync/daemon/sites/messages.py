@@ -1,0 +1,32 @@
+"""The request of an invited site and the office's answer, which are sent as MessagePack."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import Struct
+
+from crdtsync.hub.store.sites import DatabaseType, SharedFile
+
+ADOPTION_SECONDS = 60.0  # for which the office waits until its hub has the site
+
+
+class Request(Struct):
+    signing_request: bytes
+    type: DatabaseType
+    accepts: bool = False  # otherwise the site only asks what it would get
+
+
+class Refusal(Struct, tag=True):
+    message: str
+    hint: str
+
+
+class Offer(Struct, tag=True):
+    system: str
+    bucket: str
+    cluster: dict[str, Any]  # the settings on which all members must agree
+    shared: SharedFile  # as it is with the site
+    is_known: bool  # the site has accepted with this key before
+    authorities: bytes  # the office's tls_ca
+    certificate: str = ""  # once it accepts

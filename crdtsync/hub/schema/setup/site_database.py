@@ -1,0 +1,59 @@
+"""Reads the URL of an invited site's database, and checks that database before the site joins."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import cast
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub.config.added import at_site
+from crdtsync.hub.config.editor import literal
+from crdtsync.hub.config.sites import branch
+from crdtsync.hub.operations.check import check_system
+from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.schema.setup.addresses import FORMS, target_address
+from crdtsync.hub.schema.setup.connections import connected, in_terms_of_options
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.sites import DatabaseType, SharedFile
+
+STILL_VALID = "The invitation is still valid."
+
+
+class SiteDatabase:
+    def __init__(self, url: str, *, insecure: bool) -> None:
+        """Raises Rejected, and never quotes the URL."""
+        self._address, self._insecure = target_address(url, Path.cwd(), "--database"), insecure
+        if self._address.is_lake:
+            raise Rejected(f"--database takes a URL such as {FORMS}.")
+        self.type = cast(DatabaseType, self._address.type)
+        self.url_to_keep = "" if self._address.environment else url  # it is empty if the URL has a secret
+        if self._address.file is not None:
+            self._address.location = literal(str(self._address.file))
+            self.url_to_keep = f"sqlite:///{self._address.file}"
+
+    def own_file(self, node: str, name: str, bucket: str, path: Path | None) -> HubConfig:
+        """Return what the site knows of its hub file without the store.  Raises ConfigError."""
+        settings = self._address.settings(insecure=self._insecure)
+        if self.type == "postgres":
+            settings["set_replica_identity"] = True
+        given = {"hub": {"bucket": literal(bucket)}, "systems": {name: {**settings, "nodes": [node]}}}
+        try:
+            return branch.own_file(name, given, path, self._address.environment)
+        except ConfigError as error:
+            raise ConfigError(in_terms_of_options(error.message, branch.NO_FILE), hint=error.hint) from None
+
+
+def check_database(own: HubConfig, shared: SharedFile) -> None:
+    """Raise Rejected, NotFound or ConfigError unless a new site could run with its database.  It changes nothing."""
+    config, name = at_site(own, shared), own.site
+    with connected(config, name, "the site's database") as connector:
+        present = {table.name for table in connector.catalogue().tables()}
+        for flow in config.flows_of(name):
+            if flow.inbound and flow.resource in present and any(page.events for page in connector.scan(flow, None)):
+                raise Rejected(
+                    f"The table {flow.resource} of this database has rows, which would be sent to every other site.",
+                    hint=f"A site gets its tables and rows from the office. Give it an empty database. {STILL_VALID}",
+                )
+    for finding in check_system(config, name):
+        if finding["level"] == "error":
+            raise Rejected(f"The hub cannot use this database. {finding['message']}", hint=STILL_VALID)

@@ -1,0 +1,53 @@
+"""The commands of the guide to sites do what it says."""
+
+import re
+import shlex
+import signal
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.cli.running import READY, Process
+from tests.hub.invitations.office import succeed
+from tests.hub.whole_databases.databases import SQLite, has
+
+pytestmark = pytest.mark.long
+
+GUIDE = (Path(__file__).parents[3] / "docs/guide/hub-sites.md").read_text()
+ADDRESS = "127.0.0.1:7400"
+
+
+def test_two_sites(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    tables, sale = (block.splitlines() for block in re.findall(r"```sql\n(.*?)```", GUIDE, re.S))
+    *set_up, start_office, invite, join, restart, status = re.findall(r"^crdtsync (.*)", GUIDE, re.M)
+    erp, till = SQLite(tmp_path / "erp.db"), SQLite(tmp_path / "leeds.db")
+    erp.run(*tables)
+    with ExitStack() as stack:
+
+        def start(command, **variables):
+            process = Process(*shlex.split(command)[1:], **variables)
+            stack.callback(lambda: print(process.stderr))
+            stack.callback(process.end, signal.SIGKILL)
+            process.wait_for(READY)
+            return process
+
+        for command in set_up:
+            succeed(*shlex.split(command))
+        office = start(start_office.replace(ADDRESS, "127.0.0.1:0"), CRDTSYNC_SERVE="127.0.0.1:0")
+        command, file = invite.replace(ADDRESS, office.addresses["peers"]).split(" > ")
+        Path(file).write_text(token := succeed(*shlex.split(command)).out)
+        leeds = start(join)
+        assert list(leeds.addresses) == ["admin"]
+        has(till, "SELECT name, quantity FROM stock", [("Tea", 100)])
+        has(till, "SELECT name FROM customers", [("Ada",)])
+        leeds.end(signal.SIGINT)
+        erp.run(*sale), till.run(*sale)
+        leeds = start(restart)
+        for each in (erp, till):
+            has(each, "SELECT quantity FROM stock", [(94,)])
+        assert "leeds" in succeed(*shlex.split(status)).out
+
+        leeds.end(signal.SIGKILL), office.end()
+        assert start(restart, CRDTSYNC_INVITE=token, CRDTSYNC_DATABASE=till.url).name == "leeds"

@@ -1,0 +1,148 @@
+"""A site follows the office's file, and takes no code, path, variable or address from it."""
+
+import msgspec
+import pytest
+
+import crdtsync.hub
+from crdtsync.errors import ConfigError
+from crdtsync.hub.config import added
+from crdtsync.hub.config.sites import branch
+from crdtsync.hub.config.sites.office import shared_part, with_sites
+from crdtsync.hub.connectors import BUILT_IN, connector_class
+from crdtsync.hub.operations.check import check
+from crdtsync.hub.spec import Addition
+from crdtsync.hub.store.sites import Site
+
+FILE = """
+[hub]
+listen = "127.0.0.1:7430"
+failover_after = "9s"
+[systems.erp]
+type = "postgres"
+dsn = "postgresql://boss@127.0.0.1/books"
+password = "${ERP_PASSWORD}"
+[systems.archive]
+type = "files"
+path = "exports"
+[entities.order]
+resource = "sales.orders"
+fields.total = "max"
+[entities.note]
+resource = "notes"
+[[flows]]
+system = "erp"
+entity = "*"
+direction = "both"
+all_columns = true
+[[flows]]
+system = "erp"
+entity = "note"
+direction = "in"
+transform = "copy:copy"
+[[flows]]
+system = "archive"
+entity = "order"
+direction = "out"
+resource = "exported.ndjson"
+"""
+LEEDS = Site("leeds", "joined", source="erp", type="sqlite", system="leeds")
+
+
+def at_office(text=FILE, site=LEEDS):
+    return with_sites(crdtsync.hub.parse(text, environment={"ERP_PASSWORD": "hunter22"}), [site], ["hq"])
+
+
+def at_leeds(shared, path=None):
+    given = {"systems": {"leeds": {"type": "sqlite", "path": "till.db", "nodes": ["leeds"]}}}
+    return added.at_site(branch.own_file("leeds", given, path, {}), shared)
+
+
+def test_the_site_has_the_offices_flows_for_it_and_none_of_its_settings():
+    office = at_office()
+    shared = shared_part(office)
+    for word in ("hunter22", "ERP_PASSWORD", "boss", "127.0.0.1", "export", "copy:copy"):
+        assert word.encode() not in msgspec.json.encode(shared)
+    site = at_leeds(shared)
+    assert [flow.resource for flow in site.flows_of("leeds")] == ["sales_orders"]
+    assert site.flows_of("leeds") == office.flows_of("leeds")
+    assert site.is_partial and site.hub.failover_after == 9
+    for config in (office, site):
+        assert [system.nodes for system in config.systems.values()] == [["hq"], ["hq"], ["leeds"]]
+
+
+@pytest.mark.parametrize(
+    ("keys", "value"),
+    [
+        (("hub", "listen"), "127.0.0.1:0"),
+        (("hub", "pii_key_file"), "key"),
+        (("systems", "erp", "type"), "tests.hub.fakes:Log"),
+        (("systems", "leeds", "path"), "other.db"),
+        (("systems", "leeds", "subset"), "name = '${HOME}'"),
+        (("entities", "order", "schema"), "order.json"),
+        (("entities", "order", "sql"), "SELECT 1"),
+        (("entities", "order", "fields", "total"), "copy:copy"),
+        (("entities", "order", "fields", "total", "merge"), "copy:copy"),
+        (("flows", 0, "transform_out"), "copy:copy"),
+        (("flows", 0, "map"), {"total": "${HOME:-x}"}),
+        (("sagas",), {}),
+    ],
+)
+def test_the_site_refuses_a_key_that_is_not_allowed(keys, value):
+    shared = shared_part(at_office())
+    table = shared.document
+    for key in keys[:-1]:
+        table = table[key]
+    table[keys[-1]] = value
+    with pytest.raises(ConfigError, match=f"`{'.'.join(map(str, keys))}`, which this node takes only from its own"):
+        at_leeds(shared)
+
+
+def test_additions_and_conditions_from_the_store_are_only_data():
+    office = at_office(site=msgspec.structs.replace(LEEDS, where="name = '${ERP_PASSWORD}'"))
+    assert "hunter22" not in office.systems["leeds"].subset
+    with pytest.raises(ConfigError, match="takes only from its own"):
+        added.extended(office, [Addition("erp", "new", "new", {"fields": {"a": {"merge": "copy:copy"}}})])
+
+
+def test_a_site_runs_no_other_system():
+    shared = shared_part(at_office())
+    for nodes in ([], ["leeds"]):
+        shared.document["systems"]["erp"]["nodes"] = nodes
+        assert at_leeds(shared).systems["erp"].nodes == [branch.NO_NODE]
+
+
+def test_code_comes_from_the_sites_own_file(tmp_path):
+    shared, own = shared_part(at_office(FILE.replace('"max"', '"copy:copy"'))), tmp_path / "site.toml"
+    with pytest.raises(ConfigError, match=r"does not share `entities\.order\.fields\.total\.merge`"):
+        at_leeds(shared)
+    own.write_text('entities.order.fields.total = "copy:copy"\nsystems.leeds.timeout = 3')
+    site = at_leeds(shared, own)
+    assert (site.entities["order"].fields["total"].merge, site.systems["leeds"].settings.timeout) == ("copy:copy", 3)
+    own.write_text(FILE)
+    with pytest.raises(ConfigError, match="can have only"):
+        at_leeds(shared, own)
+
+
+def test_the_office_cannot_drop_or_shadow_what_a_site_needs():
+    for text in (FILE.replace("erp", "books"), FILE.replace("archive", "leeds")):
+        with pytest.raises(ConfigError, match="--site leeds"):
+            at_office(text)
+
+
+@pytest.mark.parametrize("kind", BUILT_IN)
+def test_a_file_loads_without_the_variables_of_another_nodes_system(kind):
+    fields = [each for each in msgspec.structs.fields(connector_class(kind).Settings) if each.name != "region"]
+    text = f'[systems.far]\ntype = "{kind}"\n' + "".join(f'{each.encode_name} = "${{FAR}}"\n' for each in fields)
+    assert list(crdtsync.hub.parse(text + 'nodes = ["far"]', environment={}).without_settings) == ["far"]
+    with pytest.raises(ConfigError, match="FAR is empty or not set"):
+        crdtsync.hub.parse(text, environment={})
+
+
+def test_the_node_of_a_system_needs_its_variables(virtual_cluster, hub, tmp_path):
+    text = '[systems.far]\ntype = "sqlite"\npath = "${FAR}"\nnodes = ["node1"]'
+    near, far = virtual_cluster(2)
+    assert hub(text, node=near, environment={}).roles == []
+    with pytest.raises(ConfigError, match=r"hub\.toml:3: The environment variable FAR"):
+        hub(text, node=far, environment={})
+    (tmp_path / "hub.toml").write_text(text)
+    assert [row["level"] for row in check(tmp_path / "hub.toml", environment={}) if row["system"]] == ["warning"]
