@@ -31,6 +31,11 @@ class Incidents:
     def begin(self, restored=None, *, goes_back=False):
         self.open = self.open or Incident(restored, goes_back)
 
+    def outstanding(self):
+        """The hub asks table by table, so each further part is progress although no row changes."""
+        if self.open and not self.open.is_answered and (parts := self._trial.hub.conflicts()):
+            yield f"the question has no answer yet, and {len(parts)} parts"
+
     def attend(self):
         """Answer the hub's question once it is complete."""
         incident, hub = self.open, self._trial.hub

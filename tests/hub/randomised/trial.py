@@ -248,6 +248,7 @@ class Trial:
         return (
             list(self._wrong_markers())
             or list(self.questions.outstanding())
+            or list(self.incidents.outstanding())
             or list(self._wrong_rows(expected))
             or list(self._wrong_schemas())
             or list(self.wrong_status())
