@@ -110,3 +110,13 @@ def test_a_restored_hub_loses_no_cancellation_that_only_a_row_shows():
 @pytest.mark.long
 def test_a_transaction_that_follows_the_last_page_of_a_first_copy_stays_whole():
     assert_passes(load("transaction-follows-the-last-page-of-a-copy"))
+
+
+@pytest.mark.long
+def test_a_copy_has_not_caught_up_with_a_state_that_only_a_later_restore_brings_back():
+    assert_passes(load("second-restore-repeats-a-state"))
+
+
+@pytest.mark.long
+def test_the_advice_of_the_dead_letters_settles_opposite_merges_of_two_parents():
+    assert_passes(load("parents-are-merged-crosswise"))

@@ -13,7 +13,13 @@ from crdtsync.devtools.hub_sim.plan import Action, Plan
 from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Scenario, Violation
 from crdtsync.devtools.hub_sim.scenarios.tables.application import Write
 from crdtsync.devtools.hub_sim.scenarios.tables.copies import last_messages
-from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, overwritten_move, present_rows, steps_by_tag
+from crdtsync.devtools.hub_sim.scenarios.tables.history import (
+    Row,
+    crossed_move,
+    overwritten_move,
+    present_rows,
+    steps_by_tag,
+)
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, PARENTS, REFERENCE, SOURCE, Layout
 from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
@@ -237,7 +243,8 @@ class Tables(Scenario):
         """The limit: "a database deletes a parent, while another gives it a child", and the cascade misses the child.
 
         The operator changes the reference, as the letter advises.  That comes last, when the applications have
-        finished and the databases agree, so that it cannot hide a write which the hub still owes.
+        finished and the databases agree, so that it cannot hide a write which the hub still owes.  Only after
+        opposite merges of two parents do the databases differ until then, since the hub holds both cascades.
         """
         table = letter["entity"]
         if self._is_about_reused_key(letter) and not self._has_row_of(letter):
@@ -245,9 +252,10 @@ class Tables(Scenario):
         if not self._is_healed or letter["kind"] != "delivery" or table not in PARENTS:
             return
         record = state.bucket.get(f"{table}:{letter['key']}")
-        if not record or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}") or any(self._unequal()):
+        if not record or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}"):
             return
-        move = overwritten_move(steps_by_tag(self.databases), record["tag"])
+        steps, tag = steps_by_tag(self.databases), record["tag"]
+        move = crossed_move(steps, tag) if any(self._unequal()) else overwritten_move(steps, tag)
         if move is None or self.databases[move.system].is_locked:
             return
         with self.databases[move.system].transaction() as transaction:

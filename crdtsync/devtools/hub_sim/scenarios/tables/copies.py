@@ -39,13 +39,12 @@ def check_whole_transactions(
     The `upsets` are the times at which the source lost its log, or somebody changed the copy.  After each, and after
     the first write, the promise holds again once the copy has reached a later state of the source.
     """
-    had = {state.contents: state.time for state in _commits(source, layout)}
-    commits = list(_commits(copy, layout))
+    states, commits = list(_commits(source, layout)), list(_commits(copy, layout))
     upsets, caught_up = [*upsets, *(commit.time for commit in commits[:1])], 0.0
     for commit in commits:
         last_upset = max(upset for upset in upsets if upset <= commit.time)
-        if commit.contents in had:
-            caught_up = max(caught_up, min(had[commit.contents], commit.time))
+        had = {state.contents: state.time for state in states if state.time <= commit.time}
+        caught_up = max(caught_up, had.get(commit.contents, 0))
         if caught_up > last_upset and commit.by == "hub":
             if commit.contents not in had:
                 nearest = min(had, key=lambda contents: len(contents ^ commit.contents))

@@ -87,6 +87,24 @@ def overwritten_move(steps: Mapping[str, list[Step]], tag: str) -> Step | None:
     return last if is_overwritten and deleters - informed else None
 
 
+def crossed_move(steps: Mapping[str, list[Step]], tag: str) -> Step | None:
+    """Return a row's last move, if two applications have each moved a child to the parent that the other has merged."""
+    merges = [merge for child in steps for merge in _merges(steps, child)]
+    for old, move in _merges(steps, tag):
+        if (_parent(move), old) in ((left, _parent(rival)) for left, rival in merges if rival.system != move.system):
+            return move
+    return None
+
+
+def _merges(steps: Mapping[str, list[Step]], tag: str) -> Iterator[tuple[str, Step]]:
+    """Yield each former parent of a row that the application of its last move has deleted, together with that move."""
+    moves = [step for step in steps[tag] if step.by == "application" and step.alters(REFERENCE)]
+    for old in (step.before[REFERENCE] for step in moves if step.before):
+        deletions = (step for step in steps.get(old, ()) if step.by == "application" and step.after is None)
+        if any(step.system == moves[-1].system for step in deletions):
+            yield old, moves[-1]
+
+
 def _parent(step: Step) -> Any:
     return (step.after or {})[REFERENCE]
 
