@@ -76,17 +76,18 @@ def test_a_value_that_changes_back_within_a_page_is_no_lost_echo(site, pair, is_
     assert rows(erp) == rows(branch) == [("1", "Lamp", 20)]
 
 
-def test_an_edit_of_a_row_that_the_hub_has_just_moved_is_no_dead_letter(site, pair):
+@pytest.mark.parametrize("name", ["Lamp", "Light"])
+def test_an_edit_of_a_row_that_the_hub_has_just_moved_is_no_dead_letter(site, pair, name):
     erp, branch = pair
     lose_the_echo(site, branch, [], is_answered=False)
     execute(erp, "UPDATE items SET id = '2'")
     site.until(lambda: rows(branch) == [("2", "Lamp", 10)])
     site.network.before_call = lambda call: refuse_writes(call, branch)
     site.until(lambda: branch.lineage.slots)
-    execute(branch, "UPDATE items SET price = 12")
+    execute(branch, f"UPDATE items SET price = 12, name = '{name}'")
     site.wait(0.5)
     site.network.before_call = lambda call: None
-    site.until(lambda: rows(erp) == rows(branch) == [("2", "Lamp", 12)] and not site.status())
+    site.until(lambda: rows(erp) == rows(branch) == [("2", name, 12)] and not site.status())
 
 
 def refuse_writes(call, database):

@@ -11,7 +11,6 @@ from contextlib import contextmanager
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.record import Record
-from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.edit import (
     EXISTS,
     INITIAL,
@@ -26,13 +25,6 @@ from crdtsync.hub.store.links.edit import (
 )
 from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.links.marks import Basis
-from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.verifications import OpenGap
-
-
-def open_gap(work: Work, route: Route) -> OpenGap | None:
-    """None also for a flow that has no echoes."""
-    return verifications.open_gap(work.state, route.flow.name) if route.two_way else None
 
 
 def claim_amounts(echo: Snapshot, link: Link, record: Record, names: list[str]) -> None:

@@ -16,11 +16,12 @@ from crdtsync.hub.records.merged import WHOLE_RECORD
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.stages.edits import aliases, echoes
+from crdtsync.hub.stages.edits import aliases
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.overlaps import Overlaps, has_survived, is_news, likeliest
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import verifications
 
 
 class KeyReader:
@@ -179,6 +180,8 @@ class KeyReader:
             return Located([])
         if event.own or self._is_repeat(work, reading.arrival):
             return Located([])
+        if place.awaits and event.type == "update" and verifications.open_gap(work.state, self._route.flow.name):
+            return Located([])  # the gap may hide the hub's move.  Verification looks that up, and then reads the row
         if not self._route.moves_rows:  # a system that cannot report renames has followed this one
             work.flush()
             self._leave_behind(work, place.location)
@@ -216,16 +219,8 @@ class KeyReader:
         if move is None:
             return
         is_later = move.version is not None and arrival.version >= move.version
-        if old_key == origin or is_later or self._has_moved_within_a_gap(work, reading, origin):
+        if old_key == origin or is_later:
             self._changes.finish_own_move(work, arrival, origin, key)
-
-    def _has_moved_within_a_gap(self, work: Work, reading: Reading, origin: str) -> bool:
-        """If both the answer and the echo of a move are lost, the next update has to be recognised by its values."""
-        values, records = reading.values, Places(work, self._route).records_at(origin)
-        if not (values and records and reading.arrival.event.type == "update" and echoes.open_gap(work, self._route)):
-            return False
-        known = self._link(work, records[0]).known
-        return 2 * sum(known.get(name) == value for name, value in values.items()) >= len(values)
 
     def _changed_row(self, work: Work, reading: Reading, key: str, old_key: str | None, known: list[str]) -> str | None:
         """The record whose row has had another key until this event, if there is one."""
