@@ -10,7 +10,13 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations import incidents, old_data, referrers, sagas, views
 from crdtsync.hub.operations.description import Description, FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partition_state, partitions_with
+from crdtsync.hub.operations.partitions import (
+    everywhere,
+    in_partition,
+    partition_of_record,
+    partition_state,
+    partitions_with,
+)
 from crdtsync.hub.operations.reading import Row, backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import REDELIVERIES, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.operations.why import computed_from
@@ -150,7 +156,7 @@ def resolve(
     until = store.clock.unique_id()
 
     def answered() -> bool:
-        taken = not backlog(store, queues.MERGE, until)[0]
+        taken = not merge_backlog(store, until)
         now = views.stored_conflict(store, id)
         return now["status"] != "open" or (taken and now["reason"].startswith(REFUSAL))
 
@@ -164,20 +170,33 @@ def resolve(
 def _resolve_incident(store: State, row: Row, side: str, by: str, reason: str, wait: float) -> Row:
     """Choose the side in each part that has it.  The others stay open."""
     _check_flow_conflict(store, row, side)
-    outcome, decided = {"value": _side(row, side), "winner": side, "by": by, "reason": reason}, set()
-    for part, chosen in incidents.choices(incidents.open_parts(store, row["id"]), side):
-        queues.put(store, queues.MERGE, answer_to(part, chosen["system"], chosen["value"], by, reason))
-        decided.add(part["id"])
-    store.node.sync()
+    outcome = {"value": _side(row, side), "winner": side, "by": by, "reason": reason}
+    everywhere(store, answer_parts, row["id"], side, by, reason)
     until = store.clock.unique_id()
-    if wait_until(store.clock, lambda: not backlog(store, queues.MERGE, until)[0], store.clock.monotonic() + wait):
-        if left := decided.intersection(part["id"] for part in incidents.open_parts(store)):
+
+    def is_taken() -> bool:
+        return not any(everywhere(store, merge_backlog, until))
+
+    if wait_until(store.clock, is_taken, store.clock.monotonic() + wait):
+        if left := list(incidents.choices(incidents.all_parts(store, row["id"]), side)):
             raise Rejected(
                 f"Parts that have changed meanwhile, and are still open: {len(left):,}. The others are decided.",
                 hint="See: crdtsync hub conflicts list",
             )
         row = row | outcome | {"status": "resolved", "closed": store.clock.time()}
     return views.shown_conflict(row, personal=False)
+
+
+def answer_parts(store: State, id: str, side: str, by: str, reason: str) -> None:
+    """Store the answers to those parts of an incident that one hub or partition has."""
+    for part, chosen in incidents.choices(incidents.open_parts(store, id), side):
+        queues.put(store, queues.MERGE, answer_to(part, chosen["system"], chosen["value"], by, reason))
+    store.node.sync()
+
+
+def merge_backlog(store: State, until: str) -> int:
+    """Return how many requests from before this unique id still wait for the node that merges."""
+    return backlog(store, queues.MERGE, until)[0]
 
 
 def request_merge(store: State, request: Row) -> None:

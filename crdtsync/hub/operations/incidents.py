@@ -2,21 +2,24 @@
 
 Its *parts* are the open conflicts with the key `incident`, about fields, counters, stock levels or whole tables.  The
 question is not stored.  Its id has the time of its latest part, so an answer decides nothing that was found later.
+It also covers the parts in a hub's partitions.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping
+from itertools import chain
 from operator import itemgetter
 
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.description import Description, describe
+from crdtsync.hub.operations.partitions import everywhere
 from crdtsync.hub.operations.previews import with_results, with_reverted_total
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.records.flow_conflicts import RESULTS_MAX, is_about_flow
 from crdtsync.hub.spec import Entity
-from crdtsync.hub.stages.merge.undated import SUM
+from crdtsync.hub.stages.merge.counter_totals import SUM
 from crdtsync.hub.store.pii import MASK
 from crdtsync.hub.store.state import OPEN_CONFLICTS, State
 
@@ -39,20 +42,14 @@ def open_parts(store: State, id: str = "") -> list[Row]:
 def choices(parts: list[Row], answer: str) -> Iterator[tuple[Row, Row]]:
     """Yield the parts that an answer decides, each with the side that it chooses there.
 
-    With a system's side, another system's table gets the hub's records.  With the hub's side, a counter gets the total
-    of the systems that were not restored, if they agree.
+    With a system's side, another system's table gets the hub's records.
     """
-    restored = {(part["entity"], part["sides"][0]["system"]) for part in parts if part["kind"] == "restore"}
     for part in parts:
         sides = {side["system"]: side for side in part["sides"]}
         if answer in sides:
             yield part, sides[answer]
         elif is_about_flow(part) and answer != SUM and "hub" in sides:
             yield part, sides["hub"]
-        elif answer == "hub" and part["policy"] == "sum":
-            intact = [side for system, side in sides.items() if (part["entity"], system) not in restored]
-            if SUM not in sides and len({side["value"] for side in intact}) == 1:
-                yield part, intact[0]
 
 
 def _joined_results(chosen: list[Row], answer: str) -> list[Row]:
@@ -85,12 +82,27 @@ def _previewed(store: State, hub: Description, part: Row, restores: list[Row]) -
     return with_results(store, hub, part)
 
 
-def question(store: State, parts: list[Row]) -> Row:
-    """Return the question that joins these parts, in the form of a stored conflict."""
-    hub = describe(store)
-    restores = [part for part in parts if part["kind"] == "restore"]
-    parts = [*(_previewed(store, hub, part, restores) for part in parts[:RESULTS_MAX]), *parts[RESULTS_MAX:]]
-    parts = [with_masked_results(part, hub.entities) for part in parts]
+def previewed_parts(store: State, id: str) -> list[Row]:
+    """Return `open_parts` as they are shown.  Only the first ones have results."""
+    if not (parts := open_parts(store, id)):
+        return []
+    hub, restores = describe(store), [part for part in parts if part["kind"] == "restore"]
+    first = [with_masked_results(_previewed(store, hub, part, restores), hub.entities) for part in parts[:RESULTS_MAX]]
+    return [*first, *(part | {"sides": [*map(_counted, part["sides"])]} for part in parts[RESULTS_MAX:])]
+
+
+def _counted(side: Row) -> Row:
+    """Return a side with the number of its results in place of them."""
+    return {"system": side["system"], "results": [], "more": len(side.get("results", [side])) + side.get("more", 0)}
+
+
+def all_parts(store: State, id: str = "") -> list[Row]:
+    """Return the previewed parts of a hub and its partitions, oldest first.  Raises if one cannot be reached."""
+    return sorted(chain.from_iterable(everywhere(store, previewed_parts, id)), key=itemgetter("time"))
+
+
+def question(parts: list[Row]) -> Row:
+    """Return the question that joins these previewed parts, in the form of a stored conflict."""
     sides, first = [], parts[0]
     for answer in dict.fromkeys(side["system"] for part in parts for side in part["sides"]):
         chosen = [side for _, side in choices(parts, answer)]

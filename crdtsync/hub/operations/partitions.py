@@ -70,6 +70,12 @@ def in_partition(store: State, number: int, operation: Callable[..., T], /, *arg
     raise failure
 
 
+def everywhere(store: State, operation: Callable[..., T], /, *arguments: Any) -> list[T]:
+    """Call `operation` with the state of a hub, and with that of each of its partitions."""
+    numbers = range(describe(store).partition_count)
+    return [operation(store, *arguments), *(in_partition(store, each, operation, *arguments) for each in numbers)]
+
+
 def call_name(bucket: str) -> str:
     return f"hub/{bucket}/operation"
 

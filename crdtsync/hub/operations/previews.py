@@ -16,7 +16,7 @@ from crdtsync.hub.spec import Sells
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.store.links.edit import moved
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import State, digest
 
 
 def with_results(store: State, hub: Description, row: Row) -> Row:
@@ -29,7 +29,7 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
         work = Work(store)
         at_stake = partial(_is_at_stake, work, hub, row)
         current = [
-            [_after_later_writes(work, hub, each) for each in side.get("results", ()) if at_stake(each)]
+            [_after_later_writes(work, hub, row, side, each) for each in side.get("results", ()) if at_stake(each)]
             for side in row["sides"]
         ]
         return row | {"sides": [side | {"results": some} for side, some in zip(row["sides"], current, strict=True)]}
@@ -94,10 +94,17 @@ def _is_at_stake(work: Work, hub: Description, question: Row, found: Row) -> boo
     return not merged.held(found["field"])
 
 
-def _after_later_writes(work: Work, hub: Description, found: Row) -> Row:
+def _after_later_writes(work: Work, hub: Description, question: Row, side: Row, found: Row) -> Row:
     """Writes go on after the comparison, and either answer keeps them: a new value, or an addition to a counter."""
     (entity, _, key), name, then = found["record"].partition(":"), found["field"], found["now"].get("hub")
-    field, values = hub.field(entity, name), work.record(entity, key).merged.values
+    field, record, restored = hub.field(entity, name), work.record(entity, key), question["sides"][0]["system"]
+    values, link = record.merged.values, _link_of(work, hub, question, record)
+    if name in link.reverted and name in link.known and name in values:  # the additions wait for the answer
+        ours, theirs = values[name], link.reverted[name]
+        value = moved(ours, link.present(name), theirs) if side["system"] == restored else ours
+        return result(found["record"], name, {restored: theirs, "hub": ours}, value)
+    if not field.pii and field.merge != "sum" and name in values and _is_only_behind(hub, question, link, name):
+        return result(found["record"], name, {restored: link.known[name], "hub": values[name]}, values[name])
     if field.pii or name not in values or result(found["record"], name, {}, values[name])["value"] == then:
         return found
 
@@ -106,6 +113,14 @@ def _after_later_writes(work: Work, hub: Description, found: Row) -> Row:
 
     now = {system: updated(value) for system, value in found["now"].items()}
     return result(found["record"], name, now, updated(found["value"]))
+
+
+def _is_only_behind(hub: Description, question: Row, link: Link, name: str) -> bool:
+    """Return whether a two-way database has the value that its log has shown last.  Following it changes nothing."""
+    is_written = any(flow.name == question["flow"] and flow.two_way for flow in hub.flows_about(question["entity"]))
+    if not is_written or link.history is not None or name not in link.known:
+        return False
+    return link.reverted_digests.get(name) in (None, digest(link.known[name]))
 
 
 def _holders(work: Work, hub: Description, record: Record, name: str) -> dict[tuple[str, str], tuple[Offer, Any]]:

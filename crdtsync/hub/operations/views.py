@@ -33,6 +33,7 @@ from crdtsync.hub.store.state import State
 
 # What only a conflict about a whole flow has.  One that an earlier release has opened lacks all but the first two.
 OF_FLOW_CONFLICTS = {"flow": "", "cause": "", "why": "", "effects": [], "always": "", "is_always": False}
+INTERNAL_KEYS = ("notified", "synced", "shares", "setbacks", "judged_until")  # of a stored conflict
 OUT_OF_REACH = (BucketNotHeld, CallFailed, DeadlineExceeded, Unreachable, NotFound)  # the last: it has never run
 
 
@@ -214,15 +215,18 @@ def stored_conflict(store: State, id: str) -> Row:
         row: Row | None = store.rows.get(prefix + id)
         if row is not None:
             return row
-    if id.startswith(incidents.PREFIX) and (parts := incidents.open_parts(store, id)):
-        return incidents.question(store, parts)
+    if id.startswith(incidents.PREFIX) and (parts := incidents.all_parts(store, id)):
+        return incidents.question(parts)
     raise NotFound(f"There is no conflict {id!r}.")
 
 
 def incident(store: State) -> Row | None:
     """Return the one question about a gap or a restore, if several open conflicts are parts of it."""
-    parts = incidents.open_parts(store)
-    return shown_conflict(incidents.question(store, parts), personal=False) if len(parts) > 1 else None
+    try:
+        parts = incidents.all_parts(store)
+    except OUT_OF_REACH:  # the status reports that partition, and the other parts can be answered one by one
+        return None
+    return shown_conflict(incidents.question(parts), personal=False) if len(parts) > 1 else None
 
 
 def conflict(store: State, id: str) -> Row:
@@ -245,7 +249,7 @@ def shown_conflict(row: Row, *, personal: bool) -> Row:
     times = {name: instant(row[name]) for name in ("time", "deadline", "closed")}
     found = row | times | {"sides": sides, "value": shown(row["value"], personal=personal)}
     found |= {name: row.get(name, empty) for name, empty in OF_FLOW_CONFLICTS.items()}
-    return {name: value for name, value in found.items() if name not in ("notified", "shares", "synced")}
+    return {name: value for name, value in found.items() if name not in INTERNAL_KEYS}
 
 
 def dead_letters(

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from crdtsync import errors
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.shares import partition_of
-from crdtsync.hub.operations import actions, remembered, status, verify, views, why
+from crdtsync.hub.operations import actions, incidents, remembered, status, verify, views, why
 from crdtsync.hub.operations.partitions import answer, call_name, in_partition
 from crdtsync.hub.records.stored import has_values
 from crdtsync.hub.runtime.alerts import figures
@@ -52,6 +52,9 @@ OPERATIONS: dict[str, Callable[..., object]] = {
         actions.forget,
         actions.resolve,
         actions.request_merge,
+        actions.answer_parts,
+        actions.merge_backlog,
+        incidents.previewed_parts,
         views.conflict,
         views.questions,
         has_record,

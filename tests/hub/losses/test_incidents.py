@@ -131,7 +131,8 @@ def test_a_question_about_a_decimal_counter_can_be_listed_as_json(site):
     execute(erp, "UPDATE items SET price = price - 0.25 WHERE id = '1'")
     site.until(lambda: len(site.conflicts()) == 2)
     (counter,) = (each for each in json.loads(json.dumps(site.conflicts())) if each["field"])
-    assert {side["system"]: Decimal(side["value"]) for side in counter["sides"]} == {"erp": 9.75, "branch": 6.75}
+    totals = {side["system"]: Decimal(side["value"]) for side in counter["sides"]}
+    assert totals == {"erp": 9.75, "branch": 6.75, "hub": 6.75}
 
 
 @pytest.mark.long

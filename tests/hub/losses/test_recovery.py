@@ -8,6 +8,7 @@ from crdtsync.hub.operations import Rejected, actions, views
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, NEVER, Edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
+from crdtsync.hub.store.logs.change_log import ChangeLog
 from tests.hub.losses.site import execute, flow, rows
 from tests.lengths import first_few
 
@@ -155,12 +156,12 @@ def test_sales_that_repeat_the_totals_of_a_restored_database_are_asked_about(sit
     site.until(lambda: "quantity" in [each["field"] for each in site.conflicts()])
     site.wait(1)
     (conflict,) = (each for each in site.conflicts() if each["field"])
-    assert {side["system"]: side["value"] for side in conflict["sides"]} == {"erp": 98, "branch": 96}
+    assert {side["system"]: side["value"] for side in conflict["sides"]} == {"erp": 98, "branch": 96, "hub": 96}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("lost", "side", "quantity"), [(30, "hub", 69), (30, "erp", 99), (1, "hub", 98)])
-def test_an_increment_of_a_reverted_counter_does_not_hide_the_restore(site, pair, lost, side, quantity):
+def test_an_increment_of_a_reverted_counter_waits_for_the_answer(site, pair, lost, side, quantity):
     erp, branch = pair
     backup = erp.back_up()
     sell(erp, lost)
@@ -168,10 +169,69 @@ def test_an_increment_of_a_reverted_counter_does_not_hide_the_restore(site, pair
     erp.restore(backup)
     site.question()
     sell(branch, 1)
-    site.until(lambda: rows(erp)[0][2] == 99)
-    site.wait(2)
+    site.wait(3)
+    assert (rows(erp)[0][2], totals(site)[side]) == (100, quantity)
     site.answer(side)
     until_quantity(site, pair, quantity)
+
+
+def answer_all(site, side):
+    """Answer the one question, and return the quantity that it has shown."""
+    question = views.incident(site.store) or site.question()
+    actions.resolve(site.store, question["id"], side=side, by="test", reason="Checked.")
+    return previews(question)[side]["items:1", "quantity"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("restored", [1, 2])
+@pytest.mark.parametrize(("side", "lost"), [("hub", 0), ("erp", 30)])
+def test_one_answer_keeps_the_sales_of_both_sites_after_each_restore(site, pair, restored, side, lost):
+    quantity = 100
+    for _ in range(2):
+        backups = {each: each.back_up() for each in pair[:restored]}
+        sell(pair[0], 30)
+        site.wait(5)
+        for database, backup in backups.items():
+            database.restore(backup)
+        site.until(lambda: len(site.conflicts()) == restored)
+        for database, units in [(pair[1], 1), (pair[0], 2), (pair[1], 4)]:
+            sell(database, units)
+            site.wait(2)
+        quantity += lost - 37
+        assert answer_all(site, side) == quantity
+        until_quantity(site, pair, quantity)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("side", "quantity"), [("hub", 50), ("erp", 80)])
+def test_sales_just_after_the_answer_open_no_second_question(site, pair, side, quantity):
+    erp, _ = pair
+    backup = erp.back_up()
+    sell(erp, 30)
+    site.wait(5)
+    erp.restore(backup)
+    site.answer(side)
+    for _ in range(20):
+        sell(erp, 1)
+        site.wait(0.05)
+    until_quantity(site, pair, quantity)
+
+
+@pytest.mark.long
+def test_a_reverted_value_waits_although_the_change_log_has_lost_it(site, pair):
+    erp, branch = pair
+    backup = erp.back_up()
+    rename(erp, "Light")
+    site.wait(5)
+    log = ChangeLog(site.store)
+    log.remove(list(log.expired(site.store.clock.time(), 0)))
+    erp.restore(backup)
+    site.question()
+    sell(erp, 1)
+    site.wait(3)
+    assert rows(branch)[0] == ("1", "Light", 99)
+    site.answer("hub")
+    site.until(lambda: rows(erp)[0] == ("1", "Light", 99) and not site.status())
 
 
 @pytest.mark.long

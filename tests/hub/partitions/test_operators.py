@@ -6,7 +6,9 @@ import pytest
 
 import crdtsync
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.operations import actions, status, verify
+from crdtsync.hub.operations import actions, status, verify, views
+from crdtsync.hub.operations.partitions import partition_state
+from crdtsync.hub.store.logs import verifications
 from tests.cli.running import call
 from tests.hub.fakes import Log
 from tests.hub.helpers import events, flow, until
@@ -60,6 +62,21 @@ def test_advice_names_the_partition(systems, hub):
     advice = [text for text in (*found["warnings"], *found["flows"][0]["degraded"]) if "conflicts show" in text]
     assert advice
     assert all("--partition 1" in text for text in advice)
+
+
+def test_one_answer_decides_a_restore_in_all_partitions(systems, hub):
+    store = copied(systems, hub, file()).pipeline.state
+    until(lambda: status.status(store)["healthy"])
+    lost = {keys_in(number)[0]: partition_state(store, number) for number in range(3)}
+    for key, partition in lost.items():
+        del systems["a"].records["items", key]
+        verifications.note_gap(partition, "a.items", "restored", "It was restored.")
+    until(lambda: status.status(store)["open_conflicts"] == 3)
+    question = views.find_conflict(store, views.incident(store)["id"])
+    shown = {each["record"]: each["value"] for each in question["sides"][0]["results"]}
+    assert shown == {f"item:{key}": "deleted" for key in lost}
+    assert actions.resolve(store, question["id"], side="a", by="test", reason="Checked.")["status"] == "resolved"
+    until(lambda: names(systems["b"]) == names(systems["a"]) and status.status(store)["state"] == "healthy")
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EXISTS, Version
+from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Snapshot, Version
 
 RECORDS_AT_ONCE = 250  # under the pipeline's lock
 
@@ -99,17 +99,26 @@ class Repairs:
                         link.doubted[EXISTS] = work.clock.time()
                         record.dirty[route.link_prefix] = route.rules
 
-    def note_reverted_counters(self, mismatches: list[Mismatch]) -> None:
-        """A log without old values could not tell the next change of such a counter from the restore's."""
+    def note_reverted(self, mismatches: list[Mismatch]) -> None:
+        """Note what these rows have.  A log without old values could not tell their next changes from the restore's."""
         route = self._side.route
-        counters = self._pipeline.layouts[route.flow.entity].counters
-        for some in chunks(mismatches if counters and route.two_way and route.exact else (), RECORDS_AT_ONCE):
+        counters = self._pipeline.layouts[route.flow.entity].counters if route.two_way else ()
+        for some in chunks(mismatches if route.exact else (), RECORDS_AT_ONCE):
             with self._pipeline.work() as work:
                 for record, row in zip(work.records(route.flow.entity, [each.key for each in some]), some, strict=True):
-                    found = {each.field: each.found for each in row.differences if each.field in counters}
-                    link = work.link(record, route.link_prefix)
-                    if link.version == row.link.version and link.reverted != found:
-                        link.reverted, record.dirty[route.link_prefix] = found, route.rules
+                    link, values = work.link(record, route.link_prefix), self._changed_values(row)
+                    totals = {name: values.pop(name) for name in counters if name in values}
+                    totals = totals if link.version == row.link.version else link.reverted
+                    digests = {name: state.digest(value) for name, value in values.items()}
+                    if (link.reverted, link.reverted_digests) != (totals, digests):
+                        link.reverted, link.reverted_digests = totals, digests
+                        record.dirty[route.link_prefix] = route.rules
+
+    def _changed_values(self, row: Mismatch) -> Snapshot:
+        """Return the stored form of the values in which a row differs from its link."""
+        link, values = row.link, row.event and self._side.values(row.event)
+        stored = self._side.route.mapper.fields.comparable(row.key, values or {}, link.known)
+        return {name: value for name, value in stored.items() if link.present(name) not in (value, UNKNOWN)}
 
     def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
         """Note that rows have the keys which the hub has given them, although no echo has said so.

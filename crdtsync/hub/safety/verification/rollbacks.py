@@ -2,7 +2,8 @@
 
 The log of such a load looks like that of a nightly reload or of a migration.  Only the rows tell them apart: a dump
 undoes every change since the moment at which it was taken.  So the change log is read backwards, one transaction at a
-time, in search of a moment after which the table has undone far more changes than it has kept.
+time, in search of a moment after which the table has undone far more changes than it has kept.  A finding only holds
+the rows for a person.  Without one, the load counts as the application's edits, as the log says.
 
 - Only the table's own earlier changes count as kept.  Another system's may have been written to it after the load,
   unless a part of the same transaction is undone.
@@ -82,7 +83,7 @@ class LoadedTable:
             self._rows[key] = {**values, EXISTS: True}
             return
         self._rows[key] = {each.field: values[each.field] for each in mismatch.differences if each.field in values}
-        # The hub goes on adding to a reverted counter, so a total that the record never had is no sign of a new row.
+        # Sales go on changing a reverted counter, so a total that the record never had is no sign of a new row.
         telling = {name for name in values if self._side.route.rules.policies.get(name) != "sum"}
         if not telling and self._generates_keys:
             telling = set(values)

@@ -276,7 +276,7 @@ class SourcePass(Pass):
             self.repairs.overrule(reverted)
         else:
             self._questions.hold_reverted(reverted)
-            self.repairs.note_reverted_counters(reverted)
+            self.repairs.note_reverted(reverted)
             self.tally.different += len(reverted)
         return [each for each in missed if not self._is_reverted(each)]
 

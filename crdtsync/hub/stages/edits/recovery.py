@@ -15,6 +15,7 @@ from collections.abc import Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -60,6 +61,7 @@ class Recovery:
         self._hidden: set[str] = set()
         self._doubted: set[str] = set()  # the fields whose first values may be from the hub
         self._unexplained: Snapshot = {}  # the counters that may hold unknown deliveries, as the gap has left them
+        self._setbacks: Snapshot = {}  # by how much a restore may have changed them
 
     def prepare(self, snapshot: Snapshot) -> Snapshot:
         """Give the link all that is no edit.  Returns the part of the snapshot that it is to observe."""
@@ -84,6 +86,7 @@ class Recovery:
                     link.written[name].stored = link.written[name].value
                     link.reverted |= {name: snapshot[name]} if self._may_be_reverted else {}
             return certain
+        self._follow_answer(names)
         before = snapshot | self._take_compared_counters(names) | counters_before(self._route, self._event)
         for name in (name for name in names if name != EXISTS):
             if self._policy(name) == "sum":
@@ -91,6 +94,19 @@ class Recovery:
             elif self._gap.has_unknown_writes or name in self._hidden:
                 self._prepare_value(name, snapshot[name])
         return snapshot
+
+    def _follow_answer(self, names: list[str]) -> None:
+        """Settle the reverted counters about which a person has decided, if this event comes before verification."""
+        link, store, flow = self._link, self._work.state, self._route.flow
+        if not (link.reverted and self._is_compared and self._may_be_reverted):
+            return
+        report = verifications.load_report(store, flow.name, self._route.fingerprint)
+        winner = report and report.question and flow_conflicts.winner_of(store, report.question.conflict)
+        for name in link.reverted.keys() & link.known.keys() & set(names) if winner else ():
+            self._take({name: link.present(name)})
+            if winner != flow.system:
+                self._take({name: link.reverted[name]})
+            self._hidden.discard(name)
 
     def _take_compared_counters(self, names: list[str]) -> Snapshot:
         """Return what the counters of a restored row have had since verification read it."""
@@ -193,6 +209,8 @@ class Recovery:
         is_in_doubt = self._may_be_copy or may_be_lost or is_unanswered or self._may_be_reverted
         if is_in_doubt and value != link.known.get(name):
             self._unexplained[name] = value
+            if self._may_be_reverted:
+                self._setbacks[name] = moved(0, link.known.get(name), value)
             if new == link.known.get(name):  # the event would cancel the hidden change, and leave no edit to mark
                 link.edits[name] = next_edit("sum", link.edits.get(name), new, value, self._arrival.time, NEVER)
                 link.known[name] = value
@@ -206,7 +224,7 @@ class Recovery:
                 self._mark_creation()
             elif name in self._unexplained:
                 share = moved(edit.value, link.known[name], self._unexplained[name])
-                link.marks[name] = Mark(Basis.FOUND, edit.time, share, self._may_be_reverted)
+                link.marks[name] = Mark(Basis.FOUND, edit.time, share, self._setbacks.get(name))
             elif self._policy(name) == "ledger":
                 link.mark(name, Basis.FOUND, None if edit.value is None else max(edit.time, self._arrival.time))
             elif not self._is_compared and self._policy(name) not in (*ACCUMULATING, "fww"):

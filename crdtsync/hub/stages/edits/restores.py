@@ -5,8 +5,9 @@ first, and then takes the rows or asks a person.
 
 A restore sets sequences back, so a new row can get the key of one that the restore has removed.
 
-An event shows the whole row, and so also the fields that the restore has reverted.  A field that goes back to a value
-which the row has had is left for verification, which asks about it.  So is all of a row that had been deleted.
+An event shows the whole row, and so also the fields that the restore has reverted.  A value is left for
+verification, which asks about it, if that has found it in the restored row, or if the change log shows that the record
+has had it before.  So is all of a row that had been deleted.
 """
 
 from __future__ import annotations
@@ -125,6 +126,8 @@ class Restores:
             return False
         if self._route.two_way and self._route.rules.policies.get(name) == "sum":
             return False  # a sale can lead to an earlier total too, so `recovery.py` marks the change instead
+        if name in link.reverted_digests and link.reverted_digests[name] == state.digest(value):
+            return True
         is_unseen = link.synced <= self._since or name in link.versions or name in link.pending
         hashed = _hash(record.key, name, value)
         return is_unseen and (hashed in self._loaded or hashed in (self._earlier or ()))

@@ -11,6 +11,7 @@ One node at a time merges, so nodes never fight over a field.
 | `creations`         | conflicts about a key that two databases have both generated        |
 | `starts`            | conflicts about a counter that had different values at the start    |
 | `undated`           | conflicts about edits whose order the hub cannot tell               |
+| `counter_totals`    | the totals that a counter may have after a gap                      |
 | `lost_updates`      | counts concurrent edits, and keeps the amounts that a number lost   |
 | `counter_questions` | asks whether such a number is a counter                             |
 | `oversold`          | conflicts about a counter's total that a database refuses           |

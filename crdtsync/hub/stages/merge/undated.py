@@ -19,22 +19,18 @@ from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
+from crdtsync.hub.stages.merge.counter_totals import DoubtedCounter
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
-from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, is_dated, moved, total
-from crdtsync.hub.store.links.link import Link, Written
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, is_dated
+from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.verifications import OpenGap
 
 UNDATED = "The hub has missed an edit or was restored, and cannot tell which of these values is the later one."
-UNCOUNTED = (
-    "This counter has moved in a gap, and the hub cannot tell which changes each system has got from the others. "
-    "Choose a system that had them all, or give the true total. A side `sum` is right if each has only its own."
-)
 UNDELETED = (
     "The record was deleted, and a gap hides whether this row is the hub's copy of it or a new one with the same key."
 )
-SUM = "sum"
 
 
 class UndatedEdits:
@@ -59,13 +55,10 @@ class UndatedEdits:
     def asks(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> bool:
         """Open or update the field's question if it needs one.  Returns whether it does."""
         if field.merge == "sum":
-            sides, reason = self._totals(record, name, candidates), UNCOUNTED
-        else:
-            rivals = self._rivals(record, name, field, candidates)
-            sides, reason = rivals and [*rivals, candidates[-1]], UNDATED
-        if sides:
-            self._ask(record, name, field, sides, reason)
-        return bool(sides)
+            return self._asks_about_counter(record, name, field, candidates)
+        if rivals := self._rivals(record, name, field, candidates):
+            self._ask(record, name, field, [*rivals, candidates[-1]], UNDATED)
+        return bool(rivals)
 
     def asks_about_row(self, record: Record, candidates: list[Candidate]) -> bool:
         """Ask about a deleted record whose row was found where the hub's insert has had no certain outcome."""
@@ -125,60 +118,40 @@ class UndatedEdits:
         is_hidden = may_be_written and any(0 < gap.state_time < candidates[-2].time for gap in self._gaps())
         return last.after if is_hidden else last.time
 
-    def _totals(self, record: Record, name: str, candidates: list[Candidate]) -> list[Candidate]:
-        """Return the totals that a counter may have, unless there is only one.  `old` has a system's own share."""
+    def _asks_about_counter(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> bool:
         links = {link: self._link(record, link) for link, route in self._routes.items() if route.two_way}
         marks = {link: each.marks[name] for link, each in links.items() if name in each.marks and name in each.edits}
-        marks = {link: mark for link, mark in marks.items() if mark.basis is Basis.FOUND}
+        if not (marks := {link: mark for link, mark in marks.items() if mark.basis is Basis.FOUND}):
+            return False
+        asked = self._conflicts.open_row(record, name) or {}
+        judged_until = asked.get("judged_until", self._judged_until(record, name))
+        if not (marks := {link: mark for link, mark in marks.items() if mark.time > judged_until}):
+            return False
+        counter = DoubtedCounter(name, self._routes, links, marks, candidates, asked)
+        if sides := counter.sides():
+            self._ask(record, name, field, sides, counter.reason)
+            record.merged.conflicts[name].since = candidates[-1].time  # an answer settles all that was found so far
+            (self._conflicts.open_row(record, name) or {}).update(counter.notes, judged_until=judged_until)
+        elif not record.merged.open_conflict(name):
+            record.merged.conflicts[name], record.merged_changed = ConflictMark("", "", candidates[-1].time), True
+        return bool(sides)
+
+    def _judged_until(self, record: Record, name: str) -> float:
+        """Return the time up to which an answer or a comparison has settled the found changes of a counter."""
         judged = record.merged.conflicts.get(name)
-        if marks and judged is not None and judged.since is not None and not judged.kind:
-            # While a hub reads again what it has forgotten, another side may still turn out to have moved.
-            starts = [gap.state_time or gap.since for gap in self._gaps() if gap.at_takeover and not judged.id]
-            marks = {link: mark for link, mark in marks.items() if mark.time > min([judged.since, *starts])}
-        if not marks:
-            return []
-        added = candidates[-1]._replace(system=SUM, link="", value=total([one.value for one in candidates]))
-        logged = {link: moved(0, mark.share, links[link].edits[name].value) for link, mark in marks.items()}
-        shares = {link: each.edits[name].value if name in each.edits else 0 for link, each in links.items()}
-        # Nothing is delivered while the question is open, so all changes since it was asked are new to the others.
-        asked = (self._conflicts.open_row(record, name) or {}).get("shares", {})
-        logged = {link: moved(0, asked[link], shares[link]) for link in asked.keys() & shares.keys()} | logged
-        sides = []
-        for link, each in links.items():
-            if name in each.known:
-                value = total([each.present(name), *(logged[other] for other in logged if other != link)])
-                sides.append(
-                    added._replace(system=self._routes[link].flow.system, link=link, value=value, old=shares[link])
-                )
-        has_gone_back = any(mark.has_gone_back for mark in marks.values())
-        is_in_doubt = not has_gone_back and any(_lacks_changes(links[link], link, name, candidates) for link in marks)
-        if is_in_doubt or any(side.value != added.value for side in sides if has_gone_back or side.link in marks):
-            return sides if has_gone_back and len(sides) > 1 else [*sides, added]
-        if not record.merged.open_conflict(name):
-            record.merged.conflicts[name], record.merged_changed = ConflictMark("", "", added.time), True
-        return []
+        if judged is None or judged.since is None or judged.kind:
+            return BLANK
+        # While a hub reads again what it has forgotten, another side may still turn out to have moved.
+        starts = [gap.state_time or gap.since for gap in self._gaps() if gap.at_takeover and not judged.id]
+        return min([judged.since, *starts])
 
     def _ask(self, record: Record, name: str, field: Field, sides: list[Candidate], reason: str) -> None:
         """Every system that has the field is a side, so that one answer can choose it for all records."""
         now: dict[str, Any] = {}
         for link, route in self._routes.items():
             if name in (each := self._link(record, link)).known:
-                value = now[route.flow.system] = each.present(name)
+                value = now[route.flow.system] = each.reverted.get(name, each.present(name))
                 if route.two_way and all(side.system != route.flow.system for side in sides):
                     sides = [Candidate(route.flow.system, link, NEVER, value, None, NEVER), *sides]
         results = [result(record.name, name, now, side.value) for side in sides]
         self._conflicts.open(record, name, field, "manual", sides, reason, results)
-        if field.merge == "sum":  # an answer settles all that was found so far
-            record.merged.conflicts[name].since = sides[-1].time
-            row = self._conflicts.open_row(record, name) or {}
-            row.setdefault("shares", {side.link: side.old for side in sides if side.link})
-
-
-def _lacks_changes(link: Link, link_name: str, name: str, candidates: list[Candidate]) -> bool:
-    """Return whether others have changed a counter since the last delivery that a system has certainly got.
-
-    Even if their changes add up to nothing, the system may have got some of them in its gap.
-    """
-    answers = (one.time for one in candidates if one.link == RESOLUTION)
-    since = max([link.written.get(name, Written()).seen, *answers])
-    return any(one.link != link_name and is_dated(one.time) and one.time > since for one in candidates)

@@ -228,10 +228,12 @@ class TwoWay:
             values |= self._mapper.select(dict.fromkeys(merged.dropped_fields))
         lacking = {name: value for name, value in values.items() if name not in levels and not link.has(name, value)}
         lacking |= {name: level for name, level in levels.items() if level is not None}
+        if link.reverted and self._has_open_question():
+            lacking = {name: value for name, value in lacking.items() if name not in link.reverted}
         return {name: value for name, value in lacking.items() if not merged.held_in(flow.link, name)}
 
     def _has_open_question(self) -> bool:
-        """About the rows that the system lacks.  An update would insert one, and so take the decision."""
+        """Return whether a person has yet to decide about the rows that the system lacks or has reverted."""
         reader = self._pipeline.routes[self._route.reading.flow.name]
         report = verifications.load_report(self._pipeline.state, reader.flow.name, reader.fingerprint)
         return report is not None and report.question is not None

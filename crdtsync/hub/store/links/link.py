@@ -41,7 +41,7 @@ from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
 TRY_AGAIN = None  # replaces a counter's total in `Link.refused`: the refusal stays reported, but any total is sent
-OPTIONAL_FIELDS = 9  # the last ones of a `Link`, which its row has only if they are used
+OPTIONAL_FIELDS = 10  # the last ones of a `Link`, which its row has only if they are used
 
 
 class Written(Struct, array_like=True, gc=False):
@@ -92,6 +92,7 @@ class Link(Struct, array_like=True):
     # RULE: a mark is about the field's edit with its time, which a later one may have replaced.
     marks: dict[str, Mark] = {}
     reverted: Snapshot = {}  # what the row has in place of the `known` counters, while a person decides about a restore
+    reverted_digests: dict[str, str] = {}  # the same for its other fields, whose values may be personal or large
 
     # -- what the system has
 
@@ -226,6 +227,7 @@ class Link(Struct, array_like=True):
         for name in () if own else self.known.keys() & self.pending_versions.keys():
             self._note_foreign_change(rules, name, self.known[name], None, version)
         self.known = {name: value for name, value in self.known.items() if name == EXISTS}
+        self.reverted, self.reverted_digests = {}, {}
         written = self.written.get(EXISTS)
         deleted_by_hub_at = written.time if own and written is not None and written.value is False else None
         self.edits = after_deletion(self.edits, deleted_by_hub_at, rules.policies)
@@ -242,6 +244,8 @@ class Link(Struct, array_like=True):
             if old == value:
                 continue
             self.known[name] = value
+            if self.reverted_digests:
+                self.reverted_digests.pop(name, None)
             if own and self.is_written_after(name, version):  # it is the echo of an earlier write
                 continue
             if own or (baseline and self._is_scanned_write(name, old, value)):
@@ -349,6 +353,7 @@ class Link(Struct, array_like=True):
         self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
         self.doubted.pop(EXISTS, None)
         self.stamped_write, self.pending_versions, self.skipped, self.reverted = None, {}, {}, {}
+        self.reverted_digests = {}
         if rules.history:
             values = {name: [value] for name, value in self.known.items()}
             self.history = History(Summary(self.version, values, dict(self.edits)))
@@ -541,6 +546,7 @@ class Link(Struct, array_like=True):
             self,
             marks={},
             reverted={},
+            reverted_digests={},
             stamped_write=None,
             pending_versions={},
             skipped={},
