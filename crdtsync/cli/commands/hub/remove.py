@@ -50,7 +50,7 @@ def remove(remote: Remote, file: Path | None, site: str | None, wait: float, yes
     The hub may be running or stopped. Without --node, it looks for the hub's directory beside FILE and in the working
     directory, and then at the default address.
 
-    Without FILE, it cleans up the database of a site that was removed.
+    Without FILE, it cleans up the database of a site, after a removal at the office.
 
     The exit code is 1 if the removal is not finished.
     """
@@ -59,16 +59,14 @@ def remove(remote: Remote, file: Path | None, site: str | None, wait: float, yes
     request = Request(**asked, insecure=bool(remote.security.get("insecure")))
     if site is not None and not request.is_whole:
         raise click.UsageError("--site cannot be combined with --table, --system or --unused.")
-    if file is None and not (remote.named and request.is_whole and site is None):
-        raise click.UsageError("Missing argument 'FILE'. Only a site that was removed needs none, but --node DIR.")
-    config = None if file is None else load_hub_file(file)
+    config = _file_of_site(remote, request, site) if file is None else load_hub_file(file)
     nodes = remote.nodes if config is None else _nodes(config, remote)
     with ExitStack() as stack:
         log = logging.getLogger("crdtsync")
         stack.callback(log.setLevel, log.level)
         log.setLevel(logging.ERROR)  # of a hub that runs in this process
         store, start_hub = _state(config, remote, nodes, stack)
-        if store is not None and (config is None or _is_removed_site(store)):
+        if store is not None and ((file is None and request.is_whole) or _is_removed_site(store)):
             return _clean_up(config, store, request, is_stopped=start_hub is not None, yes=yes)
         if store is not None and start_hub is not None:
             _refuse_stopped_member(store, nodes[0])
@@ -79,6 +77,20 @@ def remove(remote: Remote, file: Path | None, site: str | None, wait: float, yes
             return _remove_site(config, store, site, at_node, force=request.force, wait=wait, yes=yes)
         removal = Removal(config, store, request, start_hub)
         return _confirm_and_run(removal.plan(), partial(removal.carry_out, patience=wait), config.path, yes=yes)
+
+
+def _file_of_site(remote: Remote, request: Request, site: str | None) -> HubConfig | None:
+    """Return what stands for FILE at an invited site. Any other site can clean up with --url alone."""
+    from crdtsync.daemon.sites import directory
+
+    membership = directory.load(Path(remote.nodes[0]))
+    if not remote.named or site or request.tables or request.systems or (request.unused and membership is None):
+        raise click.UsageError("Missing argument 'FILE'. To clean up at a site, pass --node DIR instead.")
+    if membership is None:
+        return None
+    if not (request.urls or membership.url):
+        raise click.UsageError(f"{safe(membership.name)} stores no password. Pass the URL of its database with --url.")
+    return directory.hub_config(membership, next(iter(request.urls), ""), insecure=request.insecure)
 
 
 def _confirm_and_run(plan: Row, carry_out: Callable[[], Row], file: Path, *, yes: bool) -> int:

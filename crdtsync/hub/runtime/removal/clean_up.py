@@ -19,7 +19,7 @@ from crdtsync.hub.runtime.removal.hubs import AGAIN
 from crdtsync.hub.runtime.removal.scope import Part, Request
 from crdtsync.hub.runtime.removal.undoing import Undoing
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.inventory import removed_sites, retirement
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.objects import OBJECTS, USAGE
@@ -62,7 +62,8 @@ def clean_up(config: HubConfig, store: State, request: Request, *, is_stopped: b
 def _systems(store: State, *, force: bool, is_stopped: bool) -> list[str]:
     name, hub = store.writer, describe(store)
     systems, removed = systems_by_site(hub).get(name), removed_sites.load(store, name)
-    if not (systems := systems or (removed.systems if removed else [])):
+    is_office = removed is None and name in sites.office_nodes(store) and bool(sites.load_all(store))
+    if not (systems := systems or (removed.systems if removed else [])) or is_office:
         raise Rejected(f"The node {name} is not a site.", hint="Name the hub's file: crdtsync hub remove FILE")
     if not (force or is_removed_here(store, hub) or retirement.is_retired(store)):
         raise Rejected(

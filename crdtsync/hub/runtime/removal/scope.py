@@ -9,9 +9,12 @@ from dataclasses import dataclass
 from crdtsync.hub.config import added
 from crdtsync.hub.config.editor import FileEditor
 from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.config.reach import reaches
+from crdtsync.hub.config.sites import office
 from crdtsync.hub.kit.hub_objects import HubObject
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store import sites
 from crdtsync.hub.store.inventory import decisions, former_places, retirement
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.former_places import FormerPlace
@@ -130,7 +133,9 @@ class Scope:
         for name in systems:
             editor.remove_flows_of(name)
         additions = [each for each in additions if each.system not in systems]
-        return added.extended(editor.check(), additions, self.config.namings).flows
+        joined = [site for _, site in sorted(sites.load_all(self._store).items()) if site.state == "joined"]
+        edited = office.with_sites(editor.check(), joined, sites.office_nodes(self._store) if joined else ())
+        return added.extended(edited, additions, self.config.namings).flows
 
     def _spare_local_ids(self) -> list[str]:
         """A system without flows loses its pairs of ids, and can then never be used again under its name.
@@ -190,7 +195,7 @@ class Scope:
     def _parts(self) -> Iterator[Part]:
         request = self._request
         left = leftovers(self._store, self.kept_flows) if self._store else []
-        unused = {each.system for each in left if not each.former_address}
+        unused = {each.system for each in left if not each.former_address and self.reaches(each.system)}
         for name, usage in self.usages.items():
             kept = [flow for flow in self.kept_flows if flow.system == name]
             tables = {each.name for each in usage.tables if each.entity in self.entities}
@@ -199,8 +204,13 @@ class Scope:
             elif tables and not usage.is_removed:
                 yield Part(name, usage, kept, tables)
 
+    def reaches(self, system: str) -> bool:
+        """Return whether this command undoes the hub's objects in a system.  Another site has to do that itself."""
+        return reaches(self.config, system, None) if system in self.config.systems else not self.config.site
+
     def _former_places(self) -> list[FormerPlace]:
         request, places = self._request, former_places.load_all(self._store) if self._store else []
+        places = [each for each in places if self.reaches(each.system)]
         return [each for each in places if request.is_whole or request.unused or each.system in request.systems]
 
     def leaving(self, flows: Sequence[Flow]) -> list[Flow]:

@@ -5,16 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
+from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.removal.access import Access
 from crdtsync.hub.runtime.removal.hubs import AGAIN, Hubs, Running
-from crdtsync.hub.runtime.removal.scope import Request, Scope
+from crdtsync.hub.runtime.removal.scope import Part, Request, Scope
 from crdtsync.hub.runtime.removal.undoing import Findings, FormerUndoing, Undoing
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.inventory import retained, retirement
+from crdtsync.hub.store import sites
+from crdtsync.hub.store.inventory import removed_sites, retained, retirement
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.state import State
 
@@ -61,16 +65,32 @@ class Removal:
         self._hubs = None if store is None else Hubs(store, start_hub)
         if self._hubs is not None:
             self._hubs.require_support()
+        self._refuse_systems_of_sites()
         self._scope, self._undoings = self._work()
         self._findings: list[Findings] = []
         self._unsettled = Unsettled()  # as the plan has shown it
+
+    def _refuse_systems_of_sites(self) -> None:
+        entries = sites.load_all(self._store).values() if self._store else ()
+        nodes = {site.system: [site.name] for site in entries if site.state == "joined"}
+        nodes |= {name: self._file.systems[name].nodes for name in self._file.without_settings}
+        for name in (name for name in self._request.systems if name in nodes):
+            raise Rejected(
+                f"Only the node {' or '.join(nodes[name])} connects to {name}.",
+                hint="Take that site out with --site in place of --system.",
+            )
+
+    def _at_other_sites(self) -> list[Part]:
+        return [part for part in self._scope.parts if not self._scope.reaches(part.system)]
 
     def _work(self) -> tuple[Scope, list[Undoing]]:
         scope = Scope(self._file, self._store, self._request)
         access, leaving = Access(scope.config, self._store, self._request), scope.whole_systems
         store = self._store
         undoings: list[Undoing] = [FormerUndoing(each, store, access, leaving) for each in scope.former_places if store]
-        undoings += [Undoing(part, store, access, leaving) for part in scope.parts]
+        gone = removed_sites.systems(store) - scope.config.systems.keys() if store else set()
+        parts = (part for part in scope.parts if scope.reaches(part.system) and part.system not in gone)
+        undoings += [Undoing(part, store, access, leaving) for part in parts]
         return scope, [each for each in undoings if not each.is_done]
 
     def plan(self) -> Row:
@@ -105,6 +125,8 @@ class Removal:
         if is_complete and self._scope.edit_systems() and self._hubs is not None:
             self._hubs.reload()
         if self._store is not None:
+            for part in self._at_other_sites() if self._request.is_whole else ():
+                usages.save(self._store, part.system, replace(part.usage, is_removed=True))
             self._store.node.sync()
         return {"complete": is_complete, "undelivered": undelivered, "systems": [each.as_row() for each in findings]}
 
@@ -123,6 +145,9 @@ class Removal:
         return [flow for each in self._findings for flow in each.tableless]
 
     def _notes(self) -> Iterator[str]:
+        if others := [part.system for part in self._at_other_sites()]:
+            command = "crdtsync hub remove --node DIR" + ("" if self._request.is_whole else " --unused")
+            yield f"The hub's objects stay in {listed(others)}. Afterwards, run this at each of those sites: {command}"
         if self._store is None or self._hubs is None:
             yield "Without the hub's state, pending changes are not delivered. Make sure that no hub is running."
             return
@@ -147,7 +172,8 @@ class Removal:
                 f"rows that refer to new ones in {parent}."
             )
         for node in self._hubs.absent_nodes() if self._scope.edits_file else ():
-            yield f"The node {node} is not running. Give it the changed file, or its start puts all this back."
+            if sites.load(self._store, node) is None:  # an invited site gets the file through the store
+                yield f"The node {node} is not running. Give it the changed file, or its start puts all this back."
 
     def _deliver(self, patience: float) -> list[str]:
         """Returns what is given up."""

@@ -11,7 +11,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.hub_objects import SLOT, HubObject
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.inventory import former_places
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.objects import StoredInventory
@@ -60,6 +60,7 @@ class Leftover:
     is_known: bool = True  # false if an earlier release may have left further objects
     database: str = ""  # its name on the server, if so
     former_address: str = ""  # all this is in the database there, which the system has moved away from
+    site: str = ""  # the invited site that has the system, and that alone can remove anything there
 
     @property
     def needs_removal(self) -> bool:
@@ -70,6 +71,8 @@ class Leftover:
     def as_row(self, file: str, systems: Collection[str]) -> dict[str, Any]:
         """For the status and a plan.  `systems` are those whose settings the file has."""
         words = ["crdtsync", "hub", "remove", file, *(["--system", self.system] if self.has_left else ["--unused"])]
+        if self.site:
+            words[3:] = ["--node", "DIR", "--unused"]
         needs_url = self.type in SERVERS and (self.former_address or self.system not in systems)
         command = shlex.join(words) + (" --url URL" if needs_url else "")
         return {
@@ -103,6 +106,7 @@ class Leftover:
             yield f"To remove that, run{url}, or with --force if it no longer exists: {command}"
             return
         url = ", with the URL of its database" if command.endswith(" URL") else ""
+        url += f" at {self.site}" if self.site else ""
         yield f"{'Undo that edit, or run' if self.needs_removal else 'To confirm that, run'}{url}: {command}"
 
 
@@ -148,4 +152,7 @@ def leftover(store: State, system: str, usage: Usage, flows: Sequence[Flow]) -> 
     entities, used = {flow.entity for flow in flows}, {each.table for each in objects}
     tables = [each.name for each in gone if each.entity not in entities or each.name in used]
     tables += sorted(used - {"", *tables, *needs.tables})
-    return Leftover(system, usage.type, False, tables, objects) if tables or objects else None
+    if not (tables or objects):
+        return None
+    site = next((each.name for each in sites.load_all(store).values() if each.system == system), "")
+    return Leftover(system, usage.type, False, tables, objects, site=site)

@@ -32,6 +32,11 @@ def load(store: State, node: str) -> RemovedSite | None:
     return None if row is None else msgspec.convert(row, RemovedSite)
 
 
+def systems(store: State) -> set[str]:
+    """Return the systems of all removed sites."""
+    return {name for _, row in store.rows.items(REMOVED) for name in row["systems"]}
+
+
 def save(store: State, node: str, site: RemovedSite) -> None:
     store.rows.put(REMOVED + node, msgspec.to_builtins(site))
     store.node.sync()

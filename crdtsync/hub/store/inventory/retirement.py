@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.inventory import former_places, removed_sites, usage
 from crdtsync.hub.store.state import State
 
@@ -23,6 +23,8 @@ def retire(store: State) -> None:
 
 def explanation(store: State) -> str:
     """For the status and for a start that is refused."""
+    if sites.load(store, store.writer) is not None:
+        return f"The hub was removed at the office. {removed_sites.CLEAN_UP}"
     waiting = [name for name, each in usage.load_all(store).items() if not each.is_removed]
     waiting += [each.label for each in former_places.load_all(store) if not each.usage.is_removed]
     if waiting:
