@@ -51,6 +51,9 @@ def clean_up(config: HubConfig, store: State, request: Request, *, is_stopped: b
         copy = State(node, store.name)
         for item in (item for prefix in COPIED for item in store.bucket.items(prefix)):
             copy.rows.put_packed({item.key: item.value})
+        removed = removed_sites.load(store, store.writer)
+        for name, identity in removed.identities.items() if removed else ():
+            copy.rows.put(state.IDENTITIES + name, identity)
         access = Access(config, copy, request)
         parts = (Part(name, usage, [], None) for name in systems if (usage := usages.load(copy, name)))
         undoings = [Undoing(part, copy, access, systems) for part in parts]

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
+from crdtsync.hub.connectors.numbering import pair_table_name
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
@@ -30,6 +31,7 @@ from crdtsync.hub.store import sites as registry
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import removed_sites, retained
 from crdtsync.hub.store.inventory import usage as usages
+from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.inventory.removed_sites import RemovedSite
 from crdtsync.hub.store.state import State
 
@@ -45,8 +47,8 @@ class SiteRemoval:
         self._hubs, hub = Hubs(store, None), describe(store)
         sites, earlier = systems_by_site(hub), removed_sites.load(store, name)
         written = removed_sites.systems_of(file, name)
-        self._earlier = earlier.systems if earlier else []
-        self._systems = list(dict.fromkeys([*self._earlier, *sites.get(name, ()), *written]))
+        self._earlier = earlier or RemovedSite([])
+        self._systems = list(dict.fromkeys([*self._earlier.systems, *sites.get(name, ()), *written]))
         if not (self._systems or registry.load(store, name)):
             raise NotFound(f"The hub has no site {name!r}.", hint=f"It has: {listed(list(sites)) or 'none'}.")
         if name == store.writer:
@@ -63,7 +65,7 @@ class SiteRemoval:
     def _site_in(self, found: Row) -> Row | None:
         """Return the site's row of a status, unless it has never run or an earlier attempt has stopped it."""
         rows = (row for row in found["sites"] if row["name"] == self._name and row["last_contact"])
-        return next(rows, None) if self._systems != self._earlier else None
+        return next(rows, None) if self._systems != self._earlier.systems else None
 
     def plan(self) -> Iterator[str]:
         """Yield sentences that say what happens, and what may be lost.  It changes nothing."""
@@ -91,6 +93,7 @@ class SiteRemoval:
         if self._systems and (own := self._own_systems()):
             self._hubs.deliver_between(own, patience)  # what is stuck there stays in the hub, and is not given up
         self._drop_systems()
+        self._forget_systems()
         remarks = [f"Not delivered: {text}" for text in undelivered]
         if not is_revoked:
             remarks.append(
@@ -125,7 +128,8 @@ class SiteRemoval:
         if (entry := registry.load(store, self._name)) is not None:  # or its token could fetch a later certificate
             registry.save(store, replace(entry, invitation="", expires=0))
         if self._systems:
-            removed_sites.save(store, self._name, RemovedSite(self._systems))
+            known = {name: row for name in self._systems if (row := store.rows.get(state.IDENTITIES + name))}
+            removed_sites.save(store, self._name, RemovedSite(self._systems, self._earlier.identities | known))
 
         def has_stopped() -> bool:
             beat = heartbeats(store).get(self._name)
@@ -151,8 +155,14 @@ class SiteRemoval:
         if systems := remaining():
             text = f"{self._name} has left the cluster, but the hub still has {listed(systems)}."
             raise Rejected(text, hint=f"`crdtsync hub status` says whether it has refused its file. {AGAIN}")
+
+    def _forget_systems(self) -> None:
+        """Their databases may come back under other names."""
+        store = self._store
         for name in self._systems:
             if (usage := usages.load(store, name)) is not None:
-                usages.save(store, name, replace(usage, is_removed=True))
+                had_ids = any(each.name == pair_table_name(name) for each in StoredInventory(store, name).objects())
+                usages.save(store, name, replace(usage, is_removed=True, has_lost_ids=had_ids))
+            store.rows.delete(state.IDENTITIES + name)
             retained.save(store, name, [])
         store.node.sync()

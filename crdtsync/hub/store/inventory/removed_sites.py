@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
+from typing import Any
 
 import msgspec
 
@@ -25,6 +26,7 @@ class RemovedSite(msgspec.Struct, frozen=True):
     """It is stored as a dict."""
 
     systems: list[str]  # those that only this node ran
+    identities: dict[str, Any] = {}  # by system, for its clean-up; the hub itself forgets them
 
 
 def load(store: State, node: str) -> RemovedSite | None:
