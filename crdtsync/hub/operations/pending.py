@@ -13,6 +13,7 @@ from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import heartbeats, runner_of, status
 from crdtsync.hub.store.first_copies import INCOMPLETE, REFUSED_KEYS
 from crdtsync.hub.store.logs import queues, runs
+from crdtsync.hub.store.logs.heartbeats import ask_for_news
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle.phases import Phase
 
@@ -103,6 +104,7 @@ class Drain:
                 continue
             if flow.name in self._done or flow.name in self._given_up:
                 continue
+            ask_for_news(self._store, flow.system, self._since or 0)
             tasks = beats.get(runner_of(beats, flow.system), {}).get("workers", {})
             if not (reason := self._reason(row, tasks)):
                 self._done.add(flow.name)

@@ -30,6 +30,7 @@ from crdtsync.hub.store.inventory.leftovers import leftovers
 from crdtsync.hub.store.logs import cursors, queues
 from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings
 from crdtsync.hub.store.logs.cursors import Lag
+from crdtsync.hub.store.logs.heartbeats import absences, silence_allowed
 from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.logs.runs import RUNS
 from crdtsync.hub.store.state import Rows, State
@@ -47,12 +48,28 @@ CLOCK_SLACK = 5  # s by which the reader's clock may be ahead of a node's
 
 
 def heartbeats(store: State) -> dict[str, Row]:
-    """The last heartbeat of each node that has had a hub, with `state`: running, stopped or silent."""
+    """The last heartbeat of each node that has had a hub, with `state`: running, stopped or silent.
+
+    `contact` is the time at which that hub was last known to be alive.
+    """
     beats, now = dict(store.rows.items(state.HEARTBEATS)), store.clock.time()
-    for beat in beats.values():
-        silent = now - beat["time"] > beat["failover_after"] + CLOCK_SLACK
+    here = store.writer if any(beat.get("rests") for beat in beats.values()) else ""
+    absent = absences(beats, here, now)
+    if here in beats and _is_from_earlier_process(store, beats[here]):
+        beats[here]["rests"] = 0
+    for node, beat in beats.items():
+        silent = node in absent or now - beat["time"] > silence_allowed(beat) + CLOCK_SLACK
         beat["state"] = "stopped" if beat["stopped"] else "silent" if silent else "running"
+        is_resting = beat["state"] == "running" and beat.get("rests")
+        beat["contact"] = now if is_resting else max(beat["time"], absent.get(node, 0))
     return beats
+
+
+def _is_from_earlier_process(store: State, beat: Row) -> bool:
+    """Return whether the node has been opened since its hub wrote a heartbeat.  A client cannot tell."""
+    if store.hub_node or not hasattr(store.node, "members"):
+        return False
+    return bool(beat["time"] < store.clock.time() - store.node.status(count_lag=False)["up_seconds"])
 
 
 def runner_of(beats: dict[str, Row], role: str) -> str:

@@ -15,6 +15,7 @@ from typing import Any
 
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.heartbeats import absences
 from crdtsync.hub.store.state import State
 
 MERGE = ""  # the role of merging; the others are named like their systems
@@ -53,8 +54,9 @@ class Roles:
         """The roles that this node should hold now.  That is none unless it `is_able`."""
         now, beats = self._state.clock.monotonic(), dict(self._state.rows.items(state.HEARTBEATS))
         self.highest_token = max((beat.get("token", 0) for beat in beats.values()), default=0)
+        absent = absences(beats, self._me, self._state.clock.time())
         beats.pop(self._me, None)
-        alive = {node: beat for node, beat in beats.items() if self._alive(node, beat, now)}
+        alive = {node: beat for node, beat in beats.items() if self._alive(node, beat, now) and node not in absent}
         self.alone = not beats and set(self._nodes[MERGE]) <= {self._me}
         self.alive = alive
         if not is_able or now - self._looked_at > self._config.hub.failover_after:  # a freeze is no time of listening
@@ -94,9 +96,10 @@ class Roles:
 
     def _alive(self, node: str, beat: dict[str, Any], now: float) -> bool:
         """By this node's clock, so that the clocks of the nodes need not agree."""
+        rests: float = beat.get("rests", 0)  # such a hub has no role that it could have taken from this one
         if node not in self._heard or self._heard[node][0] != beat["time"]:
-            self._heard[node] = (beat["time"], now, node in self._heard)
-        return not beat["stopped"] and now - self._heard[node][1] < self._config.hub.failover_after
+            self._heard[node] = (beat["time"], now, node in self._heard or bool(rests))
+        return not beat["stopped"] and now - self._heard[node][1] < self._config.hub.failover_after + rests
 
     def _reachable(self) -> set[str]:
         if all(len(nodes) < 2 for role, nodes in self._nodes.items() if self._quorum[role]):

@@ -5,6 +5,7 @@ It stays connected, which keeps the system's sessions open for the tasks that co
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import closing
 
 from crdtsync.hub.connector import Unavailable
@@ -12,7 +13,8 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.sql.connector import SqlServer
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.stages.core.worker import Worker, WorkerContext
-from crdtsync.hub.tasks.activity import Poll, rest_after
+from crdtsync.hub.store.logs.heartbeats import Beats
+from crdtsync.hub.tasks.activity import Poll, Report, rest_after
 from crdtsync.hub.tasks.steps import Steps
 
 LOOK_SECONDS = 1.0  # at least between two questions
@@ -27,6 +29,28 @@ def pulse_takers(context: WorkerContext, system: str) -> list[Worker]:
         return []
     is_server = issubclass(connector_class(config.systems[system].type), SqlServer)
     return [PulseTaker(context, system).worker] if is_server else []
+
+
+class Pulses:
+    """Shares the activity of systems through the heartbeats, so that polls slow down on the other nodes too."""
+
+    def __init__(self, context: WorkerContext) -> None:
+        self._context = context
+
+    def exchange(self, held: Collection[str], alive: Beats) -> dict[str, list[int]]:
+        """Take the reports of the other hubs that are alive, and return this one's about the systems that it runs."""
+        reports = {
+            system: Report(beat["started"], *counts)
+            for beat in alive.values()
+            for system, counts in beat.get("pulses", {}).items()
+        }
+        own = {}
+        for name, system in self._context.config.systems.items():
+            activity = self._context.activity(name)
+            activity.follow(None if name in held else reports.get(name))
+            if alive and name in held and activity.is_watched and len(system.nodes) != 1:
+                own[name] = [activity.migrations, activity.changes]
+        return own
 
 
 class PulseTaker:

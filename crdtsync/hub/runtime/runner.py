@@ -21,8 +21,10 @@ from crdtsync.hub.rules.roles import MERGE, heartbeat_interval
 from crdtsync.hub.runtime import continuity, reconfiguration, upgrade
 from crdtsync.hub.runtime.alerts.gauges import DiskMeter
 from crdtsync.hub.runtime.coordination import coordination_for
+from crdtsync.hub.runtime.heartbeat_writer import HeartbeatWriter
 from crdtsync.hub.runtime.identities import expect_witnesses, follow_systems
 from crdtsync.hub.runtime.partitions import PartitionHost
+from crdtsync.hub.runtime.pulses import Pulses
 from crdtsync.hub.runtime.receivers import Receivers
 from crdtsync.hub.runtime.reloading import checks
 from crdtsync.hub.runtime.reloading.reloader import Reloader, Target
@@ -137,7 +139,8 @@ class Hub:
         self._upkeep, self._disk = Upkeep(self.pipeline), DiskMeter(self.pipeline.state)
         self._stop_confirming: Callable[[], None] = lambda: None
         self._supervisor = Worker(self.context, "roles", self._supervise)
-        self._heartbeat = heartbeats.Writer(self.pipeline.state, self.pipeline.stats)
+        self._pulses = Pulses(self.context)
+        self._heartbeat = HeartbeatWriter(self.pipeline.state, self.pipeline.stats)
         self._watching = ExitStack()
         try:
             self._watching.enter_context(closing(Changes(store, state.PAUSED, self.context.changed)))
@@ -309,7 +312,8 @@ class Hub:
         if not worker.stopping:
             self._reloader.due.clear()
             self._beat()
-            self._upkeep.sample()
+            if not self._heartbeat.is_holding_back:
+                self._upkeep.sample()
             worker.succeeded()
 
     def _await_beat(self, worker: Worker) -> Steps[None]:
@@ -418,7 +422,7 @@ class Hub:
             return
         beat = {
             "time": self.pipeline.clock.time(),
-            "seen": heartbeats.times_seen(self.pipeline.state),
+            "is_spoke": not self.node.address,
             "started": self._started,
             "stopped": self._stopped,
             "address": self.address,
@@ -437,7 +441,9 @@ class Hub:
         if self.config.partition is None:
             beat["reload"] = self._reloader.outcome.as_row()
             beat["gauges"] = self._disk.rows()
-        self._heartbeat.write(beat | self._coordination.heartbeat(), is_alone=self._coordination.roles.alone)
+            beat["pulses"] = self._pulses.exchange(self._held.keys(), self._coordination.roles.alive)
+        beat |= self._coordination.heartbeat()
+        self._heartbeat.write(beat, self.pipeline.config, is_alone=self._coordination.roles.alone)
 
     def workers(self) -> dict[str, dict[str, Any]]:
         """The state of each task on this node, by names such as `stream/erp` and `out/cache.product`."""

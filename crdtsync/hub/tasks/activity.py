@@ -4,13 +4,14 @@ The stream shows without any request that the log has moved.  One task, `runtime
 schema has changed.  Every other task keeps its own interval, but skips its requests until there is news for it.
 
 Some things show in neither, such as a server's settings.  So a poll is also due after pauses that double from the last
-change of the schema, and it is always due while nothing in this process watches the system.
+change of the schema, and it is always due while no node is known to watch the system.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from crdtsync.hub.connector import Page
 from crdtsync.hub.tasks.steps import Signal
@@ -27,6 +28,14 @@ def rest_after(spent: float, usual: float) -> float:
     return min(max(usual, REST_FACTOR * spent), SLOWDOWN_MAX * usual)
 
 
+class Report(NamedTuple):
+    """The counts of another node's `Activity`, since its hub has `started`."""
+
+    started: float
+    migrations: int
+    changes: int
+
+
 class Activity:
     """What this process knows of one system.  Its times are those of `Clock.monotonic`."""
 
@@ -37,12 +46,23 @@ class Activity:
         self.changed = Signal()
         self.has_pulse = False  # the last question about the schema was answered
         self.lacks_stream = False  # the system is read, and its stream is not running
+        self._report: Report | None = None
         self._echoed_at = -math.inf
         self._echo_due = math.inf  # when the news that waits is passed on
 
     @property
     def is_watched(self) -> bool:
-        return self.has_pulse and not self.lacks_stream
+        return self._report is not None or (self.has_pulse and not self.lacks_stream)
+
+    def follow(self, report: Report | None) -> None:
+        """Take the latest report of another node that watches the system, or None if there is no such node."""
+        before, self._report = self._report, report
+        if report is None or report == before:
+            return
+        if before is None or (before.started, before.migrations) != (report.started, report.migrations):
+            self.note_migration()
+        else:
+            self._note_change()
 
     def note_migration(self) -> None:
         """The schema has changed, or anything may have, as during an outage."""

@@ -11,6 +11,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.sagas.runs import Run
 from crdtsync.hub.stages.sagas.triggers import evaluate
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.heartbeats import ask_for_news
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
@@ -23,6 +24,7 @@ class Cancellations:
     def __init__(self, pipeline: Pipeline, saga: str) -> None:
         spec = pipeline.config.sagas[saga]
         self._rows, self._clock, self._prefix = pipeline.state.rows, pipeline.clock, state.merged_prefix(spec.entity)
+        self._store = pipeline.state
         self._fields = pipeline.mergers[spec.entity].fields
         flows = pipeline.config.flows_about(spec.entity) if spec.cancel_when else []
         systems = (flow.system for flow in flows if flow.inbound and not (flow.dry_run or flow.schedule))
@@ -57,10 +59,12 @@ class Cancellations:
     def _is_read(self, system: str, beats: list[dict[str, Any]]) -> bool:
         beat = next((each for each in beats if system in each["roles"] and not each["stopped"]), None)
         if beat is None or beat["time"] < self._unread_at[system]:
+            ask_for_news(self._store, system, self._unread_at[system])
             return False
         readers = [task for kind in ("stream", "poll") if (task := beat["workers"].get(f"{kind}/{system}"))]
         if any(task["failures"] or task["state"] == "paused" for task in readers):
             self._unread_at[system] = beat["time"]
             return False
         since = max(self._unread_at[system] - HEAD_START, beat["started"])
+        ask_for_news(self._store, system, since)
         return all(task.get("read_until", 0) >= since for task in readers)

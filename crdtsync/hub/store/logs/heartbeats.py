@@ -1,7 +1,8 @@
 """What the heartbeats say about the hubs that could take a system over.
 
 Each heartbeat repeats the times of the others that its node has.  Heartbeats are in the records' bucket, so a node that
-has one also has all that its writer had stored before.
+has one also has all that its writer had stored before.  The hub of a site `rests` between its heartbeats, and repeats
+no times; see `runtime/heartbeat_writer.py`.
 """
 
 from __future__ import annotations
@@ -9,36 +10,47 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import System
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.state import State
 
 AWAITED_SECONDS = 60  # for which a hub that has fallen silent makes the databases keep their logs
 TAKEOVER_TIMES = 4  # `failover_after`, within which a node that is cut off has given its roles up
 OLD_HUB_SECONDS = 24 * 3600  # after its last heartbeat, for which a hub of an earlier release is expected back
-IDLE_SHARE = 0.5  # of `failover_after`, after which a hub that is alone and idle repeats its heartbeat
+NEWS_WANTED = state.ROOT + "news-wanted/"  # + system: the time up to which its hub should report its reading
+
+Beat = dict[str, Any]
+Beats = dict[str, Beat]  # by node
 
 
-class Writer:
-    """Writes this node's heartbeat.  Each one costs a sync and a checkpoint, which a lone, idle hub mostly spares."""
+def silence_allowed(beat: Beat) -> float:
+    """Return the seconds after which a hub that has written no further heartbeat counts as failed."""
+    return float(beat["failover_after"] + beat.get("rests", 0))
 
-    def __init__(self, store: State, stats: Stats) -> None:
-        self._store, self._stats = store, stats
-        self._written, self._written_at = b"", -math.inf
 
-    def write(self, beat: dict[str, Any], *, is_alone: bool) -> None:
-        """`is_alone`: no other hub depends on the heartbeat."""
-        workers = {
-            name: each | {"succeeded": bool(each["succeeded"]), "read_until": 0}
-            for name, each in beat["workers"].items()
-        }
-        news = codec.pack([self._stats.updates, beat | {"time": 0, "workers": workers}])
-        is_recent = 0 <= beat["time"] - self._written_at < IDLE_SHARE * beat["failover_after"]
-        if not (is_alone and is_recent and news == self._written):
-            self._store.rows.put(state.HEARTBEATS + self._store.node.name, beat)
-            self._written, self._written_at = news, beat["time"]
+def absences(beats: Beats, here: str, now: float) -> dict[str, float]:
+    """Return the resting hubs that are out of reach, as seen from the node `here`, with the time of the last contact.
+
+    A spoke takes the office's word for the other spokes.
+    """
+    own = beats.get(here, {})
+    absent: dict[str, float] = dict(own.get("absent", {})) if not own.get("stopped") else {}
+    for beat in beats.values() if own.get("is_spoke", True) else ():
+        if beat.get("absent") and not beat["is_spoke"] and now - beat["time"] < 2 * silence_allowed(beat):
+            absent |= beat["absent"]
+    absent.pop(here, None)
+    return absent
+
+
+def ask_for_news(store: State, system: str, moment: float) -> None:
+    """Have a resting hub write heartbeats until they show that it has read a system up to a time.
+
+    Call it with each look, since the wish of another node may replace this one.
+    """
+    if store.rows.get(NEWS_WANTED + system, 0) < moment:
+        beats = store.rows.items(state.HEARTBEATS)
+        if any(beat.get("rests") and system in beat["roles"] for _, beat in beats):
+            store.rows.put(NEWS_WANTED + system, moment)
 
 
 def adopt_former_cluster(store: State) -> None:
@@ -53,11 +65,6 @@ def adopt_former_cluster(store: State) -> None:
             latest = max((beats[node] for node in former), key=lambda beat: beat["time"])
             store.rows.put(state.HEARTBEATS + store.node.name, latest | {"stopped": True, "roles": []})
         store.rows.delete_all([state.HEARTBEATS + node for node in former])
-
-
-def times_seen(store: State) -> dict[str, float]:
-    """By node, the time of its last heartbeat that has come here.  It is the `seen` of this node's heartbeat."""
-    return {node: beat["time"] for node, beat in store.rows.items(state.HEARTBEATS) if node != store.node.name}
 
 
 def standbys(store: State, system: System) -> dict[str, dict[str, Any]]:
