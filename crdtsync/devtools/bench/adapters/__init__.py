@@ -82,6 +82,7 @@ ADAPTERS = {
     "hub-ledger": ("crdtsync.devtools.bench.adapters.stock", "HubLedger"),
     "hub-shop-10x": ("crdtsync.devtools.bench.adapters.shop_copies", "HubLargeShop"),
     "hub-shop-two-way-10x": ("crdtsync.devtools.bench.adapters.shop_copies", "HubLargeShopTwoWay"),
+    "hub-shop-sites": ("crdtsync.devtools.bench.adapters.shop_sites", "ShopSites"),
     "hub-far-postgres": ("crdtsync.devtools.bench.adapters.far_sites", "FarPostgres"),
     "hub-far-mariadb": ("crdtsync.devtools.bench.adapters.far_sites", "FarMariaDB"),
     "hub-banks": ("crdtsync.devtools.bench.adapters.bank_sites", "HubBanks"),

@@ -40,11 +40,16 @@ def hub_missing() -> str:
 def written_by_init(directory: Path, source: str, target: str, *options: str) -> str:
     """Return the hub file that `crdtsync hub init` writes for the URLs of two databases."""
     path = directory / "written.toml"
-    command = ["hub", "init", str(path), "--from", source, "--to", target, *options]
+    output_of("hub", "init", str(path), "--from", source, "--to", target, *options)
+    return path.read_text()
+
+
+def output_of(*command: str) -> str:
+    """Run a command of `crdtsync`, and return what it has printed. Raises EnvironmentFault if it fails."""
     done = subprocess.run([sys.executable, "-P", "-m", "crdtsync", *command], capture_output=True, text=True)
     if done.returncode:
-        raise EnvironmentFault(f"`crdtsync hub init` failed: {done.stderr}", changed="")
-    return path.read_text()
+        raise EnvironmentFault(f"`crdtsync {' '.join(command[:2])}` failed: {done.stderr}", changed="")
+    return done.stdout
 
 
 def _caught_up(flow: dict[str, Any]) -> bool:
@@ -56,12 +61,19 @@ def _caught_up(flow: dict[str, Any]) -> bool:
 class HubProcess:
     """A node with a hub. `client` is connected to it."""
 
-    def __init__(self, directory: Path, hub_file: str, workers: int = 1) -> None:
-        (directory / "hub.toml").write_text(hub_file)
-        address = f"{LOOPBACK}:{free_port()}"
-        command = [sys.executable, "-P", "-m", "crdtsync", "start", str(directory / "node"), "--serve", address]
-        command += ["--hub", str(directory / "hub.toml"), "--workers", str(workers)]
-        command += ["--listen", f"{LOOPBACK}:0", "--admin", f"{LOOPBACK}:0", "--metrics", "", "--log-level", "warning"]
+    def __init__(self, directory: Path, hub_file: str, workers: int = 1, site: Sequence[str] = ()) -> None:
+        """`site` has the options of an office, or of a branch, whose `hub_file` is empty. One is `--admin`."""
+        node = directory / "node"
+        command = [sys.executable, "-P", "-m", "crdtsync", "start", str(node), "--metrics=", "--log-level=warning"]
+        if hub_file:
+            (directory / "hub.toml").write_text(hub_file)
+            command += ["--hub", str(directory / "hub.toml"), "--workers", str(workers)]
+        if site:  # a port for clients would need their certificates
+            address = site[site.index("--admin") + 1]
+            command += ["--serve=", *site]
+        else:
+            address = f"{LOOPBACK}:{free_port()}"
+            command += ["--serve", address, "--listen", f"{LOOPBACK}:0", "--admin", f"{LOOPBACK}:0"]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("CRDTSYNC_")}
         self.process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         try:

@@ -49,6 +49,11 @@ class ShopCopy(Adapter, Generic[Source, Target]):
     def missing(cls) -> str:
         return cls.kinds[0].missing() or cls.kinds[1].missing()
 
+    @property
+    def reader_pids(self) -> list[int]:
+        """The processes that carry the changes, of which each would have a machine of its own."""
+        return [self.reader_pid]
+
     def fill(self, rows: int) -> None:
         """Create the source's tables and rows, and do what else is not timed."""
         self.sizes = Sizes.of(rows)

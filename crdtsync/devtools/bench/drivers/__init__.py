@@ -51,6 +51,7 @@ DRIVERS = {
     "hub_shop_changes": "crdtsync.devtools.bench.drivers.hub_shop_changes",
     "hub_balances": "crdtsync.devtools.bench.drivers.hub_balances",
     "hub_busy_sites": "crdtsync.devtools.bench.drivers.hub_busy_sites",
+    "hub_sites": "crdtsync.devtools.bench.drivers.hub_sites",
     "hub_far_rentals": "crdtsync.devtools.bench.drivers.hub_far_rentals",
     "hub_far_tables": "crdtsync.devtools.bench.drivers.hub_far_tables",
     "hub_stock": "crdtsync.devtools.bench.drivers.hub_stock",

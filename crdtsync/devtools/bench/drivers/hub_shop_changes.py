@@ -17,7 +17,7 @@ from crdtsync.devtools.bench.usage import PeakMemory, cpu_seconds, suspended
 
 UNITS = {
     "rate": Unit("changes/s", True, what="from the reader's resumption until the target has the whole backlog"),
-    "reader_cpu": Unit("µs", what="CPU time of the hub or of the peer's reader, per change, until it is idle"),
+    "reader_cpu": Unit("µs", what="CPU time of the busiest hub or of the peer's reader, per change, until it is idle"),
     "server_cpu": Unit("µs", what="CPU time of both database servers per change"),
     "memory": Unit("MB", what="the peak of the reader's own memory, without mapped files"),
 }
@@ -50,7 +50,7 @@ def _time_backlog(system: ShopCopy[shop.PostgresShop, shop.Shop], numbers: range
     with suspended(system.reader_pid):
         system.source.check_out(numbers, system.sizes.products)
         written = system.source.digests()
-        reader_before, servers_before = cpu_seconds([system.reader_pid]), cpu_seconds(servers)
+        readers_before, servers_before = {pid: cpu_seconds([pid]) for pid in system.reader_pids}, cpu_seconds(servers)
         begin = time.perf_counter()
     with closing(PeakMemory(lambda: system.reader_pid)) as memory:
         _await_checkouts(system, numbers)
@@ -58,7 +58,7 @@ def _time_backlog(system: ShopCopy[shop.PostgresShop, shop.Shop], numbers: range
         system.settle()
     figures = {
         "rate": changes / seconds,
-        "reader_cpu": (cpu_seconds([system.reader_pid]) - reader_before) / changes * 1e6,
+        "reader_cpu": max(cpu_seconds([pid]) - before for pid, before in readers_before.items()) / changes * 1e6,
         "memory": memory.megabytes,
         "server_cpu": (cpu_seconds(servers) - servers_before) / changes * 1e6,
     }
