@@ -47,6 +47,7 @@ IDLE_INTERVAL = 1.0  # s after which a waiting reader moves past the changes of 
 QUIET_EVENTS = 50  # events of other keys that a listening reader scans; it skips a longer run
 IDLE_EVENTS = 5000  # events of other keys after which an idle reader commits by itself
 IDLE_SECONDS = 60.0  # s after which it commits even if there were fewer
+STAR_IDLE_SHARE = 0.125  # of feed_retention: the same where there are spokes, since each commit crosses all their lines
 SKIP_STEPS = 200  # steps without a change after which `read` returns: half a million events
 LAG_STEPS = 8  # steps of a log scan that counting one consumer's lag may take
 LAG_SECONDS = 1.0  # of processor time for all of them, after which the others' lags are estimated
@@ -357,12 +358,17 @@ class FeedReader:
                     break
             scan.advance(count)
 
+    def _idle_seconds(self) -> float:
+        engine, config = self._local.engine, self._local.config
+        is_star = config.is_spoke or (config.listen and engine is not None and engine.ctx.replica.roster().spokes)
+        return STAR_IDLE_SHARE * config.feed_retention if is_star else IDLE_SECONDS
+
     def _commit_if_idle(self) -> None:
         """Move the cursor past the changes of other keys, so that a quiet prefix neither lags nor expires."""
         now = self._local.clock.monotonic()
         if self.more and isinstance(self._scan, LogScan) and self._scan.has_ignored:
             return  # only the caller commits past ignored writes, once it has had the batch that stands for them
-        if not self._skipped or (self._skipped < IDLE_EVENTS and now < self._saved_at + IDLE_SECONDS):
+        if not self._skipped or (self._skipped < IDLE_EVENTS and now < self._saved_at + self._idle_seconds()):
             return
         with suppress(CrdtsyncError):  # the node takes no writes now: the next read tries again
             stored, bucket = self._committed(), self.options.bucket

@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing
 from msgspec.structs import replace
 
 from crdtsync import errors
+from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.operations import actions
@@ -30,7 +31,7 @@ from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
-from crdtsync.hub.store.logs import queues, verifications
+from crdtsync.hub.store.logs import heartbeats, queues, verifications
 from crdtsync.hub.store.logs.stats import CHANGES
 from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report
 from crdtsync.hub.tasks.activity import Poll
@@ -78,6 +79,7 @@ class Verifier:
         self._has_gap = False  # as of the last look
         self._epochs_due = 0.0
         self._activity = context.activity(system)
+        self._is_database = is_database(pipeline.config, system)
         self._epochs_poll = Poll([self._activity])
         self._compared_at = 0.0  # when it last looked for news of the flows that are slowed down
         self.has_flows = bool(self._schedules)
@@ -169,8 +171,9 @@ class Verifier:
                     schedule.speed_up()
 
     def _choose_pause(self, schedule: Schedule, *, is_clean: bool) -> None:
-        """A `verify_every` in the file is kept to."""
-        if is_clean and schedule.flow.verify_every is None and self._activity.is_watched:
+        """A `verify_every` in the file is kept to.  A site slows down for any database, since its reports travel."""
+        is_calm = self._activity.is_watched or (self._is_database and heartbeats.is_resting(self._store))
+        if is_clean and schedule.flow.verify_every is None and is_calm:
             schedule.slow_down(self._news_of(schedule))
         else:
             schedule.speed_up()

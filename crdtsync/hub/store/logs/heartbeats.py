@@ -28,6 +28,11 @@ def silence_allowed(beat: Beat) -> float:
     return float(beat["failover_after"] + beat.get("rests", 0))
 
 
+def is_resting(store: State) -> bool:
+    """Return whether this node's hub is a site that rests between its heartbeats."""
+    return bool(store.rows.get(state.HEARTBEATS + store.writer, {}).get("rests"))
+
+
 def absences(beats: Beats, here: str, now: float) -> dict[str, float]:
     """Return the resting hubs that are out of reach, as seen from the node `here`, with the time of the last contact.
 
