@@ -83,7 +83,7 @@ def test_only_members_that_the_office_misses_are_absent() -> None:
     cluster.run(100)
     status = first.engine.status()
     assert absent(first) == absent(office) == set(status["collection"][BUCKET]["waits_for"]) == {"b2"}
-    assert 100 <= status["members"]["b2"]["absent"] <= 111 and status["peers"]["b1"]["lag_seconds"] == 0
+    assert 100 <= status["members"]["b2"]["absent"] <= 121 and status["peers"]["b1"]["lag_seconds"] == 0
     office.kill()
     cluster.run(1)
     assert absent(first) == {"office", "b1", "b2"}
@@ -136,10 +136,10 @@ def test_a_tombstone_stays_until_the_concurrent_writes_have_come_through_the_off
 def test_a_spoke_learns_a_time_that_all_clocks_have_passed() -> None:
     cluster, _, (first, second) = star(2)
     before = cluster.wall_ms()
-    cluster.run(25)
+    cluster.run(45)
     second.kill()
     killed = cluster.wall_ms()
-    cluster.run(25)
+    cluster.run(45)
     assert 1000 * before < first.engine.gc.holders_of(BUCKET).heard_us <= 1000 * killed
 
 
@@ -151,7 +151,7 @@ def test_the_office_retires_the_ended_actors_of_spokes_and_then_rests() -> None:
         node.kill()
         node.start()
         node.add("s", "after")
-    cluster.run(90)
+    cluster.run(200)
     assert all(len(node.store.buckets.clock(BUCKET)) == 6 for node in cluster.up()), "five writers and a marker"
     cluster.sent.clear()
     cluster.run(30)
@@ -168,7 +168,7 @@ def test_an_idle_line_carries_little_however_many_spokes_there_are(spokes: int) 
     cluster.sent.clear()
     cluster.run(160)
     size = sum(len(encode(message)) for *ends, message in cluster.sent if "b0" in ends)
-    assert size * 86_400 / 160 < 2_000_000
+    assert size * 86_400 / 160 < 1_000_000
     assert office.engine.ctx.counters["links_ready"] == spokes
 
 

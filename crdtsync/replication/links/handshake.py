@@ -37,7 +37,7 @@ from crdtsync.replication.peers import Link, Peer
 KINDS = (0, 1, 2, 3)  # row kinds that this version supports
 LOCAL_SETTING = "transfer_bytes_max"  # sent along with the cluster settings, but may differ between nodes
 IDLE_SETTING = "spoke_idle_ms"  # likewise; a version that does not send it expects every heartbeat
-IDLE_BEATS = 10  # heartbeat intervals for which a spoke's link may go without a heartbeat
+IDLE_BEATS = 20  # heartbeat intervals for which a spoke's link may rest; keep-alive probes find a dead line sooner
 SIMULTANEOUS_DIAL = 2.0  # seconds; opposite links to one peer opened within this time count as a simultaneous dial
 PATIENCE = 4.0  # multiple of connect_timeout + reconnect_max within which a live incarnation would reconnect
 
