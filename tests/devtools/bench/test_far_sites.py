@@ -19,6 +19,13 @@ def test_every_target_gets_a_count(name, system, tmp_path):
     assert all(found.figures[target.figure] > 0 for target in workload.find(name).targets), found.figures
 
 
+@pytest.mark.parametrize(("name", "figure"), [("hub-sites", "p95"), ("hub-site-changes", "reader_cpu")])
+def test_a_node_at_each_site_does_the_work(name, figure, tmp_path):
+    require("hub-shop-sites")
+    found = sample(name, "hub-shop-sites", tmp_path)
+    assert found.checks and found.right and found.figures[figure] > 0, found
+
+
 def test_a_wrong_row_is_noticed(tmp_path, monkeypatch):
     require("hub-far-postgres")
     checks = FarPostgres.checks

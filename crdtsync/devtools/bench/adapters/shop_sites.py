@@ -91,6 +91,12 @@ class ShopSites(ShopCopy[PostgresShop, PostgresShop]):
     def wait_for(self, done: Callable[[], object]) -> None:
         self.hubs[-1].wait_for(done)
 
+    def await_agreement(self) -> None:
+        """Wait until all sites have the same checkouts. A status does not show those that are on a line."""
+        totals = """SELECT (SELECT sum(id) FROM orders WHERE status = 'paid'), (SELECT sum(id) FROM order_lines),
+            (SELECT sum(id) FROM customers), (SELECT sum(id * stock) FROM products)"""
+        self._poll(lambda: len({shop.query(totals)[0] for shop in self.shops}) == 1, STRUCTURE_PAUSE)
+
     def settle(self) -> None:
         """Wait until the hubs have read all that the servers have logged, and have delivered what follows from it."""
         self.hubs[0].wait_until_idle()

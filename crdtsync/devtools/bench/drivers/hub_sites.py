@@ -89,6 +89,7 @@ def _stream(system: ShopSites, numbers: Iterator[int], count: int) -> dict[str, 
         for site, number in zip(itertools.cycle(system.shops), itertools.islice(numbers, count)):
             site.check_out(range(number, number + 1), system.sizes.products)
             time.sleep(STREAM_PAUSE_SECONDS)
+        system.await_agreement()
         system.settle()
     costs = {name: (total - before[name]) / (count * shop.CHANGES) for name, total in _totals(system).items()}
     return costs | {"office_memory": at_office.megabytes, "branch_memory": at_branch.megabytes}
