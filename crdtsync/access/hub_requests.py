@@ -50,6 +50,8 @@ def _request(key: str, payload: bytes | None) -> tuple[str, str] | None:
         return "hub.reload", ""
     if (kind, name) == ("inventory", "retired"):
         return "hub.remove", ""
+    if kind == "invited" and payload and _entry(payload).get("invitation"):
+        return "hub.invite", name.removeprefix("sites/")
     if kind == "dead" and payload:
         return "hub.replay", name.removesuffix(COPY)
     if kind == "dead" and not name.endswith(COPY):

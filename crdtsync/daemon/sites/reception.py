@@ -71,6 +71,8 @@ class Reception:
         site, certificate = replace(invited, state="joined", type=request.type), ""
         shared = shared_part(self._file_with(site))
         if request.accepts:
+            if sites.load(self._store, site.name) != invited:  # the check of a large file takes seconds
+                raise InvitationRefused(f"The invitation for {site.name} has just been withdrawn or replaced.")
             certificate = site_certificate(authority, site.name, request.signing_request)
             sites.save(self._store, replace(site, certificates=(*site.certificates, certificate)[-CERTIFICATES_MAX:]))
             log.info("The site %s has accepted its invitation.", site.name, extra={"notice": True})

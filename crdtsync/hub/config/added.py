@@ -86,6 +86,7 @@ def with_additions(config: HubConfig, store: State, joining: Site | None = None)
         config = office.with_sites(config.as_loaded, joined, sites.office_nodes(store) if joined else ())
         namings = _namings(store, config.systems)
         config = extended(config, _additions_to(config, store, namings), namings)
+        office.check_size(config)
     return with_counters(_with_kept_ranges(config, store), store)
 
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.reading import Row, wait_until
 from crdtsync.hub.operations.status import heartbeats
+from crdtsync.hub.store import sites
 from crdtsync.hub.store.logs import reloads
 from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.state import State
 
 UNFINISHED = ("waiting", "reloading")
+OF_SITES = {"applied": "following", "stopped": "away", "silent": "away"}
 
 
 def reload(store: State, *, wait: float = 120) -> list[Row]:
@@ -21,6 +23,7 @@ def reload(store: State, *, wait: float = 120) -> list[Row]:
     - `started`: it has been restarted meanwhile, and has read its file then;
     - `waiting` or `reloading`: it has not finished in time, and goes on;
     - `stopped` or `silent`: it reads its file when it starts, or when the request reaches it;
+    - `following` or `away`: it is an invited site, and takes the office's file now, or when it is back;
     - `unsupported`: its release cannot reload.
 
     Raises Rejected if no hub is running.
@@ -36,6 +39,9 @@ def reload(store: State, *, wait: float = 120) -> list[Row]:
         return not any(row["state"] in UNFINISHED for row in rows)
 
     wait_until(store.clock, is_over, store.clock.monotonic() + wait)
+    invited = sites.load_all(store)
+    for row in (row for row in rows if row["node"] in invited):
+        row["state"] = OF_SITES.get(row["state"], row["state"])
     return rows
 
 

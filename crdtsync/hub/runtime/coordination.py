@@ -24,7 +24,7 @@ from crdtsync.hub.connectors.leases.settings import coordinator_for
 from crdtsync.hub.kit.terms import Term, token_after
 from crdtsync.hub.rules.roles import Roles, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Scheduler, Steps, Task
 
@@ -193,6 +193,7 @@ class ByLeases:
             for node, beat in self._store.rows.items(state.HEARTBEATS)
             if node != self._me
             and beat.get("coordination") != self._rule
+            and sites.load(self._store, node) is None  # an invited site competes for no role
             and not (beat["stopped"] and self._store.clock.time() - beat["time"] > RESTART_SECONDS)
         ]
         members = self._store.node.status(count_lag=False)["members"] if nodes else {}

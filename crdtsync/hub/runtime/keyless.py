@@ -85,7 +85,7 @@ def _keep_addresses(pipeline: Pipeline, entity: str, before: Decisions) -> None:
     for row in published["flows"]:
         if row["entity"] == entity and row["link"] in flows:
             row["key"], row["first_names"] = flows[row["link"]].key, flows[row["link"]].first_names
-    store.rows.put(state.CONFIG, published)
+    store.put_large(state.CONFIG, published)
     for link, holder in before.holders.items():
         if holder.writer or holder.copy:  # also a copy that has left the file, since it may return
             adopt_rows(store, link, flows.get(link) or next(iter(flows.values())))

@@ -156,7 +156,7 @@ def publish(pipeline: Pipeline) -> None:
     saga_changes.note_new(config, pipeline.state)
     _note_unread_flows(pipeline)
     _note_unrestricted_flows(pipeline)
-    rows.put(state.CONFIG, published | _publish_partitions(pipeline))
+    pipeline.state.put_large(state.CONFIG, published | _publish_partitions(pipeline))
     if rows.get(state.FORMAT_KEY) >= 2:
         note_starts(pipeline)
     for entity, links in pipeline.layouts.links.items():

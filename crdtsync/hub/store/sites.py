@@ -10,7 +10,6 @@ from typing import Any, Literal
 
 import msgspec
 
-from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import Addition
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
@@ -79,6 +78,4 @@ def load_file(store: State) -> SharedFile:
 
 
 def save_file(store: State, shared: SharedFile) -> None:
-    """Store it if it has changed, since that makes every site reload."""
-    if store.rows.packed("", [FILE]) != [packed := codec.pack(msgspec.to_builtins(shared))]:
-        store.rows.put_packed({FILE: packed})
+    store.put_large(FILE, msgspec.to_builtins(shared))

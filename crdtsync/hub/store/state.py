@@ -6,6 +6,7 @@ both bound to one bucket.  Queues and logs are in a bucket of their own, so that
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -26,6 +27,8 @@ FORMAT = 2  # of a new state.  A cluster stays at format 1 until all its hubs ca
 FORMAT_MAX = 4  # the highest that this version reads; see `records/shared_links.py` and `records/settled.py`
 KEY_BYTES_MAX = 180  # of a record's key, which leaves room for the longest prefix below
 ROW_BYTES_MAX = 900_000  # below the store's default limit for one value
+COMPRESSED = b"\xc1"  # begins a row that `State.put_large` has compressed.  MessagePack never uses this byte
+VALUE_HEADER_BYTES = 16  # that the store adds to a value, at most
 
 PARTITION_BUCKETS = "~partition-"  # as in membership/placement.py: a node holds these only if it names them
 
@@ -153,6 +156,10 @@ def short_digest(text: str) -> str:
     return xxhash.xxh3_64_hexdigest(text.encode())
 
 
+def _unpack(packed: bytes) -> Any:
+    return codec.unpack(zlib.decompress(packed[1:]) if packed[:1] == COMPRESSED else packed)
+
+
 class Rows:
     """Packed values in the registers of one bucket, on a node or through a client."""
 
@@ -161,7 +168,7 @@ class Rows:
 
     def get(self, key: str, default: Any = None) -> Any:
         packed = self.bucket.lwwregister(key).value
-        return default if packed is None else codec.unpack(packed)
+        return default if packed is None else _unpack(packed)
 
     def load(self, key: str, decode: Callable[[bytes], T]) -> T | None:
         """`decode` is from `codec.decoder`."""
@@ -202,7 +209,7 @@ class Rows:
     def items(self, prefix: str) -> Iterator[tuple[str, Any]]:
         """(key without the prefix, value) in key order."""
         for item in self.bucket.items(prefix):
-            yield item.key[len(prefix) :], codec.unpack(item.value)
+            yield item.key[len(prefix) :], _unpack(item.value)
 
 
 class State:
@@ -241,6 +248,17 @@ class State:
         if found is not None and found > FORMAT_MAX:
             raise ConfigError(f"The hub's state has format {found}; this version reads {FORMAT_MAX}. Upgrade crdtsync.")
         return found is not None
+
+    def put_large(self, key: str, value: Any) -> None:
+        """Store a row that grows with the number of flows, unless it is there already.  It needs a node.
+
+        The row is compressed only if the store could not take it otherwise, since releases cannot read that form.
+        """
+        packed = codec.pack(value)
+        if len(packed) + VALUE_HEADER_BYTES > self.node.config.cluster.value_bytes_max:
+            packed = COMPRESSED + zlib.compress(packed)
+        if self.rows.packed("", [key]) != [packed]:
+            self.rows.put_packed({key: packed})
 
     def is_paused(self, flow: str) -> bool:
         return self.rows.get(PAUSED + flow) is not None

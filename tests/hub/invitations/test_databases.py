@@ -1,10 +1,14 @@
 """Sites with each kind of database join a running office, and follow its migrations and reloads."""
 
 import pytest
+from pyarrow.parquet import read_table
 
+import crdtsync.hub
+from crdtsync.errors import ConfigError
+from crdtsync.hub.config.elsewhere import NOWHERE
 from tests.hub.clock import clock
 from tests.hub.helpers import until
-from tests.hub.invitations.office import STOCK, Office
+from tests.hub.invitations.office import STOCK, Office, succeed
 from tests.hub.whole_databases.databases import SQLite, has, status_of
 
 pytestmark = pytest.mark.long
@@ -70,15 +74,77 @@ def test_sites_follow_a_reload_and_never_run_the_offices_systems(office):
     has(tills[0], NAMES, [("Tea", 100)])
     export = '[systems.export]\ntype = "files"\npath = "."\n[[flows]]\nsystem = "export"\nentity = "stock"\n'
     text = office.file.read_text().replace("[hub]", "[hub]\nfailover_after = 2")
-    office.file.write_text(f'{text}fields.name = "max"\n{export}direction = "out"\nresource = "stock.ndjson"\n')
+    office.file.write_text(
+        f'{text}fields.name = "max"\n{export}direction = "out"\nresource = "exported"\nevery = 0.2\n'
+    )
     done = office.command("reload")
     assert done.code == 0 and "Warning" not in done.out, done.out
     until(lambda: all("name" in site.config.entities["stock"].fields for site in (leeds, york)))
     tills[0].run("UPDATE stock SET quantity = 77")
     has(tills[1], NAMES, [("Tea", 77)])
-    until(lambda: any('"quantity":77' in file.read_text() for file in office.folder.rglob("*.ndjson")))
+    until(lambda: any(77 in read_table(file)["quantity"].to_pylist() for file in office.folder.rglob("part*.parquet")))
     is_healthy(office)
+    york.stop()
+    until(lambda: "york is away" in office.command("reload").out)
     office.hub.stop()
     clock.sleep(3)
-    assert (leeds.roles, york.roles) == (["leeds"], ["york"])
-    assert not any(site.pipeline.layouts.standing.merging for site in (leeds, york))
+    assert leeds.roles == ["leeds"]
+    assert not leeds.pipeline.layouts.standing.merging
+
+
+def test_a_password_is_needed_for_every_start_and_never_stored(office, database):
+    till = database("postgres", "till")
+    site = office.run_site(office.invite(), url=till.url.replace("@", ":hunter%2F22@"))
+    has(till, NAMES, [("Tea", 100)])
+    assert site.config.systems["leeds"].settings.password == "hunter/22"
+    office.close()
+    assert not [file for file in office.folder.rglob("*") if file.is_file() and b"hunter" in file.read_bytes()]
+    with pytest.raises(ConfigError, match="stores no password"):
+        office.join(None, url=None)
+
+
+def test_the_key_for_personal_data_comes_from_the_sites_own_file(tmp_path):
+    own, key = tmp_path / "site.toml", f'[hub]\npii_key = "{"A" * 43}="'
+    with Office(tmp_path) as office:
+        text = office.file.read_text().replace("[hub]", key).replace("[[flows]]", "[[flows]]\npii = true")
+        office.file.write_text(text + "fields.name.pii = true")
+        token = office.start().invite()
+        with pytest.raises(ConfigError, match=r"does not share `hub\.pii_key`"):
+            office.join(token)
+        own.write_text(key)
+        office.run_site(token, hub_file=own)
+        has(SQLite(tmp_path / "leeds.db"), NAMES, [("Tea", 100)])
+        assert office.join(None)[1].hub.pii_key
+
+
+def test_the_commands_that_read_the_offices_file_know_its_sites(office):
+    office.database.run("ALTER TABLE stock ADD COLUMN sold INTEGER NOT NULL DEFAULT 0")
+    site, till = office.run_site(office.invite()), SQLite(office.folder / "leeds.db")
+    has(till, "SELECT sold FROM stock", [(0,)])
+    for command in (["init", "--counters", "stock.sold"], ["check"], ["plan"]):
+        done = office.command(*command, office.file)
+        print(done.out, done.err)
+        assert done.code == 0 and NOWHERE not in done.out + done.err
+    assert office.command("reload").code == 0
+    until(lambda: "sold" in site.config.entities["stock"].fields)
+    for each in (office.database, till):
+        each.run("UPDATE stock SET sold = sold + 1")
+    for each in (office.database, till):
+        has(each, "SELECT sold FROM stock", [(2,)])
+    print(office.command("reload").out, office.command("status").out)
+
+
+def test_init_edits_an_offices_file_as_a_two_way_one(tmp_path):
+    erp, file = SQLite(tmp_path / "erp.db"), tmp_path / "hub.toml"
+    erp.run(*STOCK, "CREATE TABLE notes (id INTEGER PRIMARY KEY, body TEXT)")
+    erp.run("CREATE TABLE tags (name TEXT PRIMARY KEY, n INTEGER)", "CREATE TABLE schema_migrations (version TEXT)")
+    succeed("hub", "init", file, "--from", erp.url, "--two-way")
+    at_once = crdtsync.hub.load(file)
+    file.unlink()
+    succeed("hub", "init", file, "--from", erp.url, "--two-way", "--tables", "stock")
+    succeed("hub", "init", file, "--tables", "notes,tags,schema_migrations")
+    assert crdtsync.hub.load(file).entities == at_once.entities
+    for direction in ("--two-way", "--one-way"):
+        succeed("hub", "init", file, "--to", f"sqlite:///{tmp_path}/copy.db", direction)
+    for config in (at_once, crdtsync.hub.load(file)):
+        assert [flow.entity for flow in config.flows_of("erp") if not flow.outbound] == ["schema_migrations"]

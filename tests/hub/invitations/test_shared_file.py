@@ -7,11 +7,16 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import added
 from crdtsync.hub.config.sites import branch
-from crdtsync.hub.config.sites.office import shared_part, with_sites
+from crdtsync.hub.config.sites.office import FLOWS_MAX, shared_part, with_sites
 from crdtsync.hub.connectors import BUILT_IN, connector_class
 from crdtsync.hub.operations.check import check
+from crdtsync.hub.operations.description import describe
+from crdtsync.hub.runtime.reconfiguration import publish
 from crdtsync.hub.spec import Addition
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store import sites
 from crdtsync.hub.store.sites import Site
+from crdtsync.hub.store.state import CONFIG, ROW_BYTES_MAX, State
 
 FILE = """
 [hub]
@@ -146,3 +151,19 @@ def test_the_node_of_a_system_needs_its_variables(virtual_cluster, hub, tmp_path
         hub(text, node=far, environment={})
     (tmp_path / "hub.toml").write_text(text)
     assert [row["level"] for row in check(tmp_path / "hub.toml", environment={}) if row["system"]] == ["warning"]
+
+
+def test_the_description_holds_the_flows_of_many_sites(monkeypatch):
+    tables = "".join(f'[entities.t{number}]\nresource = "t{number}"\n' for number in range(30))
+    own = crdtsync.hub.parse(FILE + tables, environment={"ERP_PASSWORD": "hunter22"})
+    with crdtsync.open(None) as node:
+        store = State(node)
+        for name in (f"site{number}" for number in range(35)):
+            sites.save(store, msgspec.structs.replace(LEEDS, name=name, system=name))
+        config = added.with_additions(own, store)
+        publish(Pipeline(node, config))
+        assert len(describe(store).flows) == len(config.flows) > 1100
+        assert len(store.rows.packed("", [CONFIG])[0]) / len(config.flows) * FLOWS_MAX < ROW_BYTES_MAX
+        monkeypatch.setattr("crdtsync.hub.config.sites.office.FLOWS_MAX", len(config.flows))
+        with pytest.raises(ConfigError, match="Leave tables out"):
+            added.with_additions(own, store, joining=LEEDS)

@@ -23,6 +23,8 @@ SENTENCES = {
     "reloading": "is still reloading {file}. See: crdtsync hub status",
     "stopped": "is stopped. It reads its file when it starts.",
     "silent": "is silent. It reads its file when it is back.",
+    "following": "follows the office's file.",
+    "away": "is away. It follows the office's file when it is back.",
     "unsupported": "is of a release that cannot reload. Restart that node.",
 }
 

@@ -60,6 +60,9 @@ def with_shared_part(own: HubConfig, shared: SharedFile) -> HubConfig:
     entities = ours.get("entities", {}).items()
     ours["entities"] = {entity: in_long_form(keys) for entity, keys in entities if entity in theirs["entities"]}
     document = _joined(theirs, ours)
+    fields = (field for entity in document["entities"].values() for field in entity.get("fields", {}).values())
+    if any(field.get("pii") for field in fields) and not (own.hub.pii_key or own.hub.pii_key_file):
+        raise ConfigError("The office has personal data, and does not share `hub.pii_key`.", hint=OWN_FILE, changed="")
     config = parse_with_sites(text_of(document), Sites(own, shared.sites, name, shared.is_partial))
     # RULE: a site runs its own system and no other, whatever the store says.
     for system in config.systems.values():

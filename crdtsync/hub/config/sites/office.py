@@ -22,6 +22,7 @@ from crdtsync.hub.store.state import State
 # A site's flow has these keys of the flow that reads the same table at the office.
 MIRRORED = ("entity", "except", "resource", "key", "map", "all_columns", "pii", "read_only", "write_only")
 COPYING = {"schema": "whole", "existing": "ask", "follow_renames": True, "follow_drops": True}
+FLOWS_MAX = 15_000  # they are described in one compressed row of the store
 TWO_WAY = {"direction": "both", "explicit_deletes_share": 0.5}
 
 
@@ -44,6 +45,13 @@ def with_sites(own: HubConfig, joined: Sequence[Site], nodes: Sequence[str]) -> 
     for name, system in own.systems.items():
         config.systems[name] = system if system.nodes else replace(system, nodes=list(nodes), quorum=False)
     return config
+
+
+def check_size(config: HubConfig) -> None:
+    """Raise ConfigError if the sites give a file more flows than the hub's description can hold."""
+    if config.sites is not None and len(config.flows) > FLOWS_MAX:
+        text = f"All sites would have {len(config.flows):,} tables together, and the limit is {FLOWS_MAX:,}."
+        raise ConfigError(f"{config.where()}: {text} Leave tables out, or remove a site.", changed="")
 
 
 def obstacle(config: HubConfig) -> str:
@@ -124,7 +132,10 @@ def shared_part(config: HubConfig) -> SharedFile:
     entities, flows = _shared_entities(file), _shared_flows(file, written)
     document = {
         "hub": written.get("hub", {}),
-        "systems": {name: _shared_system(system, written["systems"][name]) for name, system in file.systems.items()},
+        "systems": {
+            name: _shared_system(system, written.get("systems", {}).get(name, {}))
+            for name, system in file.systems.items()
+        },
         "entities": {
             name: in_long_form(keys) for name, keys in written.get("entities", {}).items() if name in entities
         },

@@ -63,7 +63,7 @@ def scratch_copy(originals: Sequence[State], config: HubConfig) -> Iterator[Stat
                 ledgers = {field for field, spec in entity.fields.items() if spec.merge == "ledger"}
                 _copy_maps(original, copy, name, ledgers)
         if len(originals) > 1:
-            copy.rows.put(state.CONFIG, _joined_description(originals))
+            copy.put_large(state.CONFIG, _joined_description(originals))
         yield copy
 
 

@@ -24,7 +24,7 @@ def make_one_way(toml: TomlText, layout: Layout, targets: Sequence[str]) -> None
             raise Rejected(f'{place}: Only you can tell what {odd[0].name} means one way. Give it direction = "out".')
         _turn(toml, layout, target, "both", "out", {flow.entity for flow in flows})
         has_turned |= bool(flows)
-    if has_turned and set(layout.two_way_targets) <= set(targets):
+    if has_turned and set(layout.two_way_targets) <= set(targets) and not config.hub.sites:
         fed = {flow.entity for flow in config.flows if flow.inbound and flow.system not in (layout.source, *targets)}
         plain = {name for name, flow in layout.readers.items() if not flow.transform_out}
         _turn(toml, layout, layout.source, "both", "in", plain - fed)

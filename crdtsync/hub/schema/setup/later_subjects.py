@@ -44,7 +44,7 @@ class LaterSubjects:
         databases = [name for name in layout.wildcards if is_database(config, name)]
         self.all = entities.subjects(
             [*(found[flow.resource] for flow in flows.values()), *further.values()],
-            two_way=bool(layout.two_way_targets),
+            two_way=bool(layout.two_way_targets) or config.hub.sites,
             ids=interleaving.usual_ids(config, (*databases, *layout.targets)),
         )
         self.old, names = self.all[: len(flows)], Names(NAME_LENGTH_MAX, tuple(config.entities))

@@ -36,6 +36,11 @@ class Revision:
     insecure: bool
 
     @property
+    def is_two_way(self) -> bool:
+        """Return whether another database, which may be an invited site's, changes the source's tables."""
+        return bool(self.two_way) or self.layout.config.hub.sites
+
+    @property
     def gaining(self) -> list[str]:
         """The targets that become two-way, added or turned."""
         return [name for name in self.two_way if name not in self.layout.two_way_targets]
@@ -102,10 +107,10 @@ class Revision:
         further = [*self.subjects.followed, *self.subjects.new]
         wildcard = flows.wildcard
         usual = wildcard or {"system": "", "entity": "", "direction": "", "all_columns": True, **text.READING}
-        one_way = [subject.name for subject in further if subject.is_one_way or not self.two_way]
+        one_way = [subject.name for subject in further if subject.is_one_way or not self.is_two_way]
         two_way = [subject.name for subject in further if subject.name not in one_way]
         for direction, names in (("in", one_way), ("both", two_way)):
-            is_covered = wildcard and (wildcard["direction"] == direction or not self.two_way)
+            is_covered = wildcard and (wildcard["direction"] == direction or not self.is_two_way)
             if names and not is_covered:
                 flows.add(own_flow(usual, names, {"direction": direction}))
         flows.let_in([subject.name for subject in further])
@@ -183,7 +188,7 @@ class Revision:
         further = [*subjects.followed, *subjects.new]
         parents = changed | {subject.name for subject in further}
         for subject in further:
-            subject.reports_clashes = bool(self.two_way)
+            subject.reports_clashes = self.is_two_way
         for subject in subjects.old:
             if self.gaining and can_clash(subject) and "key_clash" not in written[subject.name]:
                 toml.set(("entities", subject.name, "key_clash"), "conflict")

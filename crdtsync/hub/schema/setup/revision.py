@@ -83,7 +83,7 @@ class _Steps:
         self._named = self._named or [lookup.address_of(layout.config, name) for name in layout.targets]
         if any(each.name == layout.source for each in self._named):
             raise Rejected(f"--to names {layout.source}, which is the source. Give it the other databases.")
-        if not self._named:
+        if not (self._named or layout.config.hub.sites):
             raise Rejected(f"{editor.path} copies {layout.source} to no other database. Name one with --to.")
         self._added = [each for each in self._named if each.name not in layout.targets]
         self._passwords = {name: value for each in self._added for name, value in each.environment.items()}
@@ -197,7 +197,7 @@ class _Steps:
         subjects.drop([subject for subject in subjects.followed if subject.name not in copied])
 
         ids = self._usual_ids(revision)
-        subjects.choose_ids(is_gaining=bool(revision.gaining), is_two_way=bool(revision.two_way), usual_ids=ids)
+        subjects.choose_ids(is_gaining=bool(revision.gaining), is_two_way=revision.is_two_way, usual_ids=ids)
         whole = [target_of(each, tables[each.name], self._source, subjects.all) for each in (*addresses, *self._added)]
         if not self._needs_followed(subjects, whole):
             subjects.drop(subjects.followed)
@@ -209,7 +209,7 @@ class _Steps:
     def _usual_ids(self, revision: Revision) -> Ids:
         """Ranges and local ids are never given up for interleaved ones."""
         config, names = self._layout.config, (self._layout.source, *revision.two_way)
-        if not revision.gaining:
+        if not revision.gaining or (config.hub.sites and not has_interleaved_ids(config)):
             return interleaving.usual_ids(config, names)
         added = {each.name: each for each in self._added}
         databases = [added.get(name) or lookup.address_of(config, name) for name in names]
@@ -334,7 +334,7 @@ class _Steps:
         yield from (notes.COPY_TURNS.format(name) for name in revision.turned if name in self._filled)
         yield from notes.about_lakes(layout.config, config)
         gaining = revision.gaining
-        if revision.two_way:
+        if revision.is_two_way:
             yield from about_structures(subjects.all if gaining else subjects.new, layout.source)
         if gaining:
             yield from notes.about_locks([self._source, *(each for each in self._named if each.name in gaining)])
