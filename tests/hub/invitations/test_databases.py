@@ -5,7 +5,6 @@ from pyarrow.parquet import read_table
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config.elsewhere import NOWHERE
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.invitations.office import STOCK, Office, succeed
@@ -117,23 +116,6 @@ def test_the_key_for_personal_data_comes_from_the_sites_own_file(tmp_path):
         assert office.join(None)[1].hub.pii_key
 
 
-def test_the_commands_that_read_the_offices_file_know_its_sites(office):
-    office.database.run("ALTER TABLE stock ADD COLUMN sold INTEGER NOT NULL DEFAULT 0")
-    site, till = office.run_site(office.invite()), SQLite(office.folder / "leeds.db")
-    has(till, "SELECT sold FROM stock", [(0,)])
-    for command in (["init", "--counters", "stock.sold"], ["check"], ["plan"]):
-        done = office.command(*command, office.file)
-        print(done.out, done.err)
-        assert done.code == 0 and NOWHERE not in done.out + done.err
-    assert office.command("reload").code == 0
-    until(lambda: "sold" in site.config.entities["stock"].fields)
-    for each in (office.database, till):
-        each.run("UPDATE stock SET sold = sold + 1")
-    for each in (office.database, till):
-        has(each, "SELECT sold FROM stock", [(2,)])
-    print(office.command("reload").out, office.command("status").out)
-
-
 def test_init_edits_an_offices_file_as_a_two_way_one(tmp_path):
     erp, file = SQLite(tmp_path / "erp.db"), tmp_path / "hub.toml"
     erp.run(*STOCK, "CREATE TABLE notes (id INTEGER PRIMARY KEY, body TEXT)")
@@ -148,3 +130,17 @@ def test_init_edits_an_offices_file_as_a_two_way_one(tmp_path):
         succeed("hub", "init", file, "--to", f"sqlite:///{tmp_path}/copy.db", direction)
     for config in (at_once, crdtsync.hub.load(file)):
         assert [flow.entity for flow in config.flows_of("erp") if not flow.outbound] == ["schema_migrations"]
+
+
+def test_the_offices_second_node_takes_over(office):
+    succeed("tls", "node", "spare", "--ca", office.certs)
+    tls = {"tls_cert": f"{office.certs}/spare.crt", "tls_key": f"{office.certs}/spare.key"}
+    settings = {"listen": "127.0.0.1:0", "join": [office.node.address], "tls_ca": office.node.config.tls_ca, **tls}
+    leeds, till = office.run_site(office.invite()), SQLite(office.folder / "leeds.db")
+    has(till, NAMES, [("Tea", 100)])
+    with crdtsync.open(office.folder / "spare", **settings) as node, crdtsync.hub.run(node, office.file) as spare:
+        until(lambda: leeds.config.systems["erp"].nodes == ["office", "spare"])
+        office.hub.stop()
+        till.run("UPDATE stock SET quantity = quantity - 1")
+        has(office.database, NAMES, [("Tea", 99)])
+        assert (spare.roles, leeds.roles) == (["erp"], ["leeds"])

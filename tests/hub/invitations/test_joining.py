@@ -65,6 +65,7 @@ def test_the_office_refuses_an_expired_token_whatever_the_sites_clock_says(offic
 
 
 @pytest.mark.parametrize("server", ["other authority", "other node", "no TLS", "client port"])
+@pytest.mark.long
 def test_another_server_at_the_address(office, server):
     certs = office.certs if server == "other node" else office.folder / "others"
     name = "stranger" if server == "other node" else "office"
@@ -76,6 +77,7 @@ def test_another_server_at_the_address(office, server):
         is_refused(office, office.invite("leeds", "--address", address), "is not the office")
 
 
+@pytest.mark.long
 def test_a_wrong_database_or_a_closed_port_leaves_the_token_valid(office):
     with socket.socket() as reserved:
         reserved.bind(("127.0.0.1", 0))
@@ -98,6 +100,7 @@ def test_a_wrong_database_or_a_closed_port_leaves_the_token_valid(office):
 
 
 @pytest.mark.parametrize("step", [directory.KEY, directory.AUTHORITIES, directory.MEMBERSHIP])
+@pytest.mark.long
 def test_an_interrupted_join_can_be_repeated(office, monkeypatch, step):
     token, write = office.invite(), directory.write_atomically
 
@@ -112,6 +115,7 @@ def test_an_interrupted_join_can_be_repeated(office, monkeypatch, step):
     assert office.run_site(token).node.members()["leeds"]["state"] == "member"
 
 
+@pytest.mark.long
 def test_a_second_invitation_is_only_for_the_same_site(office):
     office.join(office.invite())
     first, token = office.site(), office.invite()
@@ -126,6 +130,7 @@ def test_a_second_invitation_is_only_for_the_same_site(office):
         office.join(None, url="mysql://till@127.0.0.1/erp")
 
 
+@pytest.mark.long
 def test_a_removed_sites_name_gets_a_new_system(office):
     office.join(office.invite())
     sites.save(office.store, replace(office.site(), state="removed"))
@@ -151,6 +156,7 @@ def test_neither_certificate_serves_a_client(office, monkeypatch):
     assert not calls
 
 
+@pytest.mark.long
 def test_invite_says_what_the_office_lacks(tmp_path, monkeypatch):
     with Office(tmp_path) as office:
         advice = office.start(has_tls=False).command("invite", "leeds").err
@@ -159,7 +165,9 @@ def test_invite_says_what_the_office_lacks(tmp_path, monkeypatch):
         monkeypatch.chdir(tmp_path)
         for command in re.findall("`crdtsync (.*?)`", advice):
             succeed(*shlex.split(command.replace("HOST", "127.0.0.1")))
-        assert "--advertise HOST:7400" in office.start().command("invite", "leeds").err
+        assert "--node DIR" in call("hub", "invite", "leeds").err
+        office.start()
+        assert "--advertise HOST:7400" in call("hub", "invite", "leeds").err
         (office.certs / "ca.key").unlink()
         for arguments, words in {
             ("leeds",): f"to {office.certs}/ca.key",
@@ -172,3 +180,11 @@ def test_invite_says_what_the_office_lacks(tmp_path, monkeypatch):
             done = office.command("invite", *arguments, "--address", office.node.address)
             assert done.code == 2 and words in done.err and not done.out
         assert not sites.load_all(office.store)
+
+
+@pytest.mark.long
+def test_the_site_gets_the_advertised_address_and_the_clusters_settings(tmp_path):
+    with Office(tmp_path) as office:
+        office.start(advertise="office.example:443", cluster={"value_bytes_max": 2_000_000})
+        assert Token.decode(office.command("invite", "leeds").out).address == "office.example:443"
+        assert office.join(office.invite())[0].config.cluster == office.node.config.cluster

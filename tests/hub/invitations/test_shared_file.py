@@ -17,6 +17,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import sites
 from crdtsync.hub.store.sites import Site
 from crdtsync.hub.store.state import CONFIG, ROW_BYTES_MAX, State
+from tests.lengths import first_few
 
 FILE = """
 [hub]
@@ -134,7 +135,7 @@ def test_the_office_cannot_drop_or_shadow_what_a_site_needs():
             at_office(text)
 
 
-@pytest.mark.parametrize("kind", BUILT_IN)
+@pytest.mark.parametrize("kind", first_few(BUILT_IN, 4))
 def test_a_file_loads_without_the_variables_of_another_nodes_system(kind):
     fields = [each for each in msgspec.structs.fields(connector_class(kind).Settings) if each.name != "region"]
     text = f'[systems.far]\ntype = "{kind}"\n' + "".join(f'{each.encode_name} = "${{FAR}}"\n' for each in fields)

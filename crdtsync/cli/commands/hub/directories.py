@@ -19,6 +19,7 @@ SERVE_PORT, HTTP_PORT = 7410, 7420
 class Advice(NamedTuple):
     directory: str
     neighbours: int = 0  # the other hubs, one of which has the usual directory and ports
+    is_office: bool = False  # its node has TLS, so commands reach it through its directory
 
     @property
     def has_node(self) -> bool:
@@ -32,7 +33,7 @@ class Advice(NamedTuple):
     @property
     def node_option(self) -> str:
         """For the commands that would otherwise reach the other hub."""
-        return f" --node {shlex.quote(self.directory)}" if self.neighbours else ""
+        return f" --node {shlex.quote(self.directory)}" if self.neighbours or self.is_office else ""
 
 
 def advice_for(file: Path, passwords: Mapping[str, str], node: Path | None, *, has_existed: bool) -> Advice:

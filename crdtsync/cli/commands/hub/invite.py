@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import datetime as dt
+import functools
 import shlex
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from crdtsync.cli.commands.hub.common import with_whole_hub
-from crdtsync.cli.options import Duration, output_option
+from crdtsync.cli.commands.start import is_running
+from crdtsync.cli.options import Duration, Function, output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.config import Config, is_loopback, split_address
 from crdtsync.errors import ConfigError
@@ -22,6 +25,21 @@ PORT_OPTIONS = "--listen 0.0.0.0:7400 --advertise HOST:7400"
 HOST = "HOST is the name or address at which the sites reach this machine."
 
 
+def at_the_office(function: Function) -> Function:
+    """Let --node default to the only office that runs in a folder here. Its client port would ask for a certificate."""
+
+    @functools.wraps(function)
+    def command(node: tuple[str, ...], **given: Any) -> Any:
+        from crdtsync.daemon.sites.directory import load
+
+        nodes = node or tuple(str(path) for path in Path().iterdir() if is_running(path) and load(path) is None)
+        if len(nodes) != 1:
+            raise click.UsageError("Name the directory of the office's running node with --node DIR.")
+        return function(node=nodes, **given)
+
+    return command
+
+
 @click.command("invite")
 @click.argument("name", metavar="NAME")
 @click.option("--where", metavar="CONDITION", help='Its database holds only these rows, such as "branch_id = 7".')
@@ -31,6 +49,7 @@ HOST = "HOST is the name or address at which the sites reach this machine."
     "--expires", type=Duration(min=1, max=30 * DAY), default=DAY, metavar="DURATION",
     help="How long the token is valid.  [default: 24h]",
 )  # fmt: skip
+@at_the_office
 @with_whole_hub
 @output_option
 def invite(

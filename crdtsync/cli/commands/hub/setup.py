@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import tomllib
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial
@@ -145,13 +146,17 @@ def _say_next_steps(file: Path, passwords: dict[str, str], advice: Advice, migra
     findings = [row for row in checked if row["level"] != "ok"]
     for line in dict.fromkeys(map(_line, findings)):
         say(line)
+    is_office = file.is_file() and bool(tomllib.loads(file.read_text("utf-8-sig")).get("hub", {}).get("sites"))
     has_errors = any(row["level"] == "error" for row in findings)
     say("Correct the errors. Then:" if has_errors else "Next:")
     for variable in passwords:
         say(f"  export {variable}=...      # the password from the URL, which is not in the file")
     if has_errors:
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
+    advice = advice._replace(is_office=is_office)
     _suggest_plan_and_start(file, advice, is_new=is_new)
+    if is_office and is_new:
+        say(f"  crdtsync hub invite NAME{advice.node_option}      # for each site. It says how to give the node TLS")
 
 
 def _suggest_plan_and_start(file: Path, advice: Advice, *, is_new: bool) -> None:
