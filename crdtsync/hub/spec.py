@@ -535,6 +535,7 @@ class Addition(Struct):
     ending: Ending | None = None  # then the entity is left out, even if the file has it
     replaces: list[str] = []  # the earlier entities of its table, which are left out too
     beside: list[str] = []  # the systems in which it first fills a table beside theirs; see `renames.name_beside`
+    awaited: list[str] = []  # those of `without` that other nodes run, and that get the table once they are ready
 
 
 class Alteration(Struct):

@@ -30,7 +30,10 @@ AREAS = {
     "hub": Area(["tests/hub"], servers="kubernetes minio mysql"),
     "connectors": Area(["tests/hub/connectors"], servers="arcadedb debezium flink minio mysql spark"),
     "databases": Area(
-        under("tests/hub", "continuity exact_schemas existing_rows ids kinds leaving triggers whole_databases"),
+        under(
+            "tests/hub",
+            "continuity exact_schemas existing_rows ids kinds leaving site_schemas triggers whole_databases",
+        ),
         servers="mysql mysql9 oscar postgis",
     ),
     "mistakes": Area(under("tests/hub", "careless gate identity kept losses mistakes plan"), servers="mysql"),

@@ -273,8 +273,6 @@ def _match(config: HubConfig, entity: Entity) -> Findings:
             yield keys, f"{name!r} is the id, which differs between the databases. Name a field such as an email."
         elif odd := [flow.name for flow in flows if not column_of(path_of(config, flow, name) or "@")]:
             yield keys, f"The flow {odd[0]} has no plain column for {name!r}. Name one in its `map`."
-    if len({frozenset(config.systems[flow.system].nodes) for flow in flows}) > 1:
-        yield keys, "`match` compares the databases directly, so give their systems the same `nodes`."
 
 
 def _flow(config: HubConfig, flow: Flow, of_its_table: list[Flow]) -> Iterator[tuple[str, str]]:

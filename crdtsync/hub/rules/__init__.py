@@ -9,6 +9,7 @@
 | `privacy`        | withholds what consent and regions forbid                               |
 | `triggers`       | finds which of an application's triggers need a guard                   |
 | `uncopied`       | names what a copy of a schema leaves out                                |
+| `presence`       | says whether another node's system is away                              |
 | `roles`          | decides which node runs each system, and which one merges               |
 | `extension`      | defines where `commerce` extends the stages                             |
 """

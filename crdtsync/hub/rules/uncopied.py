@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 
 from crdtsync.hub.config import described
 from crdtsync.hub.config.added import KnownTables
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.kit.catalogue import LARGE_OBJECTS, Catalogue, TableDefinition
 from crdtsync.hub.spec import Flow, HubConfig
@@ -79,7 +79,7 @@ def _about_extensions(config: HubConfig, connector: Connector) -> Iterator[str]:
     for model in sorted({flow.table_like for flow in flows if flow.table_like}):
         obstacles: dict[str, str] = {}
         if config.systems[model].type == connector.system.type:
-            with suppress(Unavailable), closing(new_connector(config, model)) as source:  # its own check reports that
+            with suppress(Unavailable), closing(connector_with_state(config, model, None)) as source:
                 obstacles = catalogue.obstacles_to_extensions(source.catalogue().extensions())
         if obstacles and any(catalogue.table(flow.resource) is None for flow in flows if flow.table_like == model):
             for name, advice in obstacles.items():

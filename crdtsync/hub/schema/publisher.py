@@ -18,11 +18,14 @@ from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.descriptions.facts import Facts, Index, decode, key_of
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.rules.ids.ranges.copies import copied_flows
+from crdtsync.hub.rules.ids.recorded import IdRequest, open_requests
 from crdtsync.hub.rules.migrations.holds import HOLDS, HoldReader
+from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.sequences import allot_ranges
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.feeds import Changes
+from crdtsync.hub.store.first_copies import was_ever_read
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.activity import Poll
 from crdtsync.hub.tasks.lifecycle import conditions
@@ -57,6 +60,7 @@ class Publisher:
         self._activity, self._index = context.activity(system), Index()
         self._version: object = None
         self._read_at = -math.inf
+        self._requests: dict[IdRequest, float] = {}  # with the time at which each was noticed
         self.worker = Worker(context, f"publisher/{system}", self._run, system, lane=f"care/{system}")
 
     def reason_to_wait(self) -> Reason | None:
@@ -96,8 +100,24 @@ class Publisher:
             if self._has_followers and rows_poll.take() and isinstance(connector.catalogue(), HasSequences):
                 with suppress(Busy):
                     positions.sequence_positions(is_thorough=is_due)
+            self._answer_requests(connector)
             worker.succeeded()
             yield from worker.rest(seconds=max(LOOK_SECONDS, REST_FACTOR * (clock.monotonic() - started)))
+
+    def _answer_requests(self, connector: Connector) -> None:
+        config, store, now = self._config, self._store, self._store.clock.time()
+        self._requests = {each: self._requests.get(each, now) for each in open_requests(store, self._system)}
+        if due := [each for each, since in self._requests.items() if self._has_read(each.entity, since)]:
+            from crdtsync.hub.rules.ids.tables import Tables  # only a hub with local ids loads its modules
+
+            tables = Tables(config, store, connector)
+            for request in due:
+                request.answer(store, tables.pairs(request.entity))
+
+    def _has_read(self, entity: str, moment: float) -> bool:
+        flows = [flow for flow in self._config.flows_about(entity) if flow.system == self._system and flow.inbound]
+        is_copied = flows and all(was_ever_read(self._store, flow.name) or not flow.backfill for flow in flows)
+        return bool(is_copied) and has_read_until(self.worker.context, self._system, moment)
 
     def _may_have_changed(self, connector: Connector) -> bool:
         version = connector.catalogue().schema_version()

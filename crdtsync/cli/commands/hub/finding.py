@@ -141,7 +141,7 @@ def _look_at(config: HubConfig, remote: Remote, node: str) -> _Found | None:
 
 def has_run(config: HubConfig, store: State) -> bool:
     """Return whether the state is of this file: it has stored the file's path, or a system has its mark."""
-    from crdtsync.hub.config.checks import new_connector
+    from crdtsync.hub.config.checks import connector_with_state
     from crdtsync.hub.connector import Unavailable
     from crdtsync.hub.rules.identity import checks, known
     from crdtsync.hub.store.inventory import usage
@@ -151,7 +151,7 @@ def has_run(config: HubConfig, store: State) -> bool:
     if usage.other_file(config, store):
         return False
     for name in config.systems:
-        with suppress(Unavailable), closing(new_connector(config, name)) as connector:
+        with suppress(Unavailable), closing(connector_with_state(config, name, None)) as connector:
             if (before := known.load(store, name)) and (found := checks.identify(connector)):
                 is_same_shop = connector.is_shop and store.rows.get(usage.FILE) is None and found.ids == before.ids
                 if before.counter_in(found) or is_same_shop:

@@ -15,6 +15,7 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `blocks`     | stores the pairs of neighbouring ids in one row                      |
 | `tables`     | one database's tables with local ids, and how they are set up        |
 | `existing`   | pairs the rows that a database had before the hub, table by table    |
+| `recorded`   | stands in for another node's database in that, with the records      |
 | `digests`    | which fields are compared for that, and when two values are equal    |
 | `matching`   | the rules by which two rows are the same                             |
 | `apis`       | gives an API's connector the records with which to pair its own      |

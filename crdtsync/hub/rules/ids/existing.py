@@ -25,6 +25,7 @@ from crdtsync.hub.rules.ids.doubts import Doubts
 from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.rules.ids.matching import Matching, Tally
 from crdtsync.hub.rules.ids.pairs import ROWS_AT_ONCE, Keys, Pair, Pairs
+from crdtsync.hub.rules.ids.recorded import RecordedTable
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.state import State
 
@@ -108,7 +109,7 @@ class Task:
     """One table that is to be paired."""
 
     pairs: Pairs  # its own, which are empty
-    others: list[Database]  # that have rows of its entity, the one to prefer first
+    others: list[Database | RecordedTable]  # that have rows of its entity, the one to prefer first
     only_match: bool = False  # by the entity's `match`, and by nothing else
 
 
@@ -228,7 +229,7 @@ def compare_by_key(config: HubConfig, ours: Database, theirs: Database, entity: 
 
 
 def digested(
-    database: Database, entity: str, digests: Digests, trial: Mapping[str, Pairs], *, is_ours: bool
+    database: Database | RecordedTable, entity: str, digests: Digests, trial: Mapping[str, Pairs], *, is_ours: bool
 ) -> Iterator[list[tuple[int, str, Digest]]]:
     """Pages of a table's rows, as `Matching.add` takes them.  A row without a local id gets a digest of its key."""
     table = database.table(entity).columns

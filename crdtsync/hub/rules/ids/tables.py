@@ -10,6 +10,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import cached_property
 
 from crdtsync.hub.config.ids import IdColumns, holds_rows, id_columns
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import Column, one_look
@@ -34,6 +35,7 @@ from crdtsync.hub.rules.ids.keys import Spelling
 from crdtsync.hub.rules.ids.original_ids import OriginalIds
 from crdtsync.hub.rules.ids.pairs import HAS_BLOCKS, KEPT, SET_UP, Pair, Pairs, PairTable, lost
 from crdtsync.hub.rules.ids.reading import Reader
+from crdtsync.hub.rules.ids.recorded import IdRequest, RecordedTable
 from crdtsync.hub.rules.ids.types import Types
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
@@ -181,6 +183,7 @@ class Tables:
                             shared.add([Pair(id, 0, str(id)) for id in ids])
                     self._set_up({pairs: shared.pages()})
         if not was_set_up:
+            self._withdraw_requests(flow.entity)
             self._store.rows.put(_set_up_key(table), True)
         self._pair_twins(table, pairs)
         return pairs
@@ -202,12 +205,16 @@ class Tables:
                 self._pairs[entity] = pairs  # so that reading its rows does not open it again
                 stack.callback(self._pairs.pop, entity)
                 databases = Databases(stack, self._config, self._store, self._neighbour)
-                for other in self._before_in_return(entity, databases):
-                    readers = databases.reader(self), databases.reader(other)
+                for other in (
+                    *self._recorded(entity),
+                    *map(databases.reader, self._before_in_return(entity, databases)),
+                ):
+                    readers = databases.reader(self), other
                     for page in twins.twin_rows(self._config, self._store, pairs, *readers):
                         with self._connector.transaction():
                             self.pair_table.lock()
                             pairs.add(page)
+            self._withdraw_requests(entity)
             self._store.rows.put(done, holder.resumed_at)
 
     def _before_in_return(self, entity: str, databases: Databases) -> Iterator[Tables]:
@@ -309,7 +316,7 @@ class Tables:
             return False
         if self._store.rows.get(_set_up_key(table)) or not (self._config.entities[entity].match or self._is_new(table)):
             return False
-        return bool(self._other_readers(entity))
+        return bool(self._other_readers(entity) or self._requests(entity))
 
     def _is_new(self, table: IdColumns) -> bool:
         """Whether the hub writes a table, and has taken none of its rows for records yet."""
@@ -318,13 +325,34 @@ class Tables:
         prefix = f"{state.merged_prefix(table.flow.entity)}{self._system}-"
         return table.flow.backfill or next(iter(self._store.bucket.keys(prefix)), None) is None
 
+    def _readers(self, entity: str) -> list[str]:
+        """Return the databases from which the entity is read, the first system first."""
+        config, first = self._config, self._origins(entity).first
+        names = {flow.system: None for flow in config.flows_about(entity) if flow.inbound and holds_rows(config, flow)}
+        return sorted(names, key=lambda name: name != first)
+
     def _other_readers(self, entity: str) -> list[str]:
-        """The other databases from which the entity is read, the first system first.  This node runs them too."""
-        config, nodes = self._config, set(self._config.systems[self._system].nodes)
-        flows = [flow for flow in config.flows_about(entity) if flow.inbound and holds_rows(config, flow)]
-        names = {flow.system: None for flow in flows if set(config.systems[flow.system].nodes) == nodes}
-        first = self._origins(entity).first
-        return sorted((name for name in names if name != self._system), key=lambda name: name != first)
+        """Return the others that this node reaches."""
+        others = (name for name in self._readers(entity) if name != self._system)
+        return [name for name in others if reaches(self._config, name, self._store)]
+
+    def _requests(self, entity: str) -> list[IdRequest]:
+        """Return one if another node has the first reader.  The records stand for all further ones too."""
+        far = (name for name in self._readers(entity)[:1] if not reaches(self._config, name, self._store))
+        return [IdRequest(name, self._system, entity) for name in far]
+
+    def _recorded(self, entity: str) -> list[Database | RecordedTable]:
+        return [RecordedTable(self._config, self._store, each) for each in self._requests(entity)]
+
+    def _request_ids(self) -> None:
+        """Ask for all tables at once, since each answer takes a while."""
+        for request in (each for entity in self.local for each in self._requests(entity)):
+            if not request.is_answered(self._store) and self._has_rows_to_pair(self.local[request.entity]):
+                request.send(self._store)
+
+    def _withdraw_requests(self, entity: str) -> None:
+        for request in self._requests(entity):
+            request.withdraw(self._store)
 
     def _pair_existing_rows(self, entity: str) -> None:
         """Of its table, and of all others that are due, so that a person gets all questions at once."""
@@ -333,6 +361,7 @@ class Tables:
         with _setting_up[self._system, ""], ExitStack() as stack:
             if self._has_mark(entity):  # by the task that had the lock
                 return
+            self._request_ids()
             databases, waiting = Databases(stack, self._config, self._store, self._neighbour), set[str]()
             for group in sorted(groups_of(self.local), key=needed.isdisjoint):
                 has_to_wait = any(possible_parents(self.local[each], waiting) for each in group)
@@ -374,9 +403,9 @@ class Tables:
             Doubts(self._store, task.pairs.flow).forget()
         return True
 
-    def _others(self, table: IdColumns, databases: Databases) -> list[Database]:
+    def _others(self, table: IdColumns, databases: Databases) -> list[Database | RecordedTable]:
         """Those to compare with: the first system, those before this one, and any other that is set up already."""
-        entity, found = table.flow.entity, []
+        entity, found = table.flow.entity, self._recorded(table.flow.entity)
         systems = [flow.system for flow in self._config.flows_about(entity)]
         for name in self._other_readers(entity):
             other = databases.tables(name)

@@ -16,6 +16,7 @@ from crdtsync.hub.rules.ids.digests import Digests
 from crdtsync.hub.rules.ids.existing import Database, digested
 from crdtsync.hub.rules.ids.matching import Matching
 from crdtsync.hub.rules.ids.pairs import Pair, Pairs
+from crdtsync.hub.rules.ids.recorded import RecordedTable
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.state import State
 
@@ -26,7 +27,9 @@ def is_filled_by_trigger(connector: Connector, resource: str) -> bool:
     return any((change.table, change.event) == (resource, "INSERT") for change in changes)
 
 
-def twin_rows(config: HubConfig, store: State, pairs: Pairs, ours: Database, theirs: Database) -> Iterator[list[Pair]]:
+def twin_rows(
+    config: HubConfig, store: State, pairs: Pairs, ours: Database, theirs: Database | RecordedTable
+) -> Iterator[list[Pair]]:
     """Pages of the pairs that our table lacks.  Both tables have been read when the first comes."""
     entity = pairs.flow.entity
     digests = Digests(config, ours.table(entity), theirs.table(entity))

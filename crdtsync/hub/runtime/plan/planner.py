@@ -12,6 +12,7 @@ from typing import Any
 from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.commerce import shops
 from crdtsync.hub.config.added import with_additions
+from crdtsync.hub.config.reach import elsewhere, reaches
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.sides import Target, sides_of
@@ -126,6 +127,10 @@ class Planner:
 
     def _look_at(self, name: str) -> None:
         if not self._config.flows_of(name):
+            return
+        if not reaches(self._config, name, self._store):
+            self._left_out.add(name)
+            self._outcome.note(name, f"{elsewhere(self._config, name)} Run `crdtsync hub plan` there for its part.")
             return
         connector = self._systems[name].inner
         if reason := doubt(self._store, connector) or doubt_about_name(self._config, self._store, connector):

@@ -1,11 +1,17 @@
-"""Finds the tables that the targets have or will get for new entities, or says why a target is not ready for one."""
+"""Finds the tables that the targets have or will get for new entities, or says why a target is not ready for one.
+
+A table waits for the targets that this node reaches.  It starts without any other that is not ready, which joins later.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
 
 from crdtsync.hub.config.additions import Document
 from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.descriptions.description import Description
@@ -14,7 +20,7 @@ from crdtsync.hub.schema.setup.addresses import Address
 from crdtsync.hub.schema.setup.entities import Subject
 from crdtsync.hub.schema.setup.targets import Placement, Target, target_of
 from crdtsync.hub.schema.tables.known import Known
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import Addition, HubConfig
 from crdtsync.hub.store.state import State
 
 IsQuiet = Callable[[str, Sequence[TableDefinition]], bool]  # whether a system's tables have stopped changing
@@ -35,6 +41,7 @@ class Placer:
         """The tables that are `leaving`, as (system, table), count as gone."""
         self._config, self._store, self._source = config, store, source
         self._describe, self._is_quiet, self._leaving = describe, is_quiet, leaving
+        self.late: dict[str, dict[str, str]] = {}  # by other nodes' systems and by table, why the last call left it out
 
     def place(self, subjects: list[Subject], wildcards: list[Document]) -> tuple[list[Target], dict[str, str]]:
         """The databases that the flows with "*" write to, and by table, why one of them is not ready."""
@@ -50,14 +57,27 @@ class Placer:
                 return [], {each.table.name: reason for each in subjects}
             tables = [table for table in found if (system, table.name) not in self._leaving]
             targets.append(target := target_of(self._address(system), tables, self._address(self._source), subjects))
+            found_reasons = {name: f"In {system}, {reason}." for name, reason in target.left_out.items()}
+            found_reasons |= self._unplaced(target, may_create=self._creates_tables(wildcard, tables))
+            is_reached = reaches(self._config, system, self._store)
             if any(each.exists for each in target.placements) and not self._is_quiet(system, tables):
-                return [], {
-                    each.table.name: f"It follows once the migration in {system} has ended." for each in subjects
-                }
-            reasons |= {name: f"In {system}, {reason}." for name, reason in target.left_out.items()}
-            reasons |= self._unplaced(target, may_create=self._creates_tables(wildcard, tables))
+                reason = f"It follows once the migration in {system} has ended."
+                found_reasons = {each.table.name: reason for each in subjects}
+                if is_reached:
+                    return [], found_reasons
+            if is_reached or self._leaving:  # a successor has to replace every copy
+                reasons |= found_reasons
+            else:
+                self._leave_for_later(target, subjects, found_reasons)
         list(migrations.set_apart(subjects, targets))
         return targets, reasons
+
+    def _leave_for_later(self, target: Target, subjects: list[Subject], reasons: dict[str, str]) -> None:
+        system, tables = target.address.name, [each.table for each in subjects]
+        earlier = {each.table for each in self._config.additions if system in each.awaited}
+        lacking = dict.fromkeys(earlier - {table.name for table in tables}, "")
+        self.late[system] = reasons | dependents(tables, lacking | reasons)
+        target.placements = [each for each in target.placements if each.subject.table.name not in self.late[system]]
 
     def _address(self, system: str) -> Address:
         return Address(self._config.systems[system].type, "", "", name=system)
@@ -96,3 +116,30 @@ def flow_keys(placement: Placement) -> Document:
     if all(ours == theirs for ours, theirs in placement.columns.items()):
         keys.pop("map", None)
     return keys
+
+
+def with_target(addition: Addition, system: str, placement: Placement) -> Addition:
+    """Return an addition with a target that it has awaited.  Rows that differ under one key there are a question."""
+    own = addition.flows.get(system, {}) | flow_keys(placement)
+    own |= {"resource": placement.resource} if placement.resource != addition.table else {}
+    has_shared_rows = placement.exists and addition.keys.get("ids") != "local"
+    return replace(
+        addition,
+        keys=({"ask_above": 0} if has_shared_rows else {}) | addition.keys,
+        flows=addition.flows | ({system: own} if own else {}),
+        without=[name for name in addition.without if name != system],
+        awaited=[name for name in addition.awaited if name != system],
+    )
+
+
+def dependents(tables: Sequence[TableDefinition], waiting: Mapping[str, str]) -> dict[str, str]:
+    """A table that came before its parent would have neither the foreign key nor translated ids."""
+    found: dict[str, str] = {}
+    while more := {
+        table.name: f"It refers to {key.table}, which does not follow yet."
+        for table in tables
+        for key in table.foreign_keys
+        if table.name not in waiting and table.name not in found and (key.table in waiting or key.table in found)
+    }:
+        found |= more
+    return found

@@ -27,7 +27,7 @@ from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.migrations.helper_tables import is_helper
-from crdtsync.hub.schema.new_tables.placing import IsQuiet, Placer, flow_keys
+from crdtsync.hub.schema.new_tables.placing import IsQuiet, Placer, dependents, flow_keys, with_target
 from crdtsync.hub.schema.setup import entities, interleaving, references, text
 from crdtsync.hub.schema.setup.entities import Subject
 from crdtsync.hub.schema.setup.names import NAME_LENGTH_MAX, Names
@@ -134,7 +134,7 @@ class LaterTables:
         usable, waiting = [self._catalogue.fitted(table) for table in new if table.name not in unfit], dict(held)
         placer = Placer(self._config, self._store, self._system, self._describe, is_quiet, self._replaced.copies)
         while True:
-            waiting |= _dependents(usable, waiting)
+            waiting |= dependents(usable, waiting)
             usable = [table for table in usable if table.name not in waiting]
             old, subjects = self._subjects(usable)
             targets, reasons = placer.place(subjects, self._wildcards)
@@ -148,6 +148,8 @@ class LaterTables:
                 self._compare_rows(old, subjects, targets)
             references.keep_needed([*old, *subjects])
             added = [self._addition(subject, targets) for subject in subjects]
+        for each in added:
+            each.awaited = [system for system, tables in placer.late.items() if each.table in tables]
         completions = list(self._completions(old)) if self._group.new_tables else []
         unlisted = self._mistakes(added, completions)
         changed = [*(each for each in completions if each.table not in unlisted), *added]
@@ -157,7 +159,22 @@ class LaterTables:
         ]
         warnings += [f"The hub cannot follow the new columns of {name}. {reason}" for name, reason in unlisted.items()]
         additions = self._earlier | {each.entity: each for each in changed}
+        warnings += [] if self._replaced.entities else list(self._place_awaited(additions, placer))
         return Proposal(list(additions.values()), warnings[:WARNINGS_MAX])
+
+    def _place_awaited(self, additions: dict[str, Addition], placer: Placer) -> Iterator[str]:
+        """Give the earlier additions to the targets that have become ready for them, and warn of the others."""
+        awaited = {system for each in additions.values() for system in each.awaited}
+        old = [each for each in self._subjects([])[0] if each.name in additions] if awaited else []
+        for wildcard in (each for each in self._wildcards if each["system"] in awaited):
+            system = wildcard["system"]
+            targets, reasons = placer.place(
+                [each for each in old if system in additions[each.name].awaited], [wildcard]
+            )
+            for placement in targets[0].placements if targets and not reasons else ():
+                additions[placement.subject.name] = with_target(additions[placement.subject.name], system, placement)
+            for table, reason in (reasons or placer.late.get(system, {})).items():
+                yield f"The new table {table} of {self._system} is not copied to {system} yet. {reason}"
 
     # -- entities
 
@@ -305,16 +322,3 @@ class LaterTables:
         spec = self._config.systems[self._system]
         with closing(connector_class(spec.type)(spec, flows, self._config.folder)) as connector:
             return " ".join(dict.fromkeys(problem.message for problem in connector.check() if not problem.warning))
-
-
-def _dependents(tables: Sequence[TableDefinition], waiting: Mapping[str, str]) -> dict[str, str]:
-    """A table that came before its parent would have neither the foreign key nor translated ids."""
-    found: dict[str, str] = {}
-    while more := {
-        table.name: f"It refers to {key.table}, which does not follow yet."
-        for table in tables
-        for key in table.foreign_keys
-        if table.name not in waiting and table.name not in found and (key.table in waiting or key.table in found)
-    }:
-        found |= more
-    return found

@@ -10,7 +10,8 @@ log has replaced it, as after an UPDATE that prepares the migration.  Otherwise 
 | some are outdated | delivers the rows, and converts it afterwards                       |
 | some are lost     | asks.  It then does the same, or replaces a column of another kind  |
 
-With `follow_drops`, the hub saves the column in place of asking.
+With `follow_drops`, the hub saves the column in place of asking.  The model does not wait for a site that is away, so
+only that site's own edits can count as lost there.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.alterations import PastValuesUnfit
@@ -32,7 +34,9 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.changes import holds_all_of
 from crdtsync.hub.rules.migrations.values import survives
+from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.schema.tables.copies import Copies
+from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.questions import Case
@@ -141,6 +145,9 @@ class Conversions:
             reader = pipeline.routes[change.likeness.model_flow.name]
             self._noticed[key] = pipeline.clock.time(), LogWait(pipeline, copies.worker.context.progress, [reader])
         since, wait = self._noticed[key]
+        if not reaches(pipeline.config, model := change.flow.table_like, pipeline.state):
+            is_read = has_read_until(copies.worker.context, model, since)
+            return since, is_read or is_away(pipeline.config, pipeline.state, model)
         return since, wait.reason_to_wait(since) is None
 
     def _make_way(self, copies: Copies, change: _Change, case: Case, since: float) -> None:

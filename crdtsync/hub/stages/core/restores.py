@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable
 
 from crdtsync.hub.rules.identity.witnesses import Witnesses
+from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
@@ -40,9 +41,14 @@ def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_
     if rows.get(RESTORED) is None:
         return None
     for source in _sources_of(pipeline.config, flow):
-        if rows.get(OUTDATED + source.name) is not None:
+        if rows.get(OUTDATED + source.name) is not None and not _is_merged_later(pipeline, flow, source):
             return conditions.RESTORE.about(source.name)
     return None
+
+
+def _is_merged_later(pipeline: Pipeline, flow: Flow, source: Flow) -> bool:
+    """A system that has been read again loses nothing by going on without a site that is away."""
+    return pipeline.config.two_way(flow) and is_away(pipeline.config, pipeline.state, source.system)
 
 
 def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:

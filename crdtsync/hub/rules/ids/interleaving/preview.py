@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from crdtsync.hub.config.ids import interleaved_systems, interleaves
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.sequences import Busy
 from crdtsync.hub.connectors.series import Series
@@ -28,7 +29,7 @@ class Remark(NamedTuple):
 def remarks(config: HubConfig, store: State | None, connector_of: Callable[[str], Connector]) -> Iterator[Remark]:
     """They end at a system that cannot be read, since the caller reports it anyway."""
     with suppress(Unavailable, Busy):
-        connectors = {name: connector_of(name) for name in interleaved_systems(config)}
+        connectors = {name: connector_of(name) for name in interleaved_systems(config) if reaches(config, name, store)}
         found = assess(connectors.values())
         if found.obstacle:
             text = f'{found.obstacle} Give each database a server of its own, or use ids = "local".'

@@ -1,0 +1,35 @@
+"""Says whether a system that only other nodes reach is away, so that nothing here waits for it."""
+
+from __future__ import annotations
+
+import math
+
+from crdtsync.hub.config.reach import reaches
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+FRESH_SECONDS = 1.0  # for which one look at the members serves
+SERVED = "served systems"  # in `State.shared_objects`: the time of the last look, and what it has found
+
+
+def is_away(config: HubConfig, store: State, system: str) -> bool:
+    """Return whether its node is out of contact or has stopped its hub, or its database does not answer there."""
+    if reaches(config, system, store) or not store.hub_node:
+        return False
+    shared, now = store.shared_objects.setdefault("", {}), store.clock.monotonic()
+    if now > shared.get(SERVED, (-math.inf,))[0] + FRESH_SECONDS:
+        shared[SERVED] = now, store.node.status(count_lag=False)["members"], {}
+    _, members, answers = shared[SERVED]
+    if system not in answers:
+        nodes = (node for node in config.whole.systems[system].nodes if node in members)
+        near = (node for node in nodes if (members[node]["absent"] or 0) < config.hub.failover_after)
+        answers[system] = any(_serves(store, node, system) for node in near)
+    return not answers[system]
+
+
+def _serves(store: State, node: str, system: str) -> bool:
+    beat = store.rows.get(state.HEARTBEATS + node)
+    if beat is None or beat["stopped"] or system not in beat["roles"]:
+        return False
+    return not any(beat["workers"].get(f"{task}/{system}", {}).get("failures") for task in ("sequences", "tables"))

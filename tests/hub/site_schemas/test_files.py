@@ -1,0 +1,138 @@
+"""Three SQLite databases, each of which only its own node reaches."""
+
+import pytest
+
+from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.stages.gate import cascades
+from tests.hub.clock import clock
+
+SHOP = (
+    "CREATE TABLE customers (id INTEGER PRIMARY KEY, name TEXT, city TEXT, fax TEXT, points TEXT)",
+    "CREATE TABLE orders (id INTEGER PRIMARY KEY, customer_id INTEGER REFERENCES customers ON DELETE CASCADE, item TEXT)",
+    "CREATE INDEX by_item ON orders (item)",
+    "INSERT INTO customers VALUES (1, 'Ann', 'Rome', '11', '5'), (2, 'Bob', 'Oslo', '22', '7')",
+    "INSERT INTO orders VALUES (1, 1, 'tea'), (2, 1, 'jam')",
+)
+ORDERS = "SELECT name, item FROM orders JOIN customers c ON c.id = customer_id ORDER BY item"
+FIRST_ORDERS = [("Ann", "jam"), ("Ann", "tea")]
+NOTES = "CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT)"
+running_or_not = pytest.mark.parametrize("is_running", [True, False], ids=["cut-off", "stopped"])
+
+
+def open_shops(sites, files, *statements, count=3):
+    files[0].run(*SHOP, *statements)
+    sites.write_file(*files)
+    sites.start(*files[:count])
+    sites.have(files[:count], ORDERS, FIRST_ORDERS)
+    return files
+
+
+def dump(source, copy):
+    copy.path.unlink(missing_ok=True)
+    source.run(f"VACUUM INTO '{copy.path}'")
+    own = "SELECT type, name FROM sqlite_master WHERE name LIKE '%crdtsync%' AND type != 'index' ORDER BY type DESC"
+    copy.run("PRAGMA journal_mode = WAL", *(f'DROP {kind} "{name}"' for kind, name in copy.run(own)))
+
+
+def rebuilt(table, columns, values):
+    return (
+        *("PRAGMA foreign_keys = OFF", "BEGIN", f"CREATE TABLE new ({columns})"),
+        *(f"INSERT INTO new SELECT {values} FROM {table}", f"DROP TABLE {table}"),
+        *(f"ALTER TABLE new RENAME TO {table}", "COMMIT"),
+    )
+
+
+def test_a_site_gets_its_tables_and_rows_although_another_has_never_started(sites, files):
+    office, leeds, _ = open_shops(sites, files, count=2)
+    office.run(NOTES, "INSERT INTO notes VALUES (1, 'hello')")
+    sites.have([leeds], "SELECT text FROM notes", [("hello",)])
+    sites.have([leeds], "SELECT tbl_name FROM sqlite_master WHERE name = 'by_item'", [("orders",)])
+    pipeline = sites.running[office].pipeline
+    with pytest.raises(Unavailable, match="Only the node node1 connects to leeds"):
+        connector_with_state(pipeline.config, "leeds", pipeline.state)
+    routes = pipeline.routes
+    effects = cascades.in_other_systems(
+        pipeline.config, pipeline.state, routes.values(), routes["office.customers"], ["1"]
+    )
+    assert [(each.system, each.table, each.rows) for each in effects] == [("leeds", "orders", 2)]
+
+
+@pytest.mark.long
+def test_a_site_starts_while_the_office_is_away(sites, files):
+    office, _, york = open_shops(sites, files, count=2)
+    sites.leave(office, is_running=False)
+    sites.start(york)
+    sites.have([york], ORDERS, FIRST_ORDERS)
+
+
+@pytest.mark.long
+def test_a_trigger_has_its_effect_once(sites, files):
+    count = "UPDATE customers SET points = points + 1 WHERE id = new.customer_id"
+    _, leeds, _ = open_shops(sites, files, f"CREATE TRIGGER reward AFTER INSERT ON orders BEGIN {count}; END")
+    sites.come_to_rest()
+    leeds.run("INSERT INTO orders (customer_id, item) VALUES (2, 'pie')")
+    sites.come_to_rest()
+    sites.have(files, "SELECT points FROM customers ORDER BY id", [("5",), ("8",)])
+
+
+@pytest.mark.long
+def test_the_rows_of_a_dump_are_not_doubled(sites, files):
+    office, leeds, york = open_shops(sites, files, count=2)
+    office.run("INSERT INTO customers (name, city) VALUES ('Cat', 'Bonn')")
+    leeds.run("INSERT INTO customers (name, city, fax) VALUES ('Dan', 'Bath', '44'), ('Eve', 'Graz', '55')")
+    sites.have([office, leeds], "SELECT count(*) FROM customers", [(5,)])
+    dump(office, york)
+    office.run("UPDATE customers SET city = 'Hull' WHERE name = 'Dan'")  # only its id in the office pairs it now
+    york.run("INSERT INTO customers (name, city) VALUES ('Fay', 'York')")
+    sites.start(york)
+    cities = [(city,) for city in ("Rome", "Oslo", "Bonn", "Hull", "Graz", "York")]
+    sites.have(files, "SELECT city FROM customers ORDER BY name", cities)
+    sites.come_to_rest()
+    sites.have(files, ORDERS, FIRST_ORDERS)
+
+
+@pytest.mark.long
+def test_a_new_table_does_not_wait_for_a_site_that_runs_its_own_migrations(sites, files):
+    office, leeds, york = files
+    york.run(*SHOP)
+    open_shops(sites, files)
+    office.run(NOTES, "INSERT INTO notes VALUES (1, 'hello')")
+    sites.have([leeds], "SELECT text FROM notes", [("hello",)])
+    clock.sleep(8)
+    assert any("is not copied to york yet" in each for each in sites.troubles())
+    york.run(NOTES, "INSERT INTO notes VALUES (1, 'hello'), (2, 'from York')")
+    sites.have(files, "SELECT text FROM notes ORDER BY text", [("from York",), ("hello",)])
+    sites.come_to_rest()
+
+
+@pytest.mark.long
+@running_or_not
+def test_a_site_follows_the_migrations_that_it_has_missed(sites, files, is_running):
+    office, leeds, york = open_shops(sites, files)
+    sites.leave(york, is_running=is_running)
+    york.run("INSERT INTO customers VALUES (3, 'Yan', 'York', '33', '9')", "INSERT INTO orders VALUES (3, 3, 'ale')")
+    columns = "id INTEGER PRIMARY KEY, name TEXT, town TEXT, points INTEGER, email TEXT"
+    for statements, query, value in [
+        (
+            ["ALTER TABLE customers ADD email TEXT", "UPDATE customers SET email = name"],
+            "min(email) FROM customers",
+            "Ann",
+        ),
+        (["ALTER TABLE customers RENAME city TO town"], "min(town) FROM customers", "Oslo"),
+        (["ALTER TABLE customers DROP fax"], "count(*) FROM pragma_table_info('customers')", 5),
+        (rebuilt("customers", columns, "*"), "min(points) FROM customers", 5),
+        (["ALTER TABLE orders RENAME TO sales"], "count(*) FROM sales", 2),
+        ([NOTES, "INSERT INTO notes VALUES (1, 'hello')"], "text FROM notes", "hello"),
+    ]:
+        office.run(*statements)
+        sites.have([leeds], f"SELECT {query}", [(value,)])
+    leeds.run("UPDATE customers SET points = 6 WHERE name = 'Ann'")
+    sites.have([office], "SELECT min(points) FROM customers", [(6,)])
+    york.run("UPDATE customers SET city = 'Bern', fax = '23', points = '8' WHERE name = 'Bob'")
+    sites.come_back(york)
+    wanted = [(1, "Ann", "Rome", 6, "Ann"), (2, "Bob", "Bern", 8, "Bob"), (3, "Yan", "York", 9, None)]
+    sites.have(files, "SELECT * FROM customers", wanted)
+    sites.have(files, ORDERS.replace("orders", "sales"), [("Yan", "ale"), *FIRST_ORDERS])
+    sites.have(files, "SELECT text FROM notes", [("hello",)])
+    sites.come_to_rest()
