@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
 
 
@@ -18,6 +18,11 @@ def always_reaches(config: HubConfig, system: str, other: str) -> bool:
     """Return whether every node that may run `system` reaches `other` too."""
     ours, theirs = (config.whole.systems[name].nodes for name in (system, other))
     return not theirs or (bool(ours) and set(ours) <= set(theirs))
+
+
+def is_far_copy(config: HubConfig, flow: Flow, store: State) -> bool:
+    """Return whether a flow's table is a copy at another site.  Nothing waits for its first reading."""
+    return bool(flow.table_like) and not reaches(config, flow.system, store)
 
 
 def elsewhere(config: HubConfig, system: str) -> str:

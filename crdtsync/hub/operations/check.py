@@ -7,16 +7,18 @@ import os
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from itertools import chain
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load, wildcards
 from crdtsync.hub.config.added import extended
-from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
+from crdtsync.hub.config.checks import connector_with_state, keys_of, without_listener
 from crdtsync.hub.config.columns import TYPE_NAMES
 from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.config.ids import holds_rows, is_database
 from crdtsync.hub.config.partitions import related_tables
+from crdtsync.hub.config.reach import elsewhere, reaches
 from crdtsync.hub.config.renames import Followed
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
@@ -35,6 +37,7 @@ from crdtsync.hub.rules.ids.ranges.preview import Preview
 from crdtsync.hub.rules.privacy.columns import refused_blanks
 from crdtsync.hub.rules.triggers.advice import foresee
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store.state import State
 
 FindFollowed = Callable[[HubConfig], Followed]
 TEST_MESSAGE = Message(
@@ -104,14 +107,18 @@ def _may_be_about_migration(row: Row) -> bool:
 
 def _interleaving(config: HubConfig) -> Iterator[Row]:
     with ExitStack() as stack:
-        found = list(remarks(config, None, lambda name: stack.enter_context(closing(new_connector(config, name)))))
+        found = list(
+            remarks(config, None, lambda name: stack.enter_context(closing(connector_with_state(config, name, None))))
+        )
     yield from (finding(level, config.where("systems", name), name, text) for name, level, text in found)
 
 
 def _ranges(config: HubConfig) -> Iterator[Row]:
     with ExitStack() as stack:
         preview = Preview(
-            config, None, lambda name: stack.enter_context(closing(new_connector(config, name))).catalogue()
+            config,
+            None,
+            lambda name: stack.enter_context(closing(connector_with_state(config, name, None))).catalogue(),
         )
     for level, found in (("ok", preview.notes), ("warning", preview.warnings)):
         for name, texts in found.items():
@@ -132,6 +139,12 @@ def check_coordinator(config: HubConfig) -> Iterator[Row]:
         yield finding("error", where, "", config.redact(str(error)))
     else:
         yield finding("ok", where, "", f"The hub can keep its leases in {config.hub.coordination}.")
+
+
+def as_on_node(config: HubConfig, store: State) -> HubConfig:
+    """Return the file for a command that runs inside a hub's process, and so reaches no more than that hub."""
+    far = {name: elsewhere(config, name) for name in config.systems if not reaches(config, name, store)}
+    return replace(config, without_settings=far | config.without_settings)
 
 
 def check_system(
@@ -243,7 +256,7 @@ def _system(
         found.append(Problem("No flow uses this system.", warning=True))
     try:
         with (
-            closing(new_connector(config, name)) as connector,
+            closing(connector_with_state(config, name, None)) as connector,
             one_look(connector.catalogue() if connect and connector.can("catalogue") else None),
         ):
             found += connector.validate()

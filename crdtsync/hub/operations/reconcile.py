@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.derived import verified_as
+from crdtsync.hub.config.reach import elsewhere, reaches
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.kit import codec
@@ -120,6 +121,11 @@ class Reconciler:
                 side.adapted.update(report.adapted)
         return found
 
+    def _reaches(self, side: Side, outcome: Outcome) -> bool:
+        if not reaches(self._config, side.flow.system, self._store):
+            outcome.row["skipped"] = f"{elsewhere(self._config, side.flow.system)} Compare it with the store there."
+        return not outcome.row["skipped"]
+
     @contextmanager
     def _connected(self, side: Side, outcome: Outcome) -> Iterator[Connector]:
         """A failure of the system ends the block, and goes into the outcome."""
@@ -153,8 +159,9 @@ class Reconciler:
         results = [self._with_query(entity, fix) for entity in derived]
         for side in sides:
             outcome = Outcome(side.flow.name, side.flow.entity, "the store", self._limit)
-            with self._connected(side, outcome) as connector:
-                self._compare(connector, side, outcome, fix, max_deletes)
+            if self._reaches(side, outcome):
+                with self._connected(side, outcome) as connector:
+                    self._compare(connector, side, outcome, fix, max_deletes)
             results.append(outcome.row)
         if fix:
             self._store.node.sync()
@@ -346,6 +353,8 @@ class Reconciler:
 
     def _compare_pair(self, first: Side, second: Side) -> Row:
         outcome, theirs = Outcome(first.flow.name, first.flow.entity, second.flow.name, self._limit), {}
+        if not (self._reaches(first, outcome) and self._reaches(second, outcome)):
+            return outcome.row
         with self._connected(second, outcome) as connector:
             theirs = {key: codec.pack(values) for key, values in self._records(connector, second, outcome)}
         if outcome.row["error"] or outcome.row["skipped"]:

@@ -41,6 +41,8 @@ def hub_check(call: Call, name: str, bucket: Bucket = "") -> Page:
     if not _checks.acquire(blocking=False):
         raise ServerBusy(f"{CHECKS_MAX} checks are running already.", hint="Try again when one has ended.")
     try:
-        return Page(list(operations.check.check_system(own.config, name)), None)
+        return Page(
+            list(operations.check.check_system(operations.check.as_on_node(own.config, own.pipeline.state), name)), None
+        )
     finally:
         _checks.release()

@@ -9,7 +9,7 @@ from tests.hub.clock import clock
 
 SHOP = (
     "CREATE TABLE customers (id INTEGER PRIMARY KEY, name TEXT, city TEXT, fax TEXT, points TEXT)",
-    "CREATE TABLE orders (id INTEGER PRIMARY KEY, customer_id INTEGER REFERENCES customers ON DELETE CASCADE, item TEXT)",
+    "CREATE TABLE orders (id INTEGER PRIMARY KEY, customer_id INT REFERENCES customers ON DELETE CASCADE, item TEXT)",
     "CREATE INDEX by_item ON orders (item)",
     "INSERT INTO customers VALUES (1, 'Ann', 'Rome', '11', '5'), (2, 'Bob', 'Oslo', '22', '7')",
     "INSERT INTO orders VALUES (1, 1, 'tea'), (2, 1, 'jam')",
@@ -53,7 +53,7 @@ def test_a_site_gets_its_tables_and_rows_although_another_has_never_started(site
         connector_with_state(pipeline.config, "leeds", pipeline.state)
     routes = pipeline.routes
     effects = cascades.in_other_systems(
-        pipeline.config, pipeline.state, routes.values(), routes["office.customers"], ["1"]
+        pipeline.config, pipeline.state, routes.values(), routes["office.customers.customers"], ["1"]
     )
     assert [(each.system, each.table, each.rows) for each in effects] == [("leeds", "orders", 2)]
 
@@ -82,11 +82,12 @@ def test_the_rows_of_a_dump_are_not_doubled(sites, files):
     office.run("INSERT INTO customers (name, city) VALUES ('Cat', 'Bonn')")
     leeds.run("INSERT INTO customers (name, city, fax) VALUES ('Dan', 'Bath', '44'), ('Eve', 'Graz', '55')")
     sites.have([office, leeds], "SELECT count(*) FROM customers", [(5,)])
+    office.run("INSERT INTO customers (name, city) VALUES ('Gus', 'Lyon')")
     dump(office, york)
     office.run("UPDATE customers SET city = 'Hull' WHERE name = 'Dan'")  # only its id in the office pairs it now
     york.run("INSERT INTO customers (name, city) VALUES ('Fay', 'York')")
     sites.start(york)
-    cities = [(city,) for city in ("Rome", "Oslo", "Bonn", "Hull", "Graz", "York")]
+    cities = [(city,) for city in ("Rome", "Oslo", "Bonn", "Hull", "Graz", "York", "Lyon")]
     sites.have(files, "SELECT city FROM customers ORDER BY name", cities)
     sites.come_to_rest()
     sites.have(files, ORDERS, FIRST_ORDERS)

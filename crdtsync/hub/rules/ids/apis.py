@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.reach import is_far_copy
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.mapping.pages import chunks
@@ -43,7 +44,9 @@ def records_after_first_copies(config: HubConfig, store: State, flow: Flow) -> R
     flows = config.flows_about(flow.entity)
     place = [each.name for each in flows].index(flow.name)
     for other in [*flows[:place], *(each for each in flows[place:] if not is_api(config, each))]:
-        is_copied = other.inbound and other.backfill and other.link != flow.link
+        is_copied = (
+            other.inbound and other.backfill and other.link != flow.link and not is_far_copy(config, other, store)
+        )
         if is_copied and not was_ever_read(store, other.name) and connector_can(config, other.system, "scan"):
             raise Unavailable(
                 f"The records of {flow.system} are compared with those of {other.system} once {other.name} has read "

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns
+from crdtsync.hub.config.reach import is_far_copy
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.rules.ids.pairs import ID_MAX, Pair, Pairs
@@ -143,7 +144,9 @@ class LooseReferences:
     def _is_read(self, entity: str) -> bool:
         """Until then, a key without a record may yet get one."""
         flows = (flow for flow in self._config.flows_about(entity) if flow.inbound and flow.backfill)
-        return all(was_ever_read(self._store, flow.name) for flow in flows)
+        return all(
+            was_ever_read(self._store, flow.name) or is_far_copy(self._config, flow, self._store) for flow in flows
+        )
 
     def _kept(self, pairs: Pairs, keys: set[str]) -> dict[str, int]:
         """Pair those keys with their own numbers, which the database will give to no row."""

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from crdtsync.hub.config import described
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import sources_of
+from crdtsync.hub.config.reach import is_far_copy
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
 from crdtsync.hub.stages.core.worker import WAKE, Worker
@@ -42,6 +43,7 @@ def until(is_done: Callable[[], bool], reason: Reason) -> Check:
 def completeness(pipeline: Pipeline, progress: Progress, source: str, columns: list[str]) -> Iterator[Check]:
     """What an entity needs to have all its records, with these columns.  Await each before taking the next."""
     readers = (flow for flow in pipeline.config.flows_about(source) if flow.inbound and not flow.dry_run)
+    readers = (flow for flow in readers if not is_far_copy(pipeline.config, flow, pipeline.state))
     flows = [flow.name for flow in readers if flow.backfill and connector_can(pipeline.config, flow.system, "scan")]
     yield lambda: next((conditions.BACKFILL.about(flow) for flow in flows if not _is_complete(pipeline, flow)), None)
     yield until(lambda: _is_described(pipeline, source, columns), conditions.COLUMNS.about(source))

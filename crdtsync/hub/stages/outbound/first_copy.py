@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.reach import is_far_copy
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.first_copies import BEGUN, COPIED, is_read, was_computed
@@ -27,7 +28,8 @@ class FirstCopy:
             self._rows.put(COPIED + route.flow.name, stored)
         self.is_done = stored == route.fingerprint
         self.has_ever_ended = stored != BEGUN  # as the flow is now, or as it was before
-        self._unread = [] if self.is_done else [source for source in sources if _is_scanned(config, source.flow)]
+        awaited = (source for source in sources if not is_far_copy(config, source.flow, store))
+        self._unread = [] if self.is_done else [source for source in awaited if _is_scanned(config, source.flow)]
         self._has_backfills = bool(self._unread)
         # A run that ended before the query's first result would deliver nothing until the next one.
         self._awaits_query = bool(route.flow.schedule and config.entities[route.flow.entity].sql) and not self.is_done
