@@ -44,6 +44,7 @@ import_datetime()
 cdef object Datetime = _datetime.datetime
 cdef object Decimal = _decimal.Decimal
 cdef object Struct = _msgspec.Struct
+cdef object UNSET = _msgspec.UNSET
 cdef object UTC = _datetime.UTC
 cdef object UUID = _uuid.UUID
 cdef object UNKNOWN_SAFETY = _uuid.SafeUUID.unknown
@@ -61,6 +62,7 @@ include "hub_json_text.pxi"
 include "hub_canonical.pxi"
 include "hub_created.pxi"
 include "hub_shared_links.pxi"
+include "hub_link_rows.pxi"
 include "hub_settled_rows.pxi"
 include "hub_settled_edits.pxi"
 include "hub_mapping.pxi"

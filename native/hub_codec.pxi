@@ -215,7 +215,10 @@ cdef class Codec:
         elif type(value) is Datetime:
             put_datetime(out, self.datetime_code, value)
         elif PyObject_TypeCheck(value, <PyTypeObject*>Struct):
-            self.put_tuple(out, astuple(value), depth + 1)
+            fields = <tuple>astuple(value)
+            if fields and fields[len(fields) - 1] is UNSET:
+                fields = fields[:len(fields) - 1]
+            self.put_tuple(out, fields, depth + 1)
         elif (code := self.codes.get(type(value))) is not None:
             put_extension_text(out, code, self.formatters[code](value))
         else:

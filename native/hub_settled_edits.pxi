@@ -32,7 +32,7 @@ cdef class SettledReader:
     cdef SettledRows records
     cdef Row row
     cdef object flow, finding_type, change_type, creation_type, seal, is_valid, prefix, system, moved
-    cdef bytes link_name, store_name
+    cdef bytes link_name
     cdef frozenset special, ranked, counters
     cdef bint is_two_way
     cdef dict maps  # by key; None if no service has written to any
@@ -51,7 +51,7 @@ cdef class SettledReader:
         self.creation_type, self.is_two_way = flow.creation_type, flow.is_two_way
         self.prefix, self.system, self.special, self.ranked = flow.entity + ":", flow.system, flow.special, flow.ranked
         self.counters, self.moved = flow.counters, flow.moved
-        self.link_name, self.store_name = self.row.codec.pack(flow.link), self.row.codec.pack("store")
+        self.link_name = self.row.codec.pack(flow.link)
 
     def __dealloc__(self):
         close_buffer(&self.change)
@@ -98,6 +98,8 @@ cdef class SettledReader:
         cdef Link* link
         cdef Py_ssize_t index
         if (self.maps is not None and self.maps.get(snapshot.key) != {}) or not self.validates(snapshot):
+            return None
+        if self.records.own_prefix and self.counters and snapshot.type != "insert":  # it may have an opening
             return None
         if (snapshot.own and self.is_two_way) or not row.begin(snapshot.packed):
             return None
@@ -153,6 +155,57 @@ cdef class SettledReader:
         if snapshot.ref is not None:
             link.ref = self.row.packed(snapshot.ref)
         return as_time(snapshot.received, &link.synced)
+
+    # -- the edits that a branch has read
+
+    def take_links(self, list keys not None, list link_rows not None, now):
+        """Merge the edits in the rows of a branch's links. Returns the keys that it leaves.
+
+        The records have to be loaded, with their maps.
+        """
+        cdef Snapshot snapshot = Snapshot()
+        cdef list left = []
+        snapshot.received, snapshot.transaction, snapshot.trace = now, "", ""
+        for key, packed in zip(keys, link_rows):
+            snapshot.key = key
+            if packed is None or not self.take_link(snapshot, packed):
+                left.append(key)
+        return left
+
+    cdef bint take_link(self, Snapshot snapshot, bytes packed) except -1:
+        cdef Row row = self.row
+        cdef SettledRows records = self.records
+        cdef LinkRow stored
+        cdef dict new = {}
+        cdef int link = 0
+        cdef bint is_new = records.is_absent(snapshot.key), may_edit
+        if not read_link_row(packed, &stored):
+            return False
+        if is_new:
+            if self.maps is not None and self.maps.get(snapshot.key) != {}:
+                return False
+            if not records.branch_edits.create(&stored, self.link_name):
+                return False
+        else:
+            if not records.load(snapshot.key) or (link := records.branch_link(self.link_name)) < 0:
+                return False
+            may_edit = self.may_edit(snapshot.key)
+            if not records.branch_edits.update(&stored, link, new) or (new and not may_edit):
+                return False
+            if not new:
+                return True
+        row.links[link].creation, row.links[link].ref = ELSEWHERE, stored.unmerged
+        snapshot.correlation, snapshot.time = stored.correlation, self.time_of_change(link, is_new, snapshot.received)
+        return self.publish(snapshot, None if is_new else new, is_new)
+
+    cdef double time_of_change(self, int link, bint is_new, double now) noexcept:
+        cdef Row row = self.row
+        cdef double time = row.links[link].created.seconds if is_new else 0
+        cdef Py_ssize_t index
+        for index in range(row.field_count):
+            if row.fields[index].replaced.size:
+                time = max(time, row.fields[index].cells[link].edit.time.seconds)
+        return time if TICK < time < now else now
 
     # -- echoes
 
@@ -244,7 +297,6 @@ cdef class SettledReader:
         cdef Cell* cell = &field.cells[link]
         cdef Span before = field.value, value = field.given
         cdef Edit edit
-        cdef int other
         name = row.name_of(field - row.fields)
         if name in self.special:
             return False
@@ -255,18 +307,15 @@ cdef class SettledReader:
         if name in self.counters:
             if not self.count(field, link, &edit, &value):
                 return False
-        elif cell.parts & DIFFERS or not self.wins_uncontested(field, link, edit.after, name in self.ranked):
+        elif cell.parts & DIFFERS or not row.wins_uncontested(field, link, edit.after, name in self.ranked):
             return False
+        if self.records.own_prefix:
+            self.add_other_form(field, link, &edit, name in self.counters)
         field.winner, cell.edit = link, edit
         cell.parts |= EDIT
-        field.value, field.replaced, new[name] = value, before, row.decoded(value)
-        row.all_values.size = 0
+        new[name] = row.decoded(value)
+        row.replace_value(field, link, value)
         row.set_known(field, link, field.given)
-        for other in range(row.link_count):
-            cell = &field.cells[other]
-            is_store = equal_bytes(row.links[other].name, span_of(self.store_name))
-            if other != link and not cell.parts & LACKS and not is_store:
-                row.set_known(field, other, cell.differs if cell.parts & DIFFERS else before)
         return True
 
     cdef bint count(self, Field* field, int link, Edit* edit, Span* total) except -1:
@@ -276,27 +325,31 @@ cdef class SettledReader:
         cdef Time latest = row.time_of(field)
         if is_nil(field.given) or is_nil(edit.old) or edit.time.seconds <= INITIAL.seconds:
             return False
+        if cell.parts & EDIT and is_text(share_of(&cell.edit)):  # it is from before the field was a counter
+            return False
         old, new = row.decoded(edit.old), row.decoded(field.given)
-        edit.value = row.packed(self.moved(row.decoded(cell.edit.value) if cell.parts & EDIT else 0, old, new))
+        edit.value = row.packed(self.moved(row.decoded(share_of(&cell.edit)) if cell.parts & EDIT else 0, old, new))
         total[0] = row.packed(self.moved(row.decoded(field.value), old, new))
         if edit.time.seconds <= latest.seconds:
             edit.time = Time(latest.seconds + TICK, False)
         return True
 
-    cdef bint wins_uncontested(self, Field* field, int link, Time after, bint ranked) noexcept:
-        """Whether the author of an edit had seen every other system's edit, and none outranks it."""
-        cdef Cell* rival
-        cdef int other
-        for other in range(self.row.link_count):
-            rival = &field.cells[other]
-            if other != link and rival.parts & EDIT and rival.edit.time.seconds != BLANK.seconds:
-                if rival.edit.time.seconds > after.seconds or (ranked and field.winner != link):
-                    return False
-        return True
+    cdef int add_other_form(self, Field* field, int link, Edit* edit, bint is_counter) except -1:
+        """Add what a branch keeps beside the value; see `links.edit.other_form`."""
+        cdef Row row = self.row
+        cdef Cell* cell = &field.cells[link]
+        if may_be_number(field.given) or may_be_number(edit.old):
+            share = row.decoded(share_of(&cell.edit)) if cell.parts & EDIT else None
+            other = self.records.arithmetic.other_form(is_counter, share, row.decoded(edit.old), row.decoded(field.given))
+            if other is not UNSET:
+                edit.other = row.packed(other)
+        return 0
 
     cdef bint publish(self, Snapshot snapshot, dict new, bint created) except -1:
         """`merge.publishing.publish`. `new` is None for a creation. Returns false if the row is too large."""
         cdef Row row = self.row
+        if self.records.own_prefix:
+            return not snapshot.trace and self.records.store_unmerged(snapshot.key, snapshot.correlation)
         row.version = max(row.version + VERSION_STEP, self.version_min)
         row.time = row.packed(snapshot.received if snapshot.baseline else snapshot.time)
         row.correlation = snapshot.correlation
@@ -353,4 +406,4 @@ cdef Edit next_edit(Cell* cell, Span old, Time time) noexcept:
         after = cell.edit.time
     if INITIAL.seconds < time.seconds <= after.seconds:
         time = Time(after.seconds + TICK, False)
-    return Edit(time, NIL_SPAN, old, after)
+    return Edit(time, NIL_SPAN, old, after, NO_SPAN)

@@ -11,7 +11,7 @@ cdef enum:
     SCRATCH_BYTES_MAX = 1024  # less than a `Buffer` holds without moving
 
 cdef enum Creation:
-    NOT_SENT, SENT, ANSWERED, ECHOED, DONE
+    NOT_SENT, SENT, ANSWERED, ECHOED, DONE, ELSEWHERE
 
 cdef enum Part:
     # What a cell has. Each is one of the containers of a `SettledLink`.
@@ -32,6 +32,8 @@ cdef bytes EXISTS_NOT_ERASED = b"\xc3\xc2"
 cdef bytes EMPTY_MAP = b"\x80", EMPTY_LIST = b"\x90"
 cdef bytes NO_PARTS = b"\x80\x80\x80\x90\x80"  # the containers of a link that has no state of any field
 cdef bytes NO_VERSION = b"\xcb\xff\xf0\0\0\0\0\0\0"  # minus infinity
+cdef bytes STORE_NAME = b"\xa5store"
+cdef Span NO_SPAN = Span(NULL, 0)
 
 
 cdef struct Edit:
@@ -39,6 +41,7 @@ cdef struct Edit:
     Span value
     Span old
     Time after
+    Span other  # a packed `OtherForm`; it has no size if there is none
 
 
 cdef struct Cell:
@@ -87,7 +90,27 @@ cdef inline bint fits_64_bits(number) except -1:
 
 
 cdef inline bint under_way(Link* link) noexcept:
-    return link.creation != NOT_SENT and link.creation != DONE
+    return NOT_SENT < link.creation < DONE
+
+
+cdef inline bint has_result(Edit* edit) noexcept:
+    """Whether its value is a counter's share, and its other form the number that it has led to."""
+    return edit.other.size != 0 and edit.other.data[1] == 0xC2
+
+
+cdef inline Span share_of(Edit* edit) noexcept:
+    """`Edit.share`, before it is converted to a number."""
+    if edit.other.size == 0 or has_result(edit):
+        return edit.value
+    return Span(edit.other.data + 2, edit.other.size - 2)
+
+
+cdef inline bint may_be_number(Span value) noexcept:
+    """Rule out most of the values for which `links.edit.number_in` returns None."""
+    if not is_text(value):
+        return not is_nil(value)
+    value = text_in(value)
+    return value.size != 0 and (value.data[0] == c"-" or c"0" <= value.data[0] <= c"9")
 
 
 @cython.final
@@ -206,6 +229,12 @@ cdef class Row:
                 return True
         return False
 
+    cdef Py_ssize_t count_parts(self, int link, Part part) noexcept:
+        cdef Py_ssize_t index, count = 0
+        for index in range(self.field_count):
+            count += self.fields[index].cells[link].parts & part != 0
+        return count
+
     cdef int add_link(self, Span name) noexcept:
         """Add a link that has no state of its own, and return its index. There must be room."""
         cdef Py_ssize_t index
@@ -274,7 +303,7 @@ cdef class Row:
             if cell.parts & LACKS:
                 continue
             if self.links[index].has_created:
-                cell.edit = Edit(self.links[index].created, field.value, NIL_SPAN, NEVER)
+                cell.edit = Edit(self.links[index].created, field.value, NIL_SPAN, NEVER, NO_SPAN)
                 if is_nil(field.value):
                     cell.edit.time = BLANK
                 cell.parts |= EDIT
@@ -283,6 +312,36 @@ cdef class Row:
                 cell.parts |= SEEN
         field.cells[0].edit.value = NIL_SPAN
         field.winner = 0
+
+    cdef void make_all_explicit(self) noexcept:
+        cdef Py_ssize_t index
+        for index in range(self.field_count):
+            self.make_explicit(&self.fields[index])
+
+    cdef bint wins_uncontested(self, Field* field, int link, Time after, bint ranked) noexcept:
+        """Whether the author of an edit had seen every other system's edit, and none outranks it."""
+        cdef Cell* rival
+        cdef int other
+        for other in range(self.link_count):
+            rival = &field.cells[other]
+            if other != link and rival.parts & EDIT and rival.edit.time.seconds != BLANK.seconds:
+                if rival.edit.time.seconds > after.seconds or (ranked and field.winner != link):
+                    return False
+        return True
+
+    cdef int replace_value(self, Field* field, int link, Span value) except -1:
+        """Give a field the value that one link's edit has led to. The other systems keep what they have."""
+        cdef Cell* cell
+        cdef int other
+        field.replaced = field.value
+        field.value, self.all_values.size = value, 0
+        for other in range(self.link_count):
+            cell = &field.cells[other]
+            if other == link or cell.parts & LACKS or self.links[other].creation == ELSEWHERE:
+                continue
+            if not equal_bytes(self.links[other].name, span_of(STORE_NAME)):
+                self.set_known(field, other, cell.differs if cell.parts & DIFFERS else field.replaced)
+        return 0
 
     cdef void finish_creation(self, int link) noexcept:
         """The hub's creation of the record in a system has been both answered and echoed."""
@@ -384,7 +443,7 @@ cdef class Row:
             and take_value(rest, &link.ref)
             and take_value(rest, &created)
             and take_integer(rest, &creation)
-            and creation <= DONE
+            and creation <= ELSEWHERE
         ):
             return False
         link.creation, link.has_created = <Creation>creation, not is_nil(created)
@@ -486,9 +545,7 @@ cdef class Row:
         return self.put_parts(out, index, PENDING)
 
     cdef int put_parts(self, Buffer* out, int link, Part part) except -1:
-        cdef Py_ssize_t index, count = 0
-        for index in range(self.field_count):
-            count += self.fields[index].cells[link].parts & part != 0
+        cdef Py_ssize_t index, count = self.count_parts(link, part)
         put_container(out, ARRAY if part == LACKS else MAP, count)
         for index in range(self.field_count if count else 0):
             if self.fields[index].cells[link].parts & part:
@@ -508,16 +565,32 @@ cdef class Row:
         return 0
 
 
+cdef bint take_edit(Span* rest, Edit* edit) noexcept:
+    cdef Py_ssize_t count
+    edit.other = NO_SPAN
+    return (
+        take_count(rest, ARRAY, &count)
+        and take_time(rest, &edit.time)
+        and take_value(rest, &edit.value)
+        and take_value(rest, &edit.old)
+        and take_time(rest, &edit.after)
+        and (count == 4 or (count == 5 and take_value(rest, &edit.other) and edit.other.data[0] == ARRAY | 2))
+    )
+
+
+cdef int put_edit(Buffer* out, Edit* edit) except -1:
+    put_container(out, ARRAY, 5 if edit.other.size else 4)
+    put_time(out, edit.time)
+    put_span(out, edit.value)
+    put_span(out, edit.old)
+    put_time(out, edit.after)
+    return put_span(out, edit.other) if edit.other.size else 0
+
+
 cdef bint take_part(Span* rest, Cell* cell, Part part) noexcept:
     cell.parts |= part
     if part == EDIT:
-        return (
-            take_struct(rest, 4)
-            and take_time(rest, &cell.edit.time)
-            and take_value(rest, &cell.edit.value)
-            and take_value(rest, &cell.edit.old)
-            and take_time(rest, &cell.edit.after)
-        )
+        return take_edit(rest, &cell.edit)
     if part == SEEN:
         return take_time(rest, &cell.seen)
     if part == DIFFERS:
@@ -534,11 +607,7 @@ cdef bint take_part(Span* rest, Cell* cell, Part part) noexcept:
 
 cdef int put_part(Buffer* out, Cell* cell, Part part) except -1:
     if part == EDIT:
-        put_container(out, ARRAY, 4)
-        put_time(out, cell.edit.time)
-        put_span(out, cell.edit.value)
-        put_span(out, cell.edit.old)
-        put_time(out, cell.edit.after)
+        put_edit(out, &cell.edit)
     elif part == SEEN:
         put_time(out, cell.seen)
     elif part == DIFFERS:

@@ -6,7 +6,10 @@ cdef enum:
 
 @cython.final
 cdef class SettledRows:
-    """The settled records of one entity in a unit of work; see `records.work.EntityWork`, whose dicts it shares."""
+    """The settled records of one entity in a unit of work; see `records.work.EntityWork`, whose dicts it shares.
+
+    At a branch, `row` is the record with the branch's own link and unmerged edits, and only that link's row is stored.
+    """
 
     cdef Row row
     cdef dict rows, link_rows, expanded
@@ -15,7 +18,11 @@ cdef class SettledRows:
     cdef SharedLinks shared  # None if the entity has never had two links
     cdef int links_ever  # of the entity
     cdef bint may_share
-    cdef bytes store_name
+    cdef BranchEdits branch_edits  # None if the entity has no link at a branch
+    cdef object arithmetic
+    cdef str own_prefix  # of the link of this branch; empty on the node that merges
+    cdef bytes own_name, edit_id  # packed: that link's name, and its `unmerged` after an edit in this unit
+    cdef LinkRow own  # as it was read into `row`
     cdef int stored_links  # of `row`, those that it has without the shared ones
     # By key, the updates for the map of each record whose row has changed. Bytes are all its values; see `all_updates`.
     cdef readonly dict changed
@@ -23,13 +30,17 @@ cdef class SettledRows:
     cdef readonly dict due  # by the name of a two-way flow's link, the keys that it may have to write
 
     def __cinit__(self, Codec codec not None, unpack, dict rows not None, dict link_rows not None,
-                  dict expanded not None, layout, Py_ssize_t bytes_max, shared_links):
+                  dict expanded not None, layout, Py_ssize_t bytes_max, shared_links, arithmetic, str edit_id):
         self.row = Row(codec, unpack)
         self.rows, self.link_rows, self.expanded, self.bytes_max = rows, link_rows, expanded, bytes_max
-        self.writers = [(name, codec.pack(name)) for name in layout.writers]
+        self.writers = [(name, codec.pack(name)) for name in layout.local_writers]
         self.shared = None if shared_links is None else SharedLinks(codec, shared_links)
-        self.links_ever, self.may_share, self.store_name = layout.links_ever, layout.alone, codec.pack("store")
-        self.changed, self.due = {}, {name: [] for name in layout.writers}
+        self.links_ever, self.may_share = layout.links_ever, layout.alone
+        self.changed, self.due = {}, {name: [] for name in layout.local_writers}
+        self.branch_edits = BranchEdits(self.row, layout, arithmetic) if layout.branches else None
+        self.arithmetic, self.own_prefix = arithmetic, layout.own_link
+        if self.own_prefix:
+            self.own_name, self.edit_id = codec.pack(layout.links[self.own_prefix].name), codec.pack(edit_id)
 
     cdef bint is_absent(self, key) except -1:
         """Whether a record was loaded, and the hub has no trace of it."""
@@ -39,15 +50,52 @@ cdef class SettledRows:
 
     cdef bint load(self, key) except -1:
         """Read a record into `row`, if it was loaded and is settled."""
-        packed = self.rows.get(key)
-        if packed is None or (self.link_rows and key in self.link_rows) or (self.expanded and key in self.expanded):
+        if self.expanded and key in self.expanded:
             return False
-        if not self.row.read(packed):
+        if self.own_prefix:
+            return self.load_at_branch(key)
+        return not (self.link_rows and key in self.link_rows) and self.load_row(self.rows.get(key))
+
+    cdef bint load_at_branch(self, key) except -1:
+        cdef Row row = self.row
+        cdef int link = 0, other
+        packed, link_rows = self.rows.get(key), self.link_rows.get(key)
+        own = None if link_rows is None else (<dict>link_rows).get(self.own_prefix)
+        if own is None:
+            self.own.correlation = self.own.unmerged = span_of(NO_TEXT)
+            return self.load_row(packed) and row.find_link(self.own_name) < 0
+        if not read_link_row(own, &self.own):
+            return False
+        if packed is None:
+            if not self.branch_edits.create(&self.own, self.own_name):
+                return False
+            row.time, row.correlation = row.packed(time_object(self.own.synced)), self.own.correlation
+        elif not self.load_row(packed) or (link := self.branch_link(self.own_name)) < 0:
+            return False
+        elif not self.branch_edits.update(&self.own, link, {}):
+            return False
+        row.keep(own)
+        row.make_all_explicit()
+        for other in range(row.link_count):
+            row.links[other].creation = ELSEWHERE
+        return read_link_state(row, link, &self.own)
+
+    cdef int branch_link(self, bytes name) noexcept:
+        """The index of a branch's link in `row`, which is added if it has no edits yet, or -1."""
+        cdef Row row = self.row
+        cdef int link = row.find_link(name)
+        if link < 0 and row.link_count < LINKS_MAX:
+            link = row.add_link(span_of(name))
+            row.links[link].creation, row.links[link].ref = ELSEWHERE, span_of(NO_TEXT)
+        return link if link >= 0 and row.links[link].creation == ELSEWHERE else -1
+
+    cdef bint load_row(self, packed) except -1:
+        if packed is None or not self.row.read(packed):
             return False
         self.stored_links = self.row.link_count
         if self.shared is None:
             return True
-        if self.row.link_count - (self.row.find_link(self.store_name) >= 0) < self.links_ever:
+        if self.row.link_count - (self.row.find_link(STORE_NAME) >= 0) < self.links_ever:
             return self.shared.add_to(self.row)
         self.shared.number = -1  # a row that has every link needs no lookup
         return True
@@ -66,10 +114,18 @@ cdef class SettledRows:
 
         The link `planned_by` is being written to, so the record is not due there.
         """
-        cdef bytes packed = self.row.pack()
+        cdef bytes packed
+        if self.own_prefix:
+            self.row.make_all_explicit()
+            packed = packed_link_row(self.row, self.row.find_link(self.own_name), self.own.correlation, self.own.unmerged)
+        else:
+            packed = self.row.pack()
         if len(packed) > self.bytes_max:
             return False
-        self.rows[key] = packed
+        if self.own_prefix:
+            self.link_rows.setdefault(key, {})[self.own_prefix] = packed
+        else:
+            self.rows[key] = packed
         earlier = self.changed.get(key)
         if earlier and updates:
             self.changed[key] = all_updates(self.row) if type(earlier) is bytes else earlier | updates
@@ -79,6 +135,11 @@ cdef class SettledRows:
             if name != planned_by and self.is_due(self.row.find_link(packed_name)):
                 (<list>self.due[name]).append(key)
         return True
+
+    cdef bint store_unmerged(self, key, Span correlation) except -1:
+        """`store`, after an edit at a branch."""
+        self.own.correlation, self.own.unmerged = correlation, span_of(self.edit_id)
+        return self.store(key, None, None)
 
     cdef bint store_created(self, key, Span change) except -1:
         """Like `store`, for a new record that goes into `created`. Returns false if it cannot."""

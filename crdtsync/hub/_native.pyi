@@ -68,6 +68,8 @@ class SettledRows:
         layout: Layout,
         bytes_max: int,
         shared_links: SharedLinks | None,
+        arithmetic: object,
+        edit_id: str,
     ) -> Self: ...
 
 @final
@@ -84,6 +86,9 @@ class SettledReader:
         version_min: int,
     ) -> Self: ...
     def take(self, reading: Reading) -> Finding | None: ...
+    def take_links(self, keys: list[str], link_rows: list[bytes | None], now: float) -> list[str]: ...
+
+def edited_links(keys: list[str], link_rows: list[bytes | None]) -> dict[str, bytes | None]: ...
 
 @final
 class SettledWriter:

@@ -7,6 +7,7 @@ from functools import cache
 
 import msgspec
 
+from crdtsync.hub.config.branches import branch_systems
 from crdtsync.hub.config.extension import FileExtension, Traits, file_extension_of
 from crdtsync.hub.config.lineage import Lineage
 from crdtsync.hub.config.stock import stock_flows
@@ -66,6 +67,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
     readers = {(flow.entity, flow.link): flow for flow in config.flows if flow.inbound and not flow.movements}
     routes, extension, lineage = {}, file_extension_of(config), Lineage(config.entities, config.flows)
     traits = {flow.name: extension.traits(config, flow) for flow in config.flows}
+    branches = branch_systems(config)
     for flow in config.flows:
         connector = connector_class(config.systems[flow.system].type)
         two_way = config.two_way(flow) and not flow.movements
@@ -77,7 +79,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
         routes[flow.name] = Route(
             flow=flow,
             mapper=extension.mapper(config, flow, fields, store),
-            rules=Rules(_without_removals(reader, policies, restriction), history),
+            rules=Rules(_without_removals(reader, policies, restriction), history, flow.system in branches),
             link_prefix=state.link_prefix(flow.entity, link_name(reader)),
             two_way=two_way,
             fingerprint=_fingerprint(config, flow, traits[flow.name], two_way),
@@ -96,7 +98,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             extension=extension,
             clock=store.clock if store else SYSTEM_CLOCK,
             lineage=lineage,
-            plain_rules=None if restriction is None else Rules(policies, history),
+            plain_rules=None if restriction is None else Rules(policies, history, flow.system in branches),
             share=flow.own_keys,
             keeps_versions=flow.deliver == "changes" and connector.keeps_versions(flow),
             purges=bool(config.entities[flow.entity].sql) and _can_purge(connector, flow),

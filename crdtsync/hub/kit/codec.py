@@ -56,7 +56,8 @@ def _extend(value: Any) -> Any:
     code = _CODES.get(type(value))
     if code is None:
         if isinstance(value, msgspec.Struct):
-            return msgspec.structs.astuple(value)
+            fields = msgspec.structs.astuple(value)
+            return fields[:-1] if fields and fields[-1] is msgspec.UNSET else fields
         code = next((code for kind, code in _CODES.items() if isinstance(value, kind)), None)
         if code is None:
             raise TypeError(f"The hub cannot store a value of type {type(value).__name__}")

@@ -79,6 +79,13 @@ class Decision(Struct, array_like=True):
     replaced: dict[str, Time]  # by link, the time of the edit that it replaces
 
 
+class TakenEdit(Struct, array_like=True, gc=False):
+    """A branch's last edit of a field, as of the record's last merge."""
+
+    time: Time
+    share: Any  # see `Edit.share`
+
+
 class Published(Struct, array_like=True):
     """What flows deliver.  The rows of both forms of a record start with these fields."""
 
@@ -105,6 +112,7 @@ class Provenance(Struct, array_like=True):
     moved: Moved | None = None
     withdrawn: bool = False
     former: Former | None = None
+    taken: dict[str, dict[str, TakenEdit]] | None = None
 
 
 _provenance_of = attrgetter(*Provenance.__struct_fields__)
@@ -129,6 +137,8 @@ class Merged(Published):
     moved: Moved | None = None
     withdrawn: bool = False  # it exists, but its row has left a flow's filter, so one-way flows take it for deleted
     former: Former | None = None
+    # RULE: `values` include exactly these edits of the branches, by link and field.  None: that is not known.
+    taken: dict[str, dict[str, TakenEdit]] | None = None
 
     @property
     def dropped_fields(self) -> list[str]:
@@ -169,8 +179,9 @@ class Merged(Published):
     def pack(self) -> bytes:
         """The row of an expanded record: the fields of `Published`, the packed `Provenance`, and any traces."""
         provenance = _provenance_of(self)
-        # A hub of format 1 refuses the last three fields.
-        packed = codec.pack(provenance if self.moved or self.withdrawn or self.former else provenance[:-3])
+        if self.taken is None:  # a hub of format 1 refuses the last four fields
+            provenance = provenance[:-1] if self.moved or self.withdrawn or self.former else provenance[:-4]
+        packed = codec.pack(provenance)
         is_shown = self.exists and not self.withdrawn
         row = [self.version, self.time, self.correlation, is_shown, self.erased, self.values, packed]
         traces = self.current_traces()

@@ -91,6 +91,7 @@ class Record(Struct):
     clock: Clock
     inherited: dict[str, Link] = {}  # by prefix, the links that are in the record's row; see `stored.read_record`
     outdated: set[str] = msgspec.field(default_factory=set)  # those of these that are newer than their own rows
+    apart: set[str] = msgspec.field(default_factory=set)  # the links that were read from other branches' own rows
     unwritten: dict[str, Any] = {}  # values that it got on this page while it was settled, and that its map lacks
     # Set by the stages that find edits, plan and confirm.
     links: dict[str, Link] = {}  # by prefix, those that were asked for

@@ -29,6 +29,7 @@ from crdtsync.hub.store.state import ROW_BYTES_MAX
 MARK = b"\x81\x02"
 SETTLED_BYTES_MAX = ROW_BYTES_MAX // 2  # a larger record is expanded.  `Merged.last_settled` has to hold the row
 COUNTERS_FORMAT = 4  # of the hub's state, from which on records with counters are settled
+BRANCHES_FORMAT = 4  # the same for records with a link at a branch
 NO_VERSION = -math.inf  # of a link whose system has not reported the record
 
 
@@ -40,6 +41,7 @@ class Creation(IntEnum):
     ANSWERED = 2
     ECHOED = 3
     DONE = 4
+    ELSEWHERE = 5  # a branch's link has its own row.  This one has only the merged edits, and their `unmerged` as `ref`
 
 
 class Pending(Struct, array_like=True, gc=False):

@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.records.settled import Creation, Settled, SettledLink
+from crdtsync.hub.records.unmerged import as_taken
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, UNKNOWN, Edit, Time, fields_of
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, UNKNOWN, Edit, Time, fields_of, time_of
 from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.links.marks import Basis, is_packable, packed_edits, unpack_edits, unpacked_time
 
@@ -38,6 +39,12 @@ def expand(settled: Settled) -> tuple[Merged, dict[str, Link]]:
     merged.store_edits = links.pop(STORE, Link()).edits
     merged.conflicts = {name: replace(mark) for name, mark in settled.conflicts.items()}
     merged.traces = list(settled.traces)
+    for short in settled.links:
+        if short.creation is Creation.ELSEWHERE:
+            if edits := links.pop(short.name).edits:
+                merged.taken = {**(merged.taken or {}), short.name: as_taken(edits)}
+            if short.ref:
+                merged.inputs[short.name] = short.ref
     return merged, links
 
 
@@ -54,7 +61,7 @@ def _expanded_link(settled: Settled, index: int) -> Link:
         has_records_value = settled.winners.get(name) == index and edit.value is None
         link.edits[name] = replace(edit, value=values[name] if has_records_value else edit.value)
     unpack_edits(link.edits, link.marks)
-    if short.creation is not Creation.NONE:
+    if short.creation not in (Creation.NONE, Creation.ELSEWHERE):
         _expand_creation(settled, short.creation, original, link)
     for name, seen in short.seen.items():
         link.written[name] = _arrived(link.known.get(name), seen)
@@ -91,8 +98,13 @@ def _arrived(known: Any, time: Time) -> Written:
 # -- settling
 
 
-def settle(merged: Merged, links: Mapping[str, Link], counters: Container[str] = ()) -> Settled | None:
-    """The settled form of a record, or None if it has none.  `links` are all that it has, by name."""
+def settle(
+    merged: Merged, links: Mapping[str, Link], counters: Container[str] = (), branches: Mapping[str, Link] = {}
+) -> Settled | None:
+    """Return the settled form of a record, or None if it has none.
+
+    `links` are, by name, those that go into the row, and `branches` all others, which keep their own rows.
+    """
     if not merged.exists or merged.deleted_at != NEVER or merged.decisions or EXISTS not in merged.winners:
         return None
     if any(mark.kind for mark in merged.conflicts.values()):
@@ -101,12 +113,24 @@ def settle(merged: Merged, links: Mapping[str, Link], counters: Container[str] =
         return None
     wanted = {name: essentials(link) for name, link in links.items()}
     editors = dict(wanted)
+    for name, link in branches.items():
+        if not _has_ordinary_edits(link):
+            return None
+        if link.edits or name in merged.inputs:
+            editors[name] = Link(
+                known=merged.values, edits=link.edits, ref=merged.inputs.get(name, ""), marks=link.marks
+            )
     if merged.store_edits:
         editors[STORE] = Link(known={**merged.values, EXISTS: True}, edits=merged.store_edits)
     settled = _compress(merged, editors, counters)
     if settled is None:
         return None
-    plain = replace(merged, inputs={}, traces=settled.traces, mirrored=None, last_settled=None)
+    for short in settled.links:
+        if short.name in branches:
+            short.creation = Creation.ELSEWHERE
+    inputs = {name: id for name, id in merged.inputs.items() if name in branches}
+    taken = {name: edits for name, edits in (merged.taken or {}).items() if name in branches} or None
+    plain = replace(merged, inputs=inputs, taken=taken, traces=settled.traces, mirrored=None, last_settled=None)
     return settled if expand(settled) == (plain, wanted) else None
 
 
@@ -123,6 +147,15 @@ def without_doubts(link: Link, merged: Merged, counters: Container[str]) -> Link
         elif has_lost:
             del edits[name]
     return replace(link, edits=edits, marks=marks)
+
+
+def _has_ordinary_edits(link: Link) -> bool:
+    """Return whether the system has never deleted the row, and no edit rests on a doubt."""
+    if (existence := link.edits.get(EXISTS)) is not None and existence != _first_edit(True, existence.time):
+        return False
+    return all(
+        is_packable(name, mark) or mark.time != time_of(link.edits.get(name)) for name, mark in link.marks.items()
+    )
 
 
 def _is_at_rest(link: Link, merged_input: str | None) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import filterfalse
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
@@ -13,7 +14,9 @@ from crdtsync.hub.records import stored
 from crdtsync.hub.records.record import PostedMovement, Record
 from crdtsync.hub.records.settled import MARK, SETTLED_BYTES_MAX
 from crdtsync.hub.records.shared_links import SharedLinks
+from crdtsync.hub.records.unmerged import as_taken
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.change_log import Change, PackedChange
 from crdtsync.hub.store.state import LinkInfo, State
@@ -37,6 +40,12 @@ class Layout(Struct, frozen=True):
     links_ever: int = 0  # how many links the entity has ever had, merged or not
     creators: frozenset[str] = frozenset()  # those of the `writers` whose flows create records in their systems
     counters: frozenset[str] = frozenset()  # the fields that merge by `sum`
+    converts: bool = False  # it writes all rows that change when a field becomes a counter
+    special: frozenset[str] = frozenset()  # the fields that merge neither by a plain `lww` nor by a plain `sum`
+    branches: frozenset[str] = frozenset()  # the prefixes of the links that branches write; see `config/branches.py`
+    elsewhere: frozenset[str] = frozenset()  # those of these that this node does not write, and reads only on demand
+    own_link: str = ""  # at a branch, the prefix of the link that the compiled routines change
+    local_writers: frozenset[str] = frozenset()  # the `writers` that are not `elsewhere`
 
     @property
     def withdraws(self) -> bool:
@@ -81,11 +90,13 @@ class EntityWork:
         self._store = store
         self.rows: dict[str, bytes | None] = {}  # by key, the records' own rows as far as they were read
         self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
-        self.maps: dict[str, dict[str, Any]] | None = None if untouched else {}  # by key; see `load_maps`
+        self.maps: dict[str, dict[str, Any]] | None = (
+            None if untouched or layout.own_link else {}
+        )  # by key; see `load_maps`
         self.assumed_maps: dict[str, dict[str, Any]] = {}  # by key, what the merge takes in place of a stored map
         self.shared_links = SharedLinks(store.rows, entity) if layout.links_ever > 1 else None
         self.settled: SettledRows | None = None  # the records that the compiled shortcuts change without expanding them
-        if layout.settles and compiled.AVAILABLE and convert is None:
+        if (layout.settles or layout.own_link) and compiled.AVAILABLE and convert is None:
             self.settled = compiled.native.SettledRows(
                 codec.COMPILED,
                 codec.unpack,
@@ -95,6 +106,8 @@ class EntityWork:
                 layout,
                 SETTLED_BYTES_MAX,
                 self.shared_links,
+                edit,
+                self.clock.unique_id() if layout.own_link else "",
             )
 
     @property
@@ -126,7 +139,7 @@ class EntityWork:
         if self.layout.alone and any(found):
             new = [key for key, row in zip(new, found, strict=True) if row is None or not row.startswith(MARK)]
         for prefix in self.layout.links if new else ():
-            links = rows.packed(prefix, new)
+            links = [] if prefix in self.layout.elsewhere else rows.packed(prefix, new)
             for key, row in zip(new, links, strict=True) if any(links) else ():
                 if row is not None:
                     self._link_rows.setdefault(key, {})[prefix] = row
@@ -148,8 +161,13 @@ class EntityWork:
         return row if self.shared_links is None else self.shared_links.completed(row)
 
     def link_rows(self, key: str) -> Collection[str]:
-        """The prefixes under which a record that was loaded has a link in the store."""
+        """The prefixes under which a record that was loaded has a link in the store, but for those `elsewhere`."""
         return self._link_rows.get(key, ())
+
+    def own_link_rows(self, keys: Iterable[str]) -> dict[str, bytes | None]:
+        """Return the rows of a branch's link as the compiled shortcuts have left them, by their keys in the store."""
+        prefix = self.layout.own_link
+        return {prefix + key: self._link_rows[key][prefix] for key in keys}
 
     def map_of(self, key: str) -> dict[str, Any]:
         """The record as clients see it now.  It is read only for a record that is about to be merged."""
@@ -182,15 +200,33 @@ class EntityWork:
             record = self.expanded[key] = Record(self.entity, key, merged, self.clock, inherited)
             if inherited and key in self._link_rows:
                 record.outdated = self._outdated_links(record)
+            if self.layout.branches:
+                self._prepare_branches(record)
             if self.settled is not None and key in self.settled.changed:
-                updates = self.settled.changed.pop(key) or {}
-                record.merged_changed = True
-                record.unwritten = dict(merged.values) if isinstance(updates, bytes) else updates
+                self._take_over_changes(record, self.settled.changed.pop(key) or {})
             if key in self.moved:
                 record.take_movements(self.moved.pop(key))
             if self._convert is not None:
                 self._convert(record)
         return record
+
+    def _take_over_changes(self, record: Record, updates: dict[str, Any] | bytes) -> None:
+        """Have the expanded record store what the compiled shortcuts have changed."""
+        if self.layout.own_link:
+            self.link(record, self.layout.own_link)
+            record.dirty[self.layout.own_link] = edit.AS_IT_IS
+        else:
+            record.merged_changed = True
+            record.unwritten = dict(record.merged.values) if isinstance(updates, bytes) else updates
+
+    def _prepare_branches(self, record: Record) -> None:
+        """A settled row has all edits that the record has taken, also those from before their system was a branch's."""
+        if self.rows[record.key] is None or self.is_stored_settled(record.key):
+            former = {prefix: link for prefix, link in record.inherited.items() if prefix in self.layout.branches}
+            taken = {
+                self.layout.links[prefix].name: as_taken(link.edits) for prefix, link in former.items() if link.edits
+            }
+            record.merged.taken = taken | (record.merged.taken or {})
 
     def _outdated_links(self, record: Record) -> set[str]:
         """A link's own row can come late, from a node that ran the system before the record was settled."""
@@ -206,11 +242,17 @@ class EntityWork:
         if link is None:
             if prefix in record.outdated:
                 row = None
-            elif prefix in self.layout.links:
+            elif prefix in self.layout.links and prefix not in self.layout.elsewhere:
                 row = self._link_rows.get(record.key, {}).get(prefix)
             else:
                 (row,) = self._store.rows.packed(prefix, [record.key])
             link = stored.read_link(row, record.merged) if row is not None else record.inherited.get(prefix) or Link()
+            if row is not None and prefix in self.layout.elsewhere:
+                link = max(link, record.inherited.get(prefix, link), key=attrgetter("version"))
+                if link is not record.inherited.get(prefix):
+                    record.apart.add(prefix)
+            if self.layout.counters and prefix in self.layout.branches:
+                _read_as_counters(link, self.layout.counters)
             record.links[prefix] = link
         return link
 
@@ -241,6 +283,7 @@ class Work:
         self.posts: dict[str, list[Post]] = {}  # by the key of their document's row in `late`
         self.decoded: dict[str, Any] = {}  # by key, rows that the extension changes in place and writes itself
         self.moved_links: list[tuple[str, str, str]] = []  # (prefix, old key, new key)
+        self.remote_systems: set[str] = set()  # whose edits it has merged, and another node has read
         self._read: dict[str, Any] = {}  # see `cached`
 
     def flush(self, *, atomic: bool = False) -> None:
@@ -305,6 +348,12 @@ class Work:
         if key not in self._read:
             self._read[key] = self.state.rows.load(key, decode)
         return self._read[key]
+
+
+def _read_as_counters(link: Link, counters: Collection[str]) -> None:
+    """No switch converts a branch's link, which may have a number as text from before its field was a counter."""
+    for values in link.known, link.pending:
+        values.update({name: edit.number_in(values[name]) for name in counters if type(values.get(name)) is str})
 
 
 def _layout_for_reading(links: Mapping[str, LinkInfo]) -> Layout:

@@ -5,6 +5,9 @@ alive, provided that node reaches a majority of them; exactly half is enough wit
 that has no hub is a witness.  A node takes a role only after the previous holder has released it or fallen silent.
 Heartbeats are in the records' bucket, so a node that has seen a release has also seen the work before it.
 
+A branch merges only while the office is away, and only if that brings rows to another database.  Otherwise its edits
+wait in its links, and nothing has to be joined when it meets the office again.
+
 With leases no majority is needed, and `crdtsync.hub.runtime.coordination` gets a lease for each wanted role.
 """
 
@@ -13,6 +16,8 @@ from __future__ import annotations
 from collections.abc import Set
 from typing import Any
 
+from crdtsync.hub.config.branches import branch_systems, can_exchange_rows
+from crdtsync.hub.records.settled import BRANCHES_FORMAT
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.heartbeats import absences
@@ -44,6 +49,7 @@ class Roles:
         self._nodes = {name: system.nodes for name, system in config.systems.items()} | {MERGE: listed}
         self._quorum = {name: system.quorum for name, system in config.systems.items()}
         self._quorum[MERGE] = False
+        self._branches = branch_systems(config)
         self._eligible_since = {role: since for role, since in self._eligible_since.items() if role in self._nodes}
 
     def listen_again(self) -> None:
@@ -73,6 +79,7 @@ class Roles:
                 running = {node for node, beat in alive.items() if any(beat["roles"])}
                 running |= {self._me} if self._eligible_since.keys() - {MERGE} or not self._config.systems else set()
                 nodes = [node for node in dict.fromkeys([*nodes, *sorted(running)]) if node in running]
+                nodes = [] if self._leaves_merging_to_office() else nodes
             votes = 2 * len(reached.intersection(nodes)) + bool(reached.intersection(nodes[:1]))
             first = next((node for node in nodes if node == self._me or self._takes(alive.get(node), role)), None)
             if first != self._me or (needs_majority and self._quorum[role] and votes <= len(nodes)):
@@ -81,9 +88,25 @@ class Roles:
             # After a start or a partition, the others' heartbeats need a moment to arrive.
             waited = now - self._eligible_since.setdefault(role, now) >= 2 * heartbeat_interval(self._config)
             free = all(self._heard[node][2] and role not in beat["roles"] for node, beat in alive.items())
-            if role in held or self.alone or (waited and free):
+            if role in held or self.alone or (waited and free and not self._awaits_branch()):
                 wanted.add(role)
         return wanted - {MERGE} if self._config.is_partial else wanted  # merging needs all entities and flows
+
+    def _leaves_merging_to_office(self) -> bool:
+        if self._me not in self._branches.values():
+            return False
+        office = set(self._nodes[MERGE]).difference(self._branches.values())
+        if len(office) == 1 and self._takes(self.alive.get(office.pop()), MERGE):
+            return True
+        return not can_exchange_rows(self._branches, {self._me, *self.alive}, self._state.node.members())
+
+    def _awaits_branch(self) -> bool:
+        """An office that returns reads its backlog only once it merges, since only a branch's links add up changes."""
+        branches = set(self._branches.values())
+        if set(self._nodes[MERGE]) - branches != {self._me}:
+            return False
+        beats = (self.alive[node] for node in branches & self.alive.keys())
+        return any(MERGE in beat["roles"] and beat.get("format", 1) >= BRANCHES_FORMAT for beat in beats)
 
     def _in_turn(self, nodes: list[str]) -> list[str]:
         """Each partition prefers another of the nodes that hold it, which spreads the work."""

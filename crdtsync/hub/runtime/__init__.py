@@ -8,7 +8,8 @@
 | `allocators`      | sets the memory allocators up for a process that runs a hub                 |
 | `coordination`    | holds those roles, by the majority rule or with leases                      |
 | `partitions`      | runs a hub for each partition whose buckets the node holds                  |
-| `merging`         | on the node that merges: follows services' writes and other nodes' edits    |
+| `merging`         | on the node that merges: follows services' writes, and changed rules        |
+| `link_follower`   | on that node too: merges other nodes' edits, in whole transactions          |
 | `requests`        | on that node too: resolves conflicts and erases records, as operators ask   |
 | `undoing`         | on that node too: carries out the steps of an undo                          |
 | `concurrency`     | notes for how long another hub may have worked beside this one              |

@@ -3,12 +3,19 @@
 With leases, or with one list of `nodes` and a quorum for all systems, a node that is cut off stops within seconds.
 Otherwise both sides of a partition go on, and their copies would grow without end.  So entities with several links are
 not settled while another hub may be running out of reach.
+
+Branches merge only if several of them can meet without the office.  Then all copies are kept while they are away, and
+otherwise an office with one node needs none.
 """
 
 from __future__ import annotations
 
+import math
+from collections.abc import Container
 from typing import Any
 
+from crdtsync.hub.config.branches import branch_systems, can_exchange_rows
+from crdtsync.hub.records.settled import BRANCHES_FORMAT
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker
@@ -17,20 +24,20 @@ from crdtsync.hub.store.logs.copies import PageInfo
 from crdtsync.hub.tasks.steps import Steps
 
 MARGIN = 30.0  # s beyond `failover_after`, for which a node may still write after its last heartbeat has got out
+RETURN_SECONDS = 600.0  # for which the rows of sites that have just met again may still be arriving
 REMOVE_EVERY = 5.0  # s
 
 Beats = dict[str, dict[str, Any]]  # by node
 
 
-def is_exclusive(config: HubConfig) -> bool:
-    """Whether only one side of a partition can run systems or merge."""
+def is_exclusive(config: HubConfig, but: Container[str] = ()) -> bool:
+    """Return whether only one side of a partition can merge or run systems, apart from the given ones."""
     if config.hub.coordination != "majority":
         return True
     if config.partition is not None:  # without leases, it moves only between the workers of one machine
         return True
-    lists = {
-        tuple(system.nodes) if system.quorum or len(system.nodes) == 1 else () for system in config.systems.values()
-    }
+    systems = (system for name, system in config.systems.items() if name not in but)
+    lists = {tuple(system.nodes) if system.quorum or len(system.nodes) == 1 else () for system in systems}
     return len(lists) == 1 and () not in lists
 
 
@@ -40,6 +47,8 @@ class Concurrency:
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline, self._store = pipeline, pipeline.state
         self._removed_at = pipeline.clock.monotonic()
+        self._branches = branch_systems(pipeline.config)
+        self._sites_apart_at = -math.inf  # when sites that are out of reach may last have been merging
 
     def run(self, worker: Worker) -> Steps[None]:
         self.look()
@@ -54,11 +63,26 @@ class Concurrency:
 
     def look(self) -> None:
         """Tell the pipeline whether another hub may be running out of reach."""
-        config = self._pipeline.config
-        if not is_exclusive(config):
-            hubs = {*self._beats(), *(node for system in config.systems.values() for node in system.nodes)}
-            absent = {name for name, member in self._other_members().items() if member["absent"] is not None}
-            self._pipeline.layouts.note_apart(bool(hubs & absent))
+        config, layouts, me = self._pipeline.config, self._pipeline.layouts, self._store.writer
+        if is_exclusive(config):
+            return
+        branches, members = (
+            self._branches if layouts.standing.format >= BRANCHES_FORMAT else {},
+            self._store.node.members(),
+        )
+        hubs = {node for name, system in config.systems.items() if name not in branches for node in system.nodes}
+        if branches and hubs == {me} and not can_exchange_rows(branches, members, members):
+            layouts.note_apart(
+                False, has_rivals=self._pipeline.committer.copies.is_forked()
+            )  # as under an earlier file
+            return
+        absent = {name for name, member in self._other_members().items() if member["absent"] is not None}
+        if branches and (
+            me not in hubs or can_exchange_rows(branches, absent, members) or self._sites_apart_at == -math.inf
+        ):
+            self._sites_apart_at = self._pipeline.clock.monotonic()
+        hubs |= self._beats().keys() - set(branches.values())
+        layouts.note_apart(bool(hubs & absent) and not is_exclusive(config, but=branches))
 
     def _warnings(self) -> list[str]:
         """`quorum = false` is a choice.  A system without `nodes` is more likely an oversight."""
@@ -75,6 +99,7 @@ class Concurrency:
     def remove_copies(self, now: float) -> None:
         pipeline, members = self._pipeline, self._other_members()
         beats = {node: beat for node, beat in self._beats().items() if node in members and not beat["stopped"]}
+        beats = {node: beat for node, beat in beats.items() if node not in self._branches.values()}
         with pipeline.work():  # the heartbeats come first: all that was written before them is joined now
             joined = pipeline.committer.copies.head
         pages = (page for page in pipeline.committer.copies.pages() if page.id <= joined.get(page.node, ""))
@@ -84,6 +109,8 @@ class Concurrency:
         """A row loses only to one with a later time, and a hub's last rows are about as old as its last heartbeat."""
         overlap = self._pipeline.config.hub.failover_after + MARGIN
         if page.time > now - overlap or (self._pipeline.layouts.is_apart and page.has_settled_links):
+            return True
+        if self._pipeline.clock.monotonic() < self._sites_apart_at + RETURN_SECONDS:
             return True
         for node, beat in beats.items():
             received = beat["time"] - overlap

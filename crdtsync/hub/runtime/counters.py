@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Any
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config.branches import branch_systems
 from crdtsync.hub.config.counters import answer_for, may_be_counter, store_answer
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import chunks
@@ -86,7 +87,8 @@ def obstacle_in_setup(config: HubConfig, by_flow: dict[str, Route], store: State
         return f"the hub on {old[0]} is too old for that. Upgrade crdtsync there first."
     merging = next((system.nodes[:1] for system in config.systems.values() if system.nodes), [])
     linked = (config.systems[route.flow.system] for route in routes if route.flow.inbound or route.moves_rows)
-    if others and any(system.nodes[:1] != merging for system in linked):
+    branches = branch_systems(config)
+    if others and any(system.nodes[:1] != merging and system.name not in branches for system in linked):
         return (
             f"the systems of {entity.name} do not all run on the node that merges. Give all systems the same `nodes` "
             "on every node first. They can part again once the status has no note about the change."
@@ -158,7 +160,7 @@ def _convert_all(pipeline: Pipeline, entity: str) -> Iterator[bool]:
     slices = chunks(pipeline.state.bucket.items(prefix), SLICE)
     while True:
         with pipeline.work() as work:
-            if is_able := work.entity(entity).layout.renames:
+            if is_able := work.entity(entity).layout.converts:
                 if (rows := next(slices, None)) is None:
                     switch.finish()
                     return

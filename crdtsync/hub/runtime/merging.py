@@ -11,22 +11,24 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from crdtsync.hub.config.branches import branch_systems
 from crdtsync.hub.config.derived import partitioned_sources
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.stored import load_published
-from crdtsync.hub.runtime import counters, requests
+from crdtsync.hub.runtime import counters, link_follower, requests
 from crdtsync.hub.runtime.concurrency import Concurrency
 from crdtsync.hub.spec import STORE, Flow
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.commit.followers import MapFollower
+from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.restores import lost_since
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.merge.doubted_counts import HELD_LEVELS
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
-from crdtsync.hub.store.feeds import idle_refresh_seconds, refresh_seconds
+from crdtsync.hub.store.feeds import idle_refresh_seconds
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.budget import Budget
@@ -48,7 +50,7 @@ WrittenAt = dict[str, float]  # by the key of a record, when a service wrote to 
 
 def consumer_names(entity: str) -> tuple[str, str]:
     """Of the records, and of the links."""
-    return f"hub-records:{entity}", f"hub-links:{entity}"
+    return f"hub-records:{entity}", link_follower.consumer_name(entity)
 
 
 def workers(pipeline: Pipeline, context: WorkerContext, exchange: Exchange | None, budget: Budget) -> list[Worker]:
@@ -58,13 +60,19 @@ def workers(pipeline: Pipeline, context: WorkerContext, exchange: Exchange | Non
         concurrency = Concurrency(pipeline)
         concurrency.look()  # before the systems' tasks start
         found.append(Worker(context, "copies", concurrency.run, lane=LANE))
+    if pipeline.follows_links:  # otherwise every link is merged as it is written
+        follower = link_follower.LinkFollower(pipeline, partial(_merge_all_fields, pipeline))
+        found.append(Worker(context, "links/all", follower.run, lane=LANE))
+    else:
+        with pipeline.lock:
+            pipeline.boundaries.end_merging(set())
+    if branch_systems(pipeline.config) and not pipeline.state.rows.get(HAD_BRANCHES):
+        pipeline.state.rows.put(HAD_BRANCHES, True)
     for entity in pipeline.config.entities:
         context.progress.unfollowed.add(entity)
         if pipeline.state.rows.get(state.POLICIES + entity) is None:
             pipeline.state.rows.put(state.POLICIES + entity, _rules(pipeline, entity))
         found.append(Worker(context, f"records/{entity}", partial(_follow_records, pipeline, entity), lane=LANE))
-        if pipeline.follows_links:  # otherwise every link is merged as it is written
-            found.append(Worker(context, f"links/{entity}", partial(_follow_links, pipeline, entity), lane=LANE))
         if pipeline.config.entities[entity].sql:
             from crdtsync.hub.stages.derived.deriver import derive  # only a hub that has one loads the query's modules
 
@@ -172,40 +180,8 @@ def _deleted_maps(store: State, entity: str) -> Iterator[str]:
             yield key
 
 
-# -- other nodes' edits
-
-
-def _follow_links(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None]:
-    store, (_, name), prefix = pipeline.state, consumer_names(entity), state.entity_prefix(entity) + "l/"
-    with store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=BATCH_SIZE) as consumer:
-        pipeline.committer.link_followers[entity] = consumer
-        consumer.listen((changed := Signal()).set)
-        began = 0.0
-        try:
-            while not worker.stopping:
-                changed.clear()
-                if not consumer.reader.is_mid_scan:  # a scan leaves out what arrives after its first page
-                    began = pipeline.clock.monotonic()
-                rest = _merge_next_links(pipeline, entity, consumer, worker, began)
-                yield Wait(changed, refresh_seconds(pipeline.config)) if rest is None else rest
-        finally:
-            del pipeline.committer.link_followers[entity]
-
-
-def _merge_next_links(
-    pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker, began: float
-) -> float | None:
-    """`began` is when the consumer's present scan began."""
-    if (batch := consumer.next(timeout=0)) is not None:
-        keys = [change.key.removeprefix(consumer.prefix).partition("/")[2] for change in batch]
-        _merge(pipeline, entity, dict.fromkeys(keys, 0), all_fields=True)
-        if pipeline.merging:
-            consumer.commit()
-        worker.succeeded()
-    if batch is None or _is_last_page(consumer, batch):
-        worker.context.progress.merged_links.advance(entity, began)
-    # An empty batch stands for this node's own, and there may always be more of those.
-    return None if batch is None else 0 if len(batch) else LINGER_OWN
+def _merge_all_fields(pipeline: Pipeline, entity: str, keys: list[str]) -> None:
+    _merge(pipeline, entity, dict.fromkeys(keys, 0), all_fields=True)
 
 
 def _merge(pipeline: Pipeline, entity: str, keys: WrittenAt, *, all_fields: bool) -> None:
@@ -249,7 +225,7 @@ def _remerge(pipeline: Pipeline) -> Iterator[bool]:
         if rows.get(state.POLICIES + entity) == rules:
             continue
         for some in chunks(record_keys(pipeline.state, entity), REMERGE_SLICE):
-            _merge(pipeline, entity, dict.fromkeys(some, 0), all_fields=True)
+            _merge_all_fields(pipeline, entity, some)
             yield True
         rows.put(state.POLICIES + entity, rules)
 

@@ -2,12 +2,14 @@
 
 import threading
 from contextlib import closing, nullcontext
+from itertools import chain
 
 import pytest
 
 from crdtsync.hub.connector import Page
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.runtime import merging
+from crdtsync.hub.runtime import link_follower, merging
+from crdtsync.hub.runtime.link_follower import LinkFollower
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.lifecycle import conditions
@@ -135,14 +137,15 @@ def test_records_that_services_wrote_before_the_start_are_merged_first(hub, monk
 def test_links_that_arrive_during_a_scan_of_several_pages_do_not_count_as_merged(hub, monkeypatch):
     running, merged = hub("[entities.stock]"), []
     pipeline, progress = running.pipeline, running.context.progress
-    monkeypatch.setattr(merging, "BATCH_SIZE", 2)
-    monkeypatch.setattr(merging, "_merge", lambda pipeline, entity, keys, all_fields: merged.extend(keys))
+    monkeypatch.setattr(link_follower, "BATCH_SIZE", 2)
+    monkeypatch.setattr(link_follower, "ROUND_LINKS", 2)
+    monkeypatch.setattr(LinkFollower, "_merge", lambda self, due: merged.extend(chain(*due.values())))
 
     def arrive(*keys):
         for key in keys:
             pipeline.state.rows.put(f"{state.entity_prefix('stock')}l/erp/{key}", 1)
 
-    with closing(merging._follow_links(pipeline, "stock", Worker(running.context, "links", list))) as steps:
+    with closing(LinkFollower(pipeline, print).run(Worker(running.context, "links", list))) as steps:
         next(steps)
         arrive("a", "b", "c")
         next(steps)
@@ -161,13 +164,12 @@ def test_links_that_arrive_during_a_scan_of_several_pages_do_not_count_as_merged
 @pytest.mark.long
 def test_a_backfill_on_another_node_is_merged_first(crdtsync_cluster, hub, erp, monkeypatch):
     first, second = crdtsync_cluster(2)
-    merge, may_merge = merging._merge_next_links, threading.Event()
+    ready_links, may_merge = LinkFollower._ready, threading.Event()
 
-    def merge_stock_late(pipeline, entity, *others):
-        """It rests instead of blocking, since the derived entity may share its thread."""
-        return merge(pipeline, entity, *others) if entity != "stock" or may_merge.is_set() else 0.05
+    def merge_stock_late(self, feed, unfinished):
+        return ready_links(self, feed, unfinished) if feed.entity != "stock" or may_merge.is_set() else []
 
-    monkeypatch.setattr(merging, "_merge_next_links", merge_stock_late)
+    monkeypatch.setattr(LinkFollower, "_ready", merge_stock_late)
     text = hub_file(erp_nodes=f'nodes = ["{second.name}"]', other_nodes=f'nodes = ["{first.name}"]')
     hubs = [hub(text, node=first), hub(text, node=second)]
     until(lambda: [each.pipeline.merging for each in hubs] == [True, False])

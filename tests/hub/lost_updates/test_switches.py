@@ -90,7 +90,7 @@ def test_a_standby_takes_over_a_counter_that_an_answer_has_made(virtual_cluster,
 @pytest.mark.long
 def test_systems_on_different_nodes_come_together_for_a_switch(virtual_cluster, tmp_path, hub):
     nodes, sites = list(virtual_cluster(2)), Sites(tmp_path, hub)
-    apart, together = (["node0"], ["node1"]), (["node0"], ["node0"])
+    apart, together = (["node0"], ["node1", "node0"]), (["node0"], ["node0"])  # a branch needs none of this
     hubs = [sites.start(node=node, nodes=apart) for node in nodes]
     sites.reach(100)
     sites.sell(a=1, b=1)

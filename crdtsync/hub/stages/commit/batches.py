@@ -141,7 +141,7 @@ class Committer:
         """The rows that copy those of a batch."""
         layouts = {entity: records.layout for entity, records in work.entities.items() if records.layout.copies}
         copies = [part.copy() for part in parts if part.entity in layouts]
-        has_settled_links = any(layout.settles and len(layout.links) > 1 for layout in layouts.values())
+        has_settled_links = any(each.branches or (each.settles and len(each.links) > 1) for each in layouts.values())
         return Part(dict(self.copies.rows_to_append(copies, has_settled_links=has_settled_links)) if copies else {})
 
     def _bystanders(self, work: Work, parts: list[Part]) -> list[Consumer]:

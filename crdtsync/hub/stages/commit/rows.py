@@ -91,7 +91,8 @@ def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:
             yield from (Part({key: packed}) for key, packed in _packed(records.shared_links.changed_rows()).items())
         yield from (Part({}, records.entity, created=batch) for batch in records.created_batches)
         if records.settled is not None and (changed := records.settled.changed):
-            yield from _settled_parts(records, list(changed), changed)
+            keys = list(changed)
+            yield from _link_parts(records, keys) if records.layout.own_link else _settled_parts(records, keys, changed)
         yield from _derived_parts(records)
         yield from _moved_parts(records)
         for record in records.expanded.values():
@@ -112,6 +113,16 @@ def _settled_parts(records: EntityWork, keys: list[str], updates: Mapping[str, U
             yield part
         else:
             yield from (one for key in some for one in _settled_parts(records, [key], updates))
+
+
+def _link_parts(records: EntityWork, keys: list[str]) -> Iterator[Part]:
+    """Yield the rows of a branch's links to settled records."""
+    for some in chunks(keys, SETTLED_AT_ONCE):
+        part = Part(records.own_link_rows(some), records.entity, some)
+        if len(some) == 1 or part.size() <= PART_BYTES:
+            yield part
+        else:
+            yield from (one for key in some for one in _link_parts(records, [key]))
 
 
 def _derived_parts(records: EntityWork) -> Iterator[Part]:
@@ -155,9 +166,13 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
     if not record.inherited.keys() <= layout.links.keys():  # from another node's version of the hub file
         return None
     links = {info.name: records.link(record, prefix) for prefix, info in layout.links.items()}
-    if any(link.marks for link in links.values()) and records.is_compared(record, links):
+    if not record.apart.isdisjoint(record.dirty):
+        return None
+    branches = {info.name: links.pop(info.name) for prefix, info in layout.links.items() if prefix in record.apart}
+    if any(link.marks for link in links.values()) and records.is_compared(record, links | branches):
         links = {name: without_doubts(link, record.merged, layout.counters) for name, link in links.items()}
-    settled = settle(record.merged, {name: link for name, link in links.items() if link != NO_LINK}, layout.counters)
+    links = {name: link for name, link in links.items() if link != NO_LINK}
+    settled = settle(record.merged, links, layout.counters, branches)
     if settled is None or len(packed := settled.pack()) > SETTLED_BYTES_MAX:
         return None
     if pieces.MARK in packed:  # the compiled routines would take a reference for the value
@@ -173,7 +188,7 @@ def _is_worth_settling(records: EntityWork, record: Record) -> bool:
         return True
     if record.to_settle:
         return bool(records.link_rows(record.key))
-    return record.merged_changed and records.is_stored_settled(record.key)
+    return record.merged_changed and (records.is_stored_settled(record.key) or bool(record.apart))
 
 
 def _expanded_rows(records: EntityWork, record: Record, owns_records: bool) -> PackedRows:

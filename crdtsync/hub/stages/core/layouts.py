@@ -7,13 +7,16 @@ from collections.abc import Mapping, Set
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.config.branches import branch_systems
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.records.settled import COUNTERS_FORMAT
+from crdtsync.hub.records.settled import BRANCHES_FORMAT, COUNTERS_FORMAT
 from crdtsync.hub.records.work import Layout, merged_links
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import LinkInfo, State
+
+HAD_BRANCHES = state.ROOT + "had-branches"  # so even a hub that is alone may find link rows beside a settled record
 
 
 class Standing(Struct, frozen=True):
@@ -35,6 +38,8 @@ class Layouts(dict[str, Layout]):
         self._config, self._routes, self._expanded, self._lock = config, routes, expanded, lock
         self.links = {entity: self._links_of(store, entity) for entity in config.entities}
         self.is_apart = False  # another hub may be running out of reach; see `runtime/concurrency.py`
+        self.has_rivals = True  # another node may come to merge
+        self._store, self._branches = store, branch_systems(config)
         self.standing = Standing(store.rows.get(state.FORMAT_KEY, state.FORMAT))
         self._refresh()
 
@@ -45,24 +50,32 @@ class Layouts(dict[str, Layout]):
                 self.standing = standing
                 self._refresh()
 
-    def note_apart(self, is_apart: bool) -> None:
-        if is_apart != self.is_apart:
+    def note_apart(self, is_apart: bool, *, has_rivals: bool = True) -> None:
+        if (is_apart, has_rivals) != (self.is_apart, self.has_rivals):
             with self._lock:
-                self.is_apart = is_apart
+                self.is_apart, self.has_rivals = is_apart, has_rivals
                 self._refresh()
 
     def stop_merging(self) -> None:
         """It takes no lock, since a thread that was abandoned may hold it."""
-        self.update({entity: replace(each, settles=False, renames=False) for entity, each in self.items()})
+        self.update(
+            {entity: replace(each, settles=False, renames=False, converts=False) for entity, each in self.items()}
+        )
         self.standing = replace(self.standing, merging=False)
 
     @property
     def wanted_format(self) -> int:
         """The format of the state in which all records can be settled that fit that form."""
+        if self._branches:
+            return BRANCHES_FORMAT
         with_counters = ((entity, layout.links) for entity, layout in self.items() if layout.counters)
         return COUNTERS_FORMAT if any(self._fits_settled_form(*each) for each in with_counters) else state.FORMAT
 
     def _refresh(self) -> None:
+        standing = self.standing
+        # Other nodes read or write some of the systems, so that transactions have to stay whole between the nodes.
+        self.is_spread = not (standing.alone or (standing.merging and standing.systems >= self._config.systems.keys()))
+        self._had_branches = bool(self._branches or self._store.rows.get(HAD_BRANCHES))
         self.update({entity: self._layout_of(entity) for entity in self._config.entities})
         self.has_copies = any(layout.copies for layout in self.values())
 
@@ -81,25 +94,42 @@ class Layouts(dict[str, Layout]):
         merged = {link.name for link in links.values()}
         counters = frozenset(name for name, each in self._config.entities[entity].fields.items() if each.merge == "sum")
         has_format = standing.format >= (COUNTERS_FORMAT if counters else 2)
-        may_settle = has_format and standing.merging and self._fits_settled_form(entity, links)
+        fits = has_format and self._fits_settled_form(entity, links)
+        nodes = self._branches if standing.format >= BRANCHES_FORMAT else {}
+        branches = frozenset(prefix for prefix, link in links.items() if link.system in nodes)
+        own = [prefix for prefix in branches if nodes[links[prefix].system] == self._store.writer]
+        elsewhere = branches.difference(own)
+        of_office = {prefix: link for prefix, link in links.items() if prefix not in branches}
+        owns_records = standing.format >= 2 and standing.merging
+        fields = self._config.entities[entity].fields
         return Layout(
             links,
-            settles=may_settle and self._writes_all(links),
-            alone=standing.alone,
+            settles=fits and standing.merging and not own and self._writes_all(of_office),
+            alone=standing.alone and not self._had_branches,
             writers=frozenset(flow.link for flow in writers),
-            renames=standing.format >= 2 and standing.merging and self._runs_all(entity),
-            copies=standing.format >= 2 and standing.merging and bool(links) and not standing.alone,
+            renames=owns_records and self._runs_all(entity),
+            copies=owns_records and bool(links) and self.has_rivals and not standing.alone,
             format=standing.format,
             links_ever=len(self.links[entity]),
             creators=frozenset(flow.link for flow in writers if flow.creates and not flow.dry_run) & merged,
             counters=counters,
+            converts=owns_records and self._runs_all(entity, but=nodes.keys()),
+            special=frozenset(
+                name
+                for name, each in fields.items()
+                if each.merge not in ("lww", "sum") or each.review_above is not None
+            ),
+            branches=branches,
+            elsewhere=elsewhere,
+            own_link=own[0] if fits and len(own) == 1 and not standing.merging else "",
+            local_writers=frozenset(flow.link for flow in writers) - {links[prefix].name for prefix in elsewhere},
         )
 
-    def _runs_all(self, entity: str) -> bool:
+    def _runs_all(self, entity: str, but: Set[str] = frozenset()) -> bool:
         """Whether this node runs all systems whose sync state a rename changes."""
         routes = [route for route in self._routes[entity] if not route.flow.movements]
         systems = {route.flow.system for route in routes if route.flow.inbound or route.moves_rows}
-        return self.standing.alone or systems <= self.standing.systems
+        return self.standing.alone or systems - but <= self.standing.systems
 
     def _writes_all(self, links: dict[str, LinkInfo]) -> bool:
         """A settled row holds all links.  The copies that make up for that are kept only for a short overlap."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack
 
 
 class FairLock:
@@ -24,3 +26,23 @@ class FairLock:
         if not self._depth:
             self._owner = 0
             self._lock.release()
+
+
+class AtomicLock:
+    """Holds a lock, and then replication too if that is needed.
+
+    Its holder sees no other node's rows arrive, and other nodes get all that it writes at once.
+    """
+
+    def __init__(self, lock: FairLock, hold: Callable[[], AbstractContextManager[None]]) -> None:
+        self._lock, self._hold = lock, hold
+        self._entered: list[ExitStack] = []
+
+    def __enter__(self) -> None:
+        with ExitStack() as stack:
+            stack.enter_context(self._lock)
+            stack.enter_context(self._hold())
+            self._entered.append(stack.pop_all())
+
+    def __exit__(self, *_: object) -> None:
+        self._entered.pop().close()

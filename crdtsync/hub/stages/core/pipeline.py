@@ -23,7 +23,7 @@ between two databases, stages 3 and 4 and the two-way planning have compiled sho
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -42,7 +42,7 @@ from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.stages.commit.forks import Forks
 from crdtsync.hub.stages.core.applications import Applications
 from crdtsync.hub.stages.core.layouts import Layouts
-from crdtsync.hub.stages.core.lock import FairLock
+from crdtsync.hub.stages.core.lock import AtomicLock, FairLock
 from crdtsync.hub.stages.core.signals import WritesInFlight
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.merger import Merger
@@ -65,6 +65,9 @@ class Pipeline:
     def __init__(self, node: Node, config: HubConfig, spans: InboundSpans | None = None) -> None:
         self.state, self.stats, self.lock = State(node, config.hub.bucket), Stats(), FairLock()
         self.clock = self.state.clock
+        self.atomic_lock = AtomicLock(
+            self.lock, lambda: node.hold_replication() if self.layouts.is_spread else nullcontext()
+        )
         self.spans = spans  # None unless tracing is on
         self.state.check_held()
         self._build(config, is_alone=True)
@@ -77,7 +80,7 @@ class Pipeline:
         self.cipher, self.config = Cipher.of(config), config
         self.routes = compile_routes(config, self.cipher, self.state)
         self.change_log = ChangeLog(self.state)
-        self.boundaries = Boundaries(self.state, config.flows)
+        self.boundaries = Boundaries(self.state, config.flows, lambda: self.merging or not self.follows_links)
         self.committer = Committer(self.state, self.change_log, self.boundaries)
         by_entity = {name: [self.routes[flow.name] for flow in config.flows_about(name)] for name in config.entities}
         self._follower = extension_of(config).record_follower(config, self.routes)
@@ -146,6 +149,8 @@ class Pipeline:
             if heads is not None and work.entities:
                 self._forks.check_unaffected(work, heads)
             self.in_flight.note_changes(work)
+            if work.remote_systems and self.follows_links:
+                self.boundaries.begin_merging(work.remote_systems)
             self.committer.commit(work, owns_records=self.merging or self.layouts.standing.alone)
         self.in_flight.follow_renames(work.moved_links)
 
@@ -157,7 +162,7 @@ class Pipeline:
             records.record(key)
 
     def _merge(self, work: Work, record: Record) -> None:
-        self.switches[record.entity].check_converted(work, record)
+        self.switches[record.entity].check_converted(work, record, merges=self.merging)
         if not self.merging:
             self._leave_unmerged(record)
         elif self.spans:

@@ -51,6 +51,8 @@ class SettledEdits:
         records = work.entity(self.entity)
         if records.settled is None or self._route.flow.dry_run:
             return None
+        if records.layout.own_link and self._validator.needed:  # `Work.exists` would miss the page's new records
+            return None
         gap = verifications.open_gap(work.state, self._route.flow.name)
         if gap and (self.is_two_way or gap.may_have_gone_back or (gap.hides_edits and len(records.layout.links) > 1)):
             return None

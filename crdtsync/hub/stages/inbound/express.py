@@ -117,7 +117,7 @@ class Express:
 
 def _hold_creations(records: EntityWork, flow: Flow, *, are_all_new: bool) -> None:
     """Let new records skip the dicts of the unit.  They are logged first, which only a backfill can allow."""
-    if records.settled is not None and not records.layout.copies:
+    if records.settled is not None and not (records.layout.copies or records.layout.own_link):
         prefixes = records.prefix, f"{records.entity}:"
         keeps_rows = bool(records.layout.writers) or not are_all_new
         records.settled.created = compiled.native.Created(flow.link, *prefixes, BATCH_BYTES, PAGE_BYTES_MAX, keeps_rows)

@@ -233,7 +233,7 @@ class PageReader:
     def _begin(self, method: Method, worker: Worker) -> Any:
         """Call it before the first page of a connection.  Returns the stored position."""
         if method == "stream" and worker.connector.can("transaction"):
-            lock, boundaries = self._pipeline.lock, self._pipeline.boundaries
+            lock, boundaries = self._pipeline.atomic_lock, self._pipeline.boundaries
             self._transactions = WholeTransactions(lock, boundaries, self._system, self._intake)
         self._check_keys(worker)
         if (position := self._store.rows.get(self._position_key(method))) is None and method == "stream":

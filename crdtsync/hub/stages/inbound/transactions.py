@@ -9,7 +9,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.mapping.pages import Origin
-from crdtsync.hub.stages.core.lock import FairLock
+from crdtsync.hub.stages.core.lock import AtomicLock
 from crdtsync.hub.stages.inbound.intake import Intake, Rows
 from crdtsync.hub.store.logs.boundaries import Boundaries
 
@@ -19,7 +19,7 @@ ONE_BATCH_EVENTS = 20  # the store takes so many in one batch, which a kill cann
 class WholeTransactions:
     """For one connection of a stream."""
 
-    def __init__(self, lock: FairLock, boundaries: Boundaries, system: str, intake: Intake) -> None:
+    def __init__(self, lock: AtomicLock, boundaries: Boundaries, system: str, intake: Intake) -> None:
         self._lock, self._boundaries, self._system, self._intake = lock, boundaries, system, intake
         with self._lock:
             self._boundaries.reload()

@@ -55,14 +55,14 @@ class LostUpdates:
         self._has_whole_logs = not any(route.rules.history for route in readers)
 
     def note(
-        self, work: Work, record: Record, editors: list[Editor], before: dict[str, Any], *, has_remote_edits: bool
+        self, work: Work, record: Record, editors: list[Editor], before: dict[str, Any], *, lacks_steps: bool
     ) -> None:
         """Call it after a merge, with the values that the record had `before`."""
         merged, cause = record.merged, record.cause
         if self._two_way and self._has_whole_logs:
-            for name in before if has_remote_edits else cause.steps:
+            for name in before if lacks_steps else cause.steps:
                 if name not in cause.resolved and is_number(value := before.get(name)):
-                    self._note_number(work, record, editors, name, value, has_remote_edits)
+                    self._note_number(work, record, editors, name, value, lacks_steps)
             # A deletion and a person's value both replace all changes so far.
             ended = before if not merged.exists else cause.resolved if cause.system == RESOLUTION else ()
             if ended and (amounts := lost_amounts(work, record)):
@@ -72,12 +72,12 @@ class LostUpdates:
         cause.steps, record.contested = {}, []
 
     def _note_number(
-        self, work: Work, record: Record, editors: list[Editor], name: str, before: Any, has_remote_edits: bool
+        self, work: Work, record: Record, editors: list[Editor], name: str, before: Any, lacks_steps: bool
     ) -> None:
         spec, amount = self._entity.fields.get(name, Field()), None
         if spec.merge != "lww" or spec.review_above is not None:
             return
-        if not has_remote_edits and not (amount := self._lost_amount(record, name, before)):
+        if not lacks_steps and not (amount := self._lost_amount(record, name, before)):
             return
         candidates = candidates_of(record.merged, editors, name)
         if (

@@ -22,6 +22,7 @@ from crdtsync.hub.stages.merge.lost_updates import LostUpdates
 from crdtsync.hub.stages.merge.moved_rows import MovedRows
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain, replaces_rivals_null
 from crdtsync.hub.stages.merge.publishing import Earlier, publish, withdrawal
+from crdtsync.hub.stages.merge.remote_edits import take_remote_edits
 from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
@@ -66,6 +67,7 @@ class Merger:
         self._limits = {
             name: threshold(spec.review_above) for name, spec in specs.items() if spec.review_above is not None
         }
+        self._counters = {name for name, spec in specs.items() if spec.merge == "sum"}
         self._computed = {name for name, spec in specs.items() if not is_plain(spec)}
         # An edit of a field that its flow no longer reads stays, or the field would go back to an older value.  But
         # where it could win against every later edit, it has to go.
@@ -125,7 +127,11 @@ class Merger:
 
     def _merge_rows(self, work: Work, record: Record, editors: list[Editor], before: dict[str, Any]) -> None:
         """Merge the edits, unless the systems' rows are different things under one key."""
-        has_remote_edits = self._note_remote_edits(record)
+        remote = take_remote_edits(work, record, self._routes)
+        has_remote_edits = remote.are_found
+        if remote.deleted_at > NEVER:
+            self._delete(record, remote.deleted_at)
+            self._lost_updates.note(work, record, editors, before, lacks_steps=False)
         self.starts.review(work, record, editors, has_remote_edits=has_remote_edits)
         survivor = self._creations.review(work, record, has_remote_edits=has_remote_edits)
         if survivor is not None:
@@ -133,8 +139,10 @@ class Merger:
         if record.merged.open_conflict(WHOLE_RECORD):
             self._hold(work, record, editors)
         else:
+            if has_remote_edits and not record.merged.exists and record.merged.deleted_at > NEVER:
+                self._forget_old_shares(work, record, editors)
             self._merge_edits(record, editors)
-            self._lost_updates.note(work, record, editors, before, has_remote_edits=has_remote_edits)
+            self._lost_updates.note(work, record, editors, before, lacks_steps=remote.lack_steps)
 
     def _merge_movements(self, work: Work, record: Record) -> bool:
         """Merge a record that has only got movements, without its map and links.  Returns whether that was enough.
@@ -205,22 +213,34 @@ class Merger:
     def editors(self, work: Work, record: Record) -> list[Editor]:
         editors = []
         for link in self._links:
-            edits = work.link(record, link.prefix).edits
+            edits = self._in_present_form(work.link(record, link.prefix).edits)
             if link.dropped:
                 edits = {name: edit for name, edit in edits.items() if name not in link.dropped}
             editors.append(Editor(link.system, link.name, edits, record.links[link.prefix].marks))
         return [*editors, Editor(STORE, STORE, record.merged.store_edits)]
 
-    def _note_remote_edits(self, record: Record) -> bool:
-        """Have all fields merged if another node has marked a link as edited.  Returns whether one has."""
-        found = False
-        for route in self._routes:
-            link, inputs = record.links[route.link_prefix], record.merged.inputs
-            if link.unmerged and link.unmerged != inputs.get(route.flow.link):
-                inputs[route.flow.link], record.merged_changed, record.edited = link.unmerged, True, None
-                record.cause.traces = [*link.traces, *record.cause.traces]
-                found = True
-        return found
+    def _in_present_form(self, edits: dict[str, Edit]) -> dict[str, Edit]:
+        """A branch may have made an edit under another policy."""
+        counters = self._counters
+        unusual = [name for name, edit in edits.items() if edit.other or (name in counters and type(edit.value) is str)]
+        return (
+            edits | {name: edits[name].in_form(of_counter=name in counters) for name in unusual} if unusual else edits
+        )
+
+    def _forget_old_shares(self, work: Work, record: Record, editors: list[Editor]) -> None:
+        """A record that a branch creates again starts from nothing, as in `edits/counters.py`."""
+        layout = work.entity(record.entity).layout
+        for route, editor in zip(self._routes, editors, strict=False):
+            link = record.links[route.link_prefix]
+            if (
+                layout.settles
+                and route.link_prefix not in layout.branches
+                and link.created_at <= record.merged.deleted_at
+            ):
+                for name in self._counters & link.edits.keys():
+                    del link.edits[name]
+                    editor.edits.pop(name, None)
+                    record.dirty[route.link_prefix] = route.rules
 
     def _merge_existence(self, record: Record, editors: list[Editor]) -> None:
         merged, candidates = record.merged, candidates_of(record.merged, editors, EXISTS)

@@ -26,10 +26,9 @@ from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.publishing import Earlier, publish
 from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import UNKNOWN, Rules, time_of
+from crdtsync.hub.store.links.edit import AS_IT_IS, UNKNOWN, time_of
 from crdtsync.hub.store.links.link import Link
 
-AS_IT_IS = Rules({}, history=False)  # for storing a link that some side has stored before, so that it fits its row
 NO_LINK = Link()
 
 
@@ -56,6 +55,7 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival])
     sides = _of_one_record(shown, copied)
     latest = max(sides, key=lambda side: side.rank)
     record.merged, record.merged_changed = stored.read_merged(records.with_shared_links(latest.row)), True
+    record.merged.taken = None  # the sides have counted the branches' changes separately
     _choose_links(records, record, sides, latest)
     present = records.map_of(record.key)
     stale = _written_by_hubs(comparable(present, record.merged.values), shown, copied, latest.merged)
@@ -108,6 +108,8 @@ def _choose_links(records: EntityWork, record: Record, sides: Sequence[_Side], l
     """A link that is stored as it is stays untouched, since another node may run its system."""
     record.inherited = _links_in(records, latest.row)
     for prefix, present in list(record.links.items()):
+        if prefix in record.apart:
+            continue
         link = _joined([side.links.get(prefix, NO_LINK) for side in sides])
         _undo_echoed_edits(link, prefix, sides)
         if record.merged.erased and link != NO_LINK:

@@ -3,8 +3,9 @@
 - A record is converted as a unit of work loads it, before anything is read into it.  Its value stays the same, so
   converting it again does no harm.
 - The compiled routines leave the entity alone until a pass has loaded all records; see `runtime/counters.py`.
-- A conversion rewrites all links of a record, so it takes a node that merges and runs all systems of the entity.  Any
-  other node whose file differs from the stored forms stores no edit of such a field.
+- The edits of a branch suit both policies, so it goes on with either file.  An edit of the store makes up for them.
+- A conversion rewrites all other links of a record, so it takes a node that merges and runs their systems.  Any other
+  node whose file differs from the stored forms stores no edit of such a field.
 """
 
 from __future__ import annotations
@@ -13,19 +14,20 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from msgspec.structs import replace
-
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.records.counter_forms import Forms, load_forms, store_forms, sums_of
+from crdtsync.hub.records.merged import TakenEdit, Winner
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import Settled
 from crdtsync.hub.records.stored import is_settled
+from crdtsync.hub.records.unmerged import as_taken
 from crdtsync.hub.records.work import Layout, Work
+from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.lost_updates import is_number
 from crdtsync.hub.stages.merge.merger import Merger
-from crdtsync.hub.stages.merge.reunion import AS_IT_IS
-from crdtsync.hub.store.links.edit import INITIAL, just_after, total
+from crdtsync.hub.store.links.edit import AS_IT_IS, INITIAL, Edit, just_after, moved, total
+from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
 
 
@@ -47,15 +49,16 @@ class Switch:
         self._is_over = not self.fields
         if self._is_over:
             return None
-        if not layout.renames:
+        if not layout.converts:
             return lambda record: None
         if forms.mixed != self.fields:
             store_forms(self._store, self._entity, Forms(forms.sums, self.fields))
         return partial(self._convert, work, forms.sums)
 
-    def check_converted(self, work: Work, record: Record) -> None:
+    def check_converted(self, work: Work, record: Record, *, merges: bool) -> None:
         """Raise Unavailable if a record has edits that this node would misread."""
-        if not self.fields or work.entity(record.entity).layout.renames:
+        layout = work.entity(record.entity).layout
+        if not self.fields or layout.converts or (not merges and record.dirty.keys() <= layout.branches):
             return
         edited = {name for editor in self._merger.editors(work, record) for name in editor.edits}
         if names := self.fields & edited:
@@ -78,7 +81,12 @@ class Switch:
 
     def _convert(self, work: Work, former_sums: set[str], record: Record) -> None:
         merged, editors = record.merged, self._merger.editors(work, record)
-        links = work.entity(record.entity).layout.links
+        layout = work.entity(record.entity).layout
+        links = {prefix: link for prefix, link in layout.links.items() if prefix not in layout.branches}
+        own = {link.name: record.links[prefix] for prefix, link in links.items()}
+        taken = merged.taken
+        if taken is None:
+            taken = {layout.links[prefix].name: as_taken(record.links[prefix].edits) for prefix in layout.branches}
         before = {prefix: record.links[prefix].pack({}) for prefix in links}
         store_edits = dict(merged.store_edits)
         is_merged = all(record.links[key].unmerged in ("", merged.inputs.get(link.name)) for key, link in links.items())
@@ -88,11 +96,22 @@ class Switch:
             value = merged.values.get(name)
             if not is_merged and (values := [one.value for one in candidates_of(merged, editors, name)]):
                 value = total(values) if name in former_sums else values[-1]
-            self._rewrite(record, editors, name, value)
+            of_branches = [
+                edits[name] for edits in taken.values() if name in edits and edits[name].time > merged.deleted_at
+            ]
+            self._rewrite(record, editors, own, name, value, of_branches)
         record.dirty |= {prefix: AS_IT_IS for prefix in links if record.links[prefix].pack({}) != before[prefix]}
         record.merged_changed |= merged.store_edits != store_edits
 
-    def _rewrite(self, record: Record, editors: list[Editor], name: str, value: Any) -> None:
+    def _rewrite(
+        self,
+        record: Record,
+        editors: list[Editor],
+        links: dict[str, Link],
+        name: str,
+        value: Any,
+        of_branches: list[TakenEdit],
+    ) -> None:
         """Give the latest edit the value.  The others agree with it, or add nothing to a sum.  All keep their times."""
         merged, rest = record.merged, value
         if (decision := merged.decisions.pop(name, None)) is not None:
@@ -100,16 +119,26 @@ class Switch:
         if name in self._sums:
             value = self._as_number(name, value)
             rest = None if value is None else 0
-            for link in record.links.values():
+            for link in links.values():
                 for values in (each for each in (link.known, link.pending) if name in each):
                     values[name] = self._as_number(name, values[name])
-        latest = [one.link for one in candidates_of(merged, editors, name)[-1:]]
-        kept = [editor.edits[name] for editor in editors if editor.link in latest]
-        for edits in (*(link.edits for link in record.links.values()), merged.store_edits):
+        all_edits = {editor: link.edits for editor, link in links.items()} | {STORE: merged.store_edits}
+        candidates = candidates_of(merged, [editor for editor in editors if editor.link in all_edits], name)
+        latest = candidates[-1].link if candidates and not of_branches else ""
+        for editor, edits in all_edits.items():
             if (edit := edits.get(name)) is not None:
                 # `starts.py` would find an opening in an edit that directly follows a first value.
                 after = just_after(INITIAL) if edit.after == INITIAL else edit.after
-                edits[name] = replace(edit, value=value if kept and edit is kept[0] else rest, after=after)
+                edits[name] = Edit(edit.time, value if editor == latest else rest, edit.old, after)
+        if of_branches and name in merged.values:
+            self._outweigh(record, name, value, of_branches)
+
+    def _outweigh(self, record: Record, name: str, value: Any, of_branches: list[TakenEdit]) -> None:
+        """Give the store the latest edit, with which the branches' edits so far lead to the value."""
+        merged = record.merged
+        time = merged.time_of(name) if merged.winners[name].system == STORE else just_after(merged.time_of(name))
+        rest = moved(value, total([edit.share for edit in of_branches]), None) if name in self._sums else value
+        merged.store_edits[name], merged.winners[name] = Edit(time, rest, value, time), Winner(STORE, time)
 
     def _as_number(self, name: str, value: Any) -> Any:
         """A system may have a decimal as text.  What is no number at all counts as null."""

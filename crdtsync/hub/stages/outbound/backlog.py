@@ -153,7 +153,7 @@ class ChangedRows:
         self._follower = FlowFollower(consumer, flow.entity, flow.link, 0 if flow.rate else HANDED_MAX, Signal())
         self._keys: deque[str] = deque()  # that are due before the consumer's position
         self._handed = 0  # entries of the follower's `handed` that are too
-        self._more = False  # the consumer's last batch was full
+        self._more = False  # the consumer's last batch may not have been all
         if route.two_way:
             pipeline.committer.flow_followers[flow.entity][flow.name] = self._follower
 
@@ -196,6 +196,7 @@ class ChangedRows:
         """Take a batch of the consumer, then the keys that were handed over in place of the batches that it ignores."""
         follower = self._follower
         follower.is_idle = True  # first, so that no commit falls between the read and this
+        is_resumed = follower.consumer.reader.is_mid_scan  # a scan leaves out what has changed since its first page
         if (batch := follower.consumer.next(timeout=0, keys_only=True)) is None:
             return False
         follower.is_idle = False
@@ -203,7 +204,8 @@ class ChangedRows:
             follower.news.set()
         names = [change.key for change in batch]
         keys = [name[len(prefix) :] for prefix in self._prefixes for name in names if name.startswith(prefix)]
-        self._handed, self._more = len(follower.handed), len(batch) >= self._flow.batch_size
+        self._handed = len(follower.handed)
+        self._more = len(batch) >= self._flow.batch_size or follower.consumer.reader.is_mid_scan or is_resumed
         self._unpack(keys)
         return True
 

@@ -11,10 +11,12 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.mapping.pages import Invalid, Item, Plan
 from crdtsync.hub.records.generated_keys import guards_creations
+from crdtsync.hub.records.joining import OPENINGS, row_key, row_of
 from crdtsync.hub.records.merged import Merged, is_parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.unmerged import with_unmerged_edits
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.extension import Levels, extension_of
 from crdtsync.hub.rules.privacy.dependents import Dependents
@@ -189,7 +191,8 @@ class TwoWay:
         for name in link.written if force else ():
             if ignored_values.has_false_form(self._route, link, name):
                 ignored_values.note_ignored(link, name)
-        intent = self._intent(seen, link, levels, force)
+        wanted = self._with_own_edits(record, seen, link)
+        intent = None if wanted is None else self._intent(wanted, link, levels, force)
         if intent is None:
             return None
         if earlier is None:
@@ -198,11 +201,20 @@ class TwoWay:
             return None  # its link has changed since this batch was read, so a later batch has it again
         return intent
 
+    def _with_own_edits(self, record: Record, seen: Merged, link: Link) -> Merged | None:
+        """Return what can be written without undoing an edit that another node has yet to merge, if anything."""
+        if link.unmerged in ("", record.merged.inputs.get(self._flow.link)):
+            return seen
+        layout = self._pipeline.layouts[self._flow.entity]
+        if self._route.link_prefix not in layout.branches or isinstance(seen, Withheld) or self._ledgers:
+            return None
+        if layout.counters and row_of(self._pipeline.state, record, row_key(OPENINGS, self._route, record)):
+            return None
+        return with_unmerged_edits(seen, self._flow.link, link, layout.counters)
+
     def _intent(self, merged: Merged, link: Link, levels: Levels, force: bool) -> Intent | None:
         if not merged.version and not _was_deleted_unpublished(merged):
             return None
-        if link.unmerged and link.unmerged != merged.inputs.get(self._flow.link):
-            return None  # writing before another node has merged this system's edit would undo the edit
         values = self._differences(merged, link, levels)
         if link.refused and not force and (EXISTS not in values or values == link.refused):
             values = {name: value for name, value in values.items() if link.refused.get(name, UNKNOWN) != value}

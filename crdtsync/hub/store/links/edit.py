@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Iterable, Mapping
 from decimal import MAX_PREC, Context, Decimal
 from functools import reduce
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from crdtsync.hub.store.pii import is_sealed
 
@@ -22,6 +24,7 @@ EXISTS: Final = ""  # the pseudo-field whose edits create and delete a record.  
 UNKNOWN: Final[Any] = object()  # in place of the value of a field that a system has not reported
 TICK: Final = 1e-6  # s; dates an edit just after another
 EXACT: Final = Context(prec=MAX_PREC)  # the default context would round a sum to 28 digits
+NUMERAL: Final = re.compile(r"-?[0-9]{1,65}(\.[0-9]{1,65})?")
 
 # What has no time is ordered before all that has one.  `marks.py` says where else an edit can come from.
 NEVER: Final = -2.0  # it has not happened
@@ -43,6 +46,20 @@ class Rules(NamedTuple):
 
     policies: Mapping[str, str]  # by field; see `next_edit` and `counts`
     history: bool  # the system's log is not exact, so its links keep recent snapshots
+    at_branch: bool = False  # its edits of numbers have an `OtherForm`
+
+
+class OtherForm(Struct, array_like=True, gc=False):
+    """What an edit of a plain number would be for a counter, or the reverse.
+
+    A branch keeps it, since its edits may be merged many at a time, or after their field's policy has changed.
+    """
+
+    is_share: bool  # it is the total of the system's changes.  Otherwise it is the number that the edit has led to
+    value: Any
+
+
+AS_IT_IS = Rules({}, history=False)  # for storing a link that was stored before, so that it fits its row
 
 
 class Edit(Struct, array_like=True, gc=False):
@@ -58,6 +75,20 @@ class Edit(Struct, array_like=True, gc=False):
     # The time of the latest edit, by any system, that its author is known to have seen.  An edit by another system
     # that is later than this is concurrent.
     after: Time
+    other: OtherForm | UnsetType = UNSET  # only if it differs from `value`
+
+    @property
+    def share(self) -> Any:
+        """The total of the system's changes of a number, or None."""
+        return number_in(self.other.value if self.other is not UNSET and self.other.is_share else self.value)
+
+    def in_form(self, *, of_counter: bool) -> Edit:
+        """Return the edit with the value that a counter needs, or any other field."""
+        if of_counter:
+            return Edit(self.time, self.share, self.old, self.after)
+        if self.other is UNSET or self.other.is_share:
+            return self
+        return Edit(self.time, self.other.value, self.old, self.after)
 
 
 class EchoedEdit(Struct, array_like=True, gc=False):
@@ -114,7 +145,9 @@ def counts(policy: str | None, value: Any) -> bool:
     return policy != IGNORED and (policy != NO_DELETES or value)
 
 
-def next_edit(policy: str | None, previous: Edit | None, old: Any, new: Any, time: Time, seen: Time) -> Edit:
+def next_edit(
+    policy: str | None, previous: Edit | None, old: Any, new: Any, time: Time, seen: Time, *, at_branch: bool = False
+) -> Edit:
     """A system's edit after it changed a field from `old` to `new`.
 
     `seen` is the time of the last value that the hub gave it.  A real edit is dated after that and after the system's
@@ -125,13 +158,30 @@ def next_edit(policy: str | None, previous: Edit | None, old: Any, new: Any, tim
         time = after + TICK
     if policy == "fww" and previous is not None and previous.value is not None:
         return previous
+    other = other_form(policy == "sum", previous and previous.share, old, new) if at_branch else UNSET
     if policy == "sum":
-        return Edit(time, moved(previous.value if previous else None, old, new), old, after)
+        return Edit(time, moved(previous and previous.share, old, new), old, after, other)
     if policy == "union":
         before, now = set(old or ()), set(new or ())
         changes = {element: [time, element in now] for element in before ^ now}
         return Edit(time, {**previous.value, **changes} if previous else changes, old, after)
-    return Edit(time, new, old, after)
+    return Edit(time, new, old, after, other)
+
+
+def other_form(is_counter: bool, share: Any, old: Any, new: Any) -> OtherForm | UnsetType:
+    """Return `Edit.other` for a change from `old` to `new`, given the system's share before it."""
+    number = number_in(new)
+    if (number is None and new is not None) or (share := moved(number_in(share), number_in(old), number)) == number:
+        return UNSET
+    return OtherForm(False, new) if is_counter else OtherForm(True, share)
+
+
+def number_in(value: Any) -> Any:
+    """Return the finite number that a value is or spells, or None.  A system may have a decimal as text."""
+    kind = type(value)
+    if kind is int or (kind is float and math.isfinite(value)) or (kind is Decimal and value.is_finite()):
+        return value
+    return Decimal(value) if kind is str and NUMERAL.fullmatch(value) else None
 
 
 def after_deletion(edits: dict[str, Edit], deleted_at: Time | None, policies: Mapping[str, str]) -> dict[str, Edit]:

@@ -78,7 +78,7 @@ class Link(Struct, array_like=True):
     # RULE: only a system without an exact log has these two.  Its `known` and `edits` then follow from them.
     intent: Intent | None = None
     history: History | None = None
-    # RULE: nothing is written while this differs from `Merged.inputs`.  It identifies edits that another node merges.
+    # RULE: no write undoes an edit while this differs from `Merged.inputs`.  It names edits that another node merges.
     unmerged: str = ""
     traces: list[str] = []  # the trace contexts of those edits, while tracing is on
     outside: Version = None  # in which the row did not match the flow's filter, unless it has matched since
@@ -258,7 +258,9 @@ class Link(Struct, array_like=True):
                 edited_at = first_time(value, self._after_return(time), baseline=baseline) if is_first else time
                 seen = max(deleted_at, self._seen(name))
                 old = None if old is UNKNOWN else old
-                self.edits[name] = next_edit(policy, self.edits.get(name), old, value, edited_at, seen)
+                self.edits[name] = next_edit(
+                    policy, self.edits.get(name), old, value, edited_at, seen, at_branch=rules.at_branch
+                )
                 edited.append(name)
                 if is_first and self.marks:
                     self.marks.pop(name, None)
@@ -364,7 +366,9 @@ class Link(Struct, array_like=True):
         if written is not None and written.stored == value:  # the system's form must not replace the original
             value = written.value
         previous = self.edits.get(name)
-        self.edits[name] = next_edit(rules.policies.get(name), previous, value, value, time, self._seen(name))
+        self.edits[name] = next_edit(
+            rules.policies.get(name), previous, value, value, time, self._seen(name), at_branch=rules.at_branch
+        )
 
     def assume(self, name: str, value: Any) -> None:
         """Take it that the system had this value before its first snapshot, so that the value is no edit."""
@@ -544,6 +548,7 @@ class Link(Struct, array_like=True):
         intent, history = self.intent, self.history
         return replace(
             self,
+            edits={name: Edit(edit.time, edit.value, edit.old, edit.after) for name, edit in self.edits.items()},
             marks={},
             reverted={},
             reverted_digests={},

@@ -94,6 +94,11 @@ class Copies:
     def other_heads(self) -> dict[str, Head]:
         return {node: head for node, head in self._store.rows.items(HEADS) if node != self._me}
 
+    def is_forked(self) -> bool:
+        """Return whether the store has concurrent rows that no node has joined yet."""
+        heads = [head for _, head in self._store.rows.items(HEADS)]
+        return len(heads) > 1 and not any(all(_covers(head, other) for other in heads) for head in heads)
+
     def follow(self, others: Iterable[Head]) -> Fork | None:
         """Go on from the latest head.  If there is no such head, join the records, and then call `note_joined`."""
         self.head = self.head or self._store.rows.get(HEADS + self._me, {})

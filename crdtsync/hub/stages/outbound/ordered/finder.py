@@ -22,11 +22,12 @@ from crdtsync.hub.stages.outbound.ordered.rewinding import Creations, Rewinder
 from crdtsync.hub.stages.outbound.ordered.whole_pages import HandedPages, LoggedPages
 from crdtsync.hub.stages.outbound.ordered.window import CHANGES_MIN, RECORDS_MAX, Window
 from crdtsync.hub.stages.outbound.weights import weight
+from crdtsync.hub.store.logs.boundaries import OPEN_SECONDS
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.cursors import Ends
 from crdtsync.hub.store.state import Rows
 
-OPEN_SECONDS = 30.0  # for which the rest of a source's transaction is awaited
+FORK = -1.0  # in place of the start of a span, while records that two nodes have merged are yet to be joined
 BYTES_MAX = 64 << 20  # of the records in one transaction
 
 
@@ -84,6 +85,8 @@ class Finder:
             spans = self._pipeline.boundaries.open_spans(entities)
             if self._pipeline.layouts.standing.alone or all(log.ends(each) == self._ends[each] for each in logged):
                 break
+        if self._pipeline.layouts.is_spread and self._pipeline.committer.copies.is_forked():
+            spans = dict.fromkeys(entities, FORK) | spans
         now = self._pipeline.clock.monotonic()
         since = self._open_since = {began: self._open_since.get(began, now) for began in spans.values()}
         self._open_spans = {entity: began for entity, began in spans.items() if now < since[began] + OPEN_SECONDS}

@@ -34,7 +34,7 @@ class Grouping(Batches):
         """`worker` runs the loop, and `system` has all flows into the database."""
         self._retries: Retries
         super().__init__(Retries(pipeline, has_quota=False))
-        self._pipeline, self._rows, self.lock = pipeline, pipeline.state.rows, pipeline.lock
+        self._pipeline, self._rows, self.lock = pipeline, pipeline.state.rows, pipeline.atomic_lock
         self._clock, self._worker, self._system, self._compounds = pipeline.clock, worker, system, compounds
         self.finder = Finder(pipeline)
         self._tables: Tables | None = None

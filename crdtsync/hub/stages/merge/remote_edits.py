@@ -1,0 +1,64 @@
+"""Finds out what other nodes have read into a record's links since its last merge.
+
+A link shows only the last edit of each field.  For a branch's link, `Merged.taken` tells what lies in between.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.merged import TakenEdit
+from crdtsync.hub.records.record import Record, Step
+from crdtsync.hub.records.unmerged import as_taken, new_edits
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, Time, is_dated, moved, number_in
+from crdtsync.hub.store.links.marks import Basis
+
+
+@dataclass
+class RemoteEdits:
+    are_found: bool = False
+    lack_steps: bool = False  # `Cause.steps` does not say by how much they have changed the numbers
+    deleted_at: Time = NEVER  # a branch deleted the row then, and has inserted it again since
+
+
+def take_remote_edits(work: Work, record: Record, routes: Sequence[Route]) -> RemoteEdits:
+    """Have all fields merged if another node has edited one of the routes' links, which have to be loaded."""
+    merged, branches, found = record.merged, work.entity(record.entity).layout.branches, RemoteEdits()
+    before, taken = merged.taken, {}
+    for route in routes:
+        link, name = record.links[route.link_prefix], route.flow.link
+        is_news = link.unmerged not in ("", merged.inputs.get(name))
+        if is_news:
+            merged.inputs[name] = link.unmerged
+            record.cause.traces = [*link.traces, *record.cause.traces]
+        if route.link_prefix in branches and link.edits:
+            taken[name] = as_taken(link.edits)
+        if route.link_prefix in branches and before is not None and route.link_prefix not in record.dirty:
+            if taken.get(name) != before.get(name):
+                _note_missed_events(record, route, before.get(name, {}), found)
+                is_news = True
+        else:
+            found.lack_steps |= is_news
+        if is_news:
+            found.are_found, record.merged_changed, record.edited = True, True, None
+            work.remote_systems.add(route.flow.system)
+    merged.taken = taken if branches else None
+    record.merged_changed |= bool(taken) and taken != before
+    return found
+
+
+def _note_missed_events(record: Record, route: Route, taken: Mapping[str, TakenEdit], found: RemoteEdits) -> None:
+    link, merged = record.links[route.link_prefix], record.merged
+    for name, edit in new_edits(link, taken).items():
+        earlier = taken.get(name, TakenEdit(NEVER, None))
+        if name == EXISTS:
+            has_returned = edit.value and edit.old is False and route.flow.deletes
+            if has_returned and edit.after > max(earlier.time, merged.deleted_at, merged.time_of(EXISTS)):
+                found.deleted_at = max(found.deleted_at, edit.after)
+        elif merged.exists:
+            old, is_certain = number_in(edit.old), is_dated(edit.time) and link.basis(name, edit.time) is Basis.REPORTED
+            new = None if old is None else moved(old, earlier.share, edit.share)
+            record.cause.steps.setdefault(name, []).append(Step(route.flow.link, old, new, is_certain))

@@ -1,0 +1,1 @@
+"""Rows between nodes that each run their own database."""

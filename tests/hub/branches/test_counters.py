@@ -1,0 +1,55 @@
+"""The office sees only the last of a branch's edits, and a branch may miss a change of the file."""
+
+import pytest
+
+from tests.hub.branches.chain import COUNTER, OPENING
+from tests.hub.clock import clock
+
+pytestmark = pytest.mark.long
+
+
+def sell(shops, *sites):
+    for site in sites:
+        shops.check_out(site)
+        clock.sleep(0.5)
+
+
+def test_the_answer_gives_back_what_was_lost_also_at_a_branch_that_hears_of_it_late(chain):
+    shops = chain("leeds", "york", stock="")
+    sell(shops, "york", "leeds")
+    shops.cluster.partition(["leeds"], ["york"])
+    sell(shops, "leeds", "office", "leeds", "york", "leeds")
+    shops.cluster.heal()
+    shops.cluster.partition(["york"])
+    shops.answer("yes")
+    sell(shops, *shops.sites * 3)
+    shops.cluster.heal()
+    sell(shops, *shops.sites * 3)
+    shops.assert_right()
+
+
+@pytest.mark.parametrize("order", [("office", "leeds"), ("leeds", "office")], ids="-".join)
+@pytest.mark.parametrize(("before", "after"), [("", COUNTER), (COUNTER, 'fields.stock = "lww"')], ids=["to", "from"])
+def test_the_nodes_switch_a_counter_one_after_the_other(chain, order, before, after):
+    shops = chain("leeds", stock=before)
+    sell(shops, "office", "leeds")
+    shops.stock = after
+    for site in order:
+        shops.hubs[site].reload(shops.file())
+        shops.assert_right()
+        sell(shops, "leeds", "office", "leeds")
+    shops.assert_right()
+
+
+def test_a_row_that_a_branch_has_deleted_and_inserted_again_starts_from_its_new_number(chain):
+    shops = chain("leeds")
+    shops.is_watched = False
+    shops.cluster.partition(["leeds"])
+    for statement in "delete from products where id = 0", "insert into products values (0, 50, 'Coffee')":
+        shops.run("leeds", statement)
+        clock.sleep(1)
+    shops.cluster.heal()
+    shops.agree()
+    sell(shops, "office", "leeds")
+    shops.agree()
+    assert [shops.stock_at("office", product) for product in (0, 1)] == [48, OPENING - 2]
