@@ -40,9 +40,9 @@ def _settings(values):
 
 
 class Hub:
-    def __init__(self, folder, text, *, has_admin_socket=False):
+    def __init__(self, folder, text, *, has_admin_socket=False, options=("--listen", "127.0.0.1:0")):
         """Only through that socket can `hub init` reach a running hub.  It needs a `folder` with a short path."""
-        self._admin = [] if has_admin_socket else ["--admin", "127.0.0.1:0"]
+        self._options = [*options, *([] if has_admin_socket else ["--admin", "127.0.0.1:0"])]
         self._folder, self.address, self._process = folder, f"127.0.0.1:{free_port()}", None
         self.file, self.log = folder / "hub.toml", folder / "hub.log"
         self.log.touch()
@@ -52,12 +52,16 @@ class Hub:
     def is_running(self):
         return self._process is not None and self._process.poll() is None
 
+    @property
+    def logs(self):
+        return [self.log]
+
     def start(self):
         """It leaves a running hub alone."""
         if self._process is not None:
             return
         command = [sys.executable, "-m", "crdtsync", "start", "node", "--hub", "hub.toml", "--serve", self.address]
-        command += ["--listen", "127.0.0.1:0", *self._admin, "--metrics", ""]
+        command += [*self._options, "--metrics", ""]
         starts = self._starts()
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(

@@ -29,6 +29,9 @@ edit the same fields.  The operator of `incidents` answers truthfully, and only 
 Seeds from 300,000 to 399,999 migrate enums, partitions, and tables that have no key or only a unique index.  They also
 truncate.  The hub may ask only about the rows that go with a TRUNCATE or a partition, and once for each.
 
+Seeds from 400,000 to 499,999 have a node at each site.  Nodes are killed, and their lines are delayed and cut.  Every
+fourth seed migrates.  The others have contention, and no read may see a part of a transfer.
+
 In all other tables, no two sites touch the same field, key or parent between two agreements; see `claims`.  So there is
 always one right result, and the comparison exempts no row.
 
@@ -50,6 +53,8 @@ always one right result, and the comparison exempts no row.
 | `application`  | runs each statement in the oracle, and then in one of the `sites`       |
 | `claims`       | keeps the writers apart                                                 |
 | `contention`   | the tables that all sites write at once, and their transactions         |
+| `nodes`        | a node at each site, in place of one hub                                |
+| `readers`      | look for half a transaction all the time                                |
 | `trial`        | runs a plan, and checks `rows`, `ids`, `catalogues` and the status      |
 | `journal`      | the statements, for the report of a failure                             |
 | `shrinking`    | leaves steps out of a failing plan                                      |

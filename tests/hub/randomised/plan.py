@@ -37,6 +37,19 @@ HOLDS = {
     ("hold_row", "await_overtaking", "kill_and_start_hub", "release_rows"): 2,
     ("hold_row", "await_overtaking", "lose_an_answer", "release_rows", "reset_lines"): 2,
 }
+NODE_OUTAGES = {
+    ("kill_branch", "await_remaining_sites", "start_hub"): 3,
+    ("kill_office", "await_remaining_sites", "start_hub"): 3,
+    ("kill_and_start_node", "kill_and_start_node"): 3,
+}
+NODE_LINE_OUTAGES = {
+    ("cut_line", "mend_lines"): 2,
+    ("cut_line", "stay_away", "mend_lines"): 2,
+    ("cut_line", "kill_and_start_node", "mend_lines"): 2,
+    ("silence_line", "mend_lines"): 1,
+    ("reset_lines", "reset_lines"): 1,
+}
+NODE_FAILURES = {"kill_branch": 4, "kill_office": 1, "cut_line": 2, "kill_and_start_node": 2, "": 1}
 FLOODED_AFTERMATH = 3  # s.  A longer one is the hub's restart of its tasks, which a flood may meet instead
 
 
@@ -55,6 +68,8 @@ class Plan(NamedTuple):
         setup = Setup.of(seed)
         if setup.migrates:
             events = _migrating_events(setup, Dice(seed, "migrations"))
+        elif setup.has_nodes:
+            events = _site_events(setup, Dice(seed, "sites"))
         elif setup.has_incidents:
             events = _incident_events(setup, Dice(seed, "incidents"))
         elif setup.reshapes:
@@ -125,7 +140,7 @@ def _migrating_events(setup, dice):
         rounds = [([drop, chosen[0]], "answer_for_always"), ([drop, *chosen[1:]], answer)]
     else:
         rounds = [(chosen[:2], answer), (chosen[2:], answer)] if dice.chance(0.15) else [(chosen, answer)]
-    failure, failing = dice.weighted(FAILURES), dice.choice(rounds)
+    failure, failing = dice.weighted(NODE_FAILURES if setup.has_nodes else FAILURES), dice.choice(rounds)
     yield from ["create_tables_for_migrations", "write", "start_hub", "agree"]
     for each in rounds:
         migrations = [*each[0], *["add_column"] * dice.chance(0.3)]
@@ -150,7 +165,7 @@ def _reshaping_events(setup, dice):
 def _round(migrations, failure, dice):
     """The copies write only after the last exclusive migration, which would otherwise need an agreement."""
     exclusive = [at for at, name in enumerate(migrations) if name in MIGRATIONS and MIGRATIONS[name].is_exclusive]
-    is_down = failure in ("stop_hub", "kill_hub")
+    is_down = failure in ("stop_hub", "kill_hub", "kill_branch", "kill_office", "cut_line")
     failure_at = dice.randrange(len(migrations))
     yield from [failure] * is_down
     for at, name in enumerate(migrations):
@@ -160,7 +175,7 @@ def _round(migrations, failure, dice):
             yield "write_steadily_in_source" if at < max(exclusive, default=-1) else "write_steadily"
         if failure and not is_down and at == failure_at:
             yield failure
-    yield from ["write", *["start_hub"] * is_down, "write_steadily"]
+    yield from ["write", *["mend_lines" if failure == "cut_line" else "start_hub"] * is_down, "write_steadily"]
 
 
 def _contended_events(setup, dice):
@@ -186,6 +201,16 @@ def _distant_events(setup, dice):
     yield from ["create_contended_tables", "start_hub", *["delay_lines"] * dice.chance(0.2)]
     for each in rounds:
         yield from ["agree", "delay_lines", *each]
+
+
+def _site_events(setup, dice):
+    """Yield a plan in which nodes are killed, and their lines to the office are long and fail."""
+    kinds = (NODE_OUTAGES, NODE_OUTAGES if setup.is_mesh else NODE_LINE_OUTAGES)
+    rounds = [list(_outage(dice.weighted(each), dice)) for each in kinds]
+    dice.shuffle(rounds)
+    yield from ["create_tables_for_migrations"] * dice.chance(0.3)
+    yield from ["create_contended_tables", "start_hub", "agree", "start_readers", "delay_lines", *rounds[0]]
+    yield from ["agree", "delay_lines", *rounds[1]]
 
 
 def _outage(steps, dice):

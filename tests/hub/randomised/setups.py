@@ -17,6 +17,7 @@ DISTANT_SEEDS = range(100_000, 200_000)  # the same over long lines that fall si
 INCIDENT_SEEDS = range(200_000, 300_000)  # they lose logs, and restore a database or the hub
 RESHAPING_SEEDS = range(300_000, 400_000)  # they migrate enums, partitions and tables without a key, and truncate
 RESHAPING_PAIRS = [*PAIRS[: len(KINDS) ** 2], (POSTGRES, POSTGRES), (POSTGRES, POSTGRES)]
+SITE_SEEDS = range(400_000, 500_000)  # each site has a node.  Every fourth migrates, and the others contend
 ID_STEP = 10
 
 
@@ -35,6 +36,8 @@ class Setup(NamedTuple):
     is_distant: bool = False
     reshapes: bool = False
     has_incidents: bool = False
+    has_nodes: bool = False  # one at each site
+    is_mesh: bool = False  # the branches' nodes reach each other
 
     @classmethod
     def of(cls, seed):
@@ -45,6 +48,8 @@ class Setup(NamedTuple):
             return cls._contended(seed, PAIRS[: len(KINDS) ** 2])
         if seed in DISTANT_SEEDS:
             return cls._contended(seed, [pair for pair in PAIRS if set(pair) != {SQLITE}])._replace(is_distant=True)
+        if seed in SITE_SEEDS:
+            return cls._with_nodes(seed)
         if seed in INCIDENT_SEEDS:
             dice, is_two_way = Dice(seed, "setup"), seed % 7 != 2
             kinds = (*PAIRS[seed % len(KINDS) ** 2], *[dice.choice(KINDS)] * dice.chance(0.2))
@@ -75,9 +80,16 @@ class Setup(NamedTuple):
         kinds = (*pairs[seed % len(pairs)], *[dice.choice(KINDS)] * dice.chance(0.35))
         return cls(kinds, True, True, is_contended=True, uses_mysql=MARIADB in kinds and dice.chance(0.25))
 
+    @classmethod
+    def _with_nodes(cls, seed):
+        dice, migrates, is_mesh = Dice(seed, "setup"), seed % 4 == 3, seed % 5 == 1
+        kinds = (*PAIRS[seed % len(KINDS) ** 2], *[dice.choice(KINDS)] * (dice.chance(0.5) or is_mesh))
+        return cls(kinds, True, True, migrates=migrates, is_contended=not migrates, has_nodes=True, is_mesh=is_mesh)
+
     def __str__(self):
         targets = (" and later " if self.adds_database else ", ").join(self.kinds[1:])
         text = f"{self.source} {'<->' if self.starts_two_way else '->'} {targets}"
+        text += f", nodes in a {'mesh' if self.is_mesh else 'star'}" * self.has_nodes
         return (text.replace(MARIADB, "mysql") if self.uses_mysql else text) + ", interleaved" * self.is_interleaved
 
     @property

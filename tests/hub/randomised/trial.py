@@ -18,7 +18,9 @@ from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.ids import Ids
 from tests.hub.randomised.incidents import Incidents
 from tests.hub.randomised.journal import Journal, shortened
+from tests.hub.randomised.nodes import Nodes
 from tests.hub.randomised.questions import FOLLOW_DROPS, SAVED, Questions
+from tests.hub.randomised.readers import Readers
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import MARIADB, SQLITE
 from tests.hub.randomised.sites import empty_site
@@ -59,6 +61,7 @@ def trial_of(plan, folder, server_of, patience):
         stack.callback(trial.contention.release_rows)
         stack.callback(trial.end_reports)
         stack.callback(trial.hub.kill)
+        stack.callback(trial.readers.stop)
         yield trial
 
 
@@ -76,15 +79,19 @@ class Trial:
         self.departed = {}  # by site that has left the file, the schema and the rows that it had then
         # A table that comes back keeps its interleaved ids only if `hub init` can ask the hub.
         has_admin_socket = plan.setup.is_interleaved and plan.setup.changes_file
-        self.journal, self.hub = Journal(), Hub(folder, "", has_admin_socket=has_admin_socket)
+        self.journal, self.readers = Journal(), Readers(self)
+        if plan.setup.has_nodes:
+            self.hub = Nodes(folder, sites, is_mesh=plan.setup.is_mesh)
+            self.lines = self.hub.lines
+        else:  # the hub reaches a server through its line, and the application directly
+            self.hub = Hub(folder, "", has_admin_socket=has_admin_socket)
+            self.lines = {site: Line(site.server.port) for site in sites if site.server and plan.setup.is_contended}
         self.hub.file.unlink()  # `hub init` writes it
         self.application = Application(oracle, self.journal)
         self.schema = self.application.schema
         self.plan, self.questions = plan, Questions(self)
         self.contention, self.incidents = Contention(self), Incidents(self)
         self.backups = {}  # by site, and under `hub` whether there is one of its directory
-        # The hub reaches a server through its line, and the application directly.
-        self.lines = {site: Line(site.server.port) for site in sites if site.server and plan.setup.is_contended}
         self.reports = []  # the connections of long transactions, which end before an agreement
         self._folder, self._patience = folder, patience
         self._markers, self._agreed_at, self.migrated_at = 0, 0.0, 0.0
@@ -107,7 +114,9 @@ class Trial:
             EVENTS[step.event].run(self, Dice(self.plan.seed, step.number))
         if not self._is_finished:
             self.finish()
-        assert not (bug := BUG.search(self.hub.log.read_text())), f"The hub has logged a bug of its own: {bug[0]}"
+        self.readers.check()
+        for log in self.hub.logs:
+            assert not (bug := BUG.search(log.read_text())), f"The hub has logged a bug of its own: {bug[0]}"
 
     def finish(self):
         """Make the last checks that need a hub."""
@@ -149,7 +158,7 @@ class Trial:
         self.hub.start()
 
     def _database_for_hub(self, site):
-        if line := self.lines.get(site):
+        if not self.setup.has_nodes and (line := self.lines.get(site)):
             return Database(line.through(site.database.url))
         return site.database
 
@@ -179,10 +188,13 @@ class Trial:
         self.questions.note_agreement()
         self._agreed_at = time.monotonic()
 
-    def await_markers(self):
-        """Wait until a further change of each writer has reached all databases, which need not agree otherwise."""
+    def await_markers(self, sites=None):
+        """Wait until a further change of each writer has reached all databases, which need not agree otherwise.
+
+        With `sites`, only those count, and the nodes of the others may be down.
+        """
         self._write_markers()
-        self.await_none(lambda: list(self._wrong_markers()))
+        self.await_none(lambda: list(self._wrong_markers(sites)), hub=sites and self.hub.of[sites[0]])
 
     def _write_markers(self):
         """Equal rows alone would not show that the hub has read a change that was taken back."""
@@ -205,9 +217,10 @@ class Trial:
         (self._folder / "error.log").write_text(f"Seed {self.plan.seed}: {self.setup}\n{error!r:.100}\n{error}\n")
         path = self._folder / "statements.log"
         path.write_text("\n".join(self.journal.lines(is_whole=True)))
-        log = self.hub.log.read_text().splitlines()[-LOG_LINES:]
-        parts = [f"Statements, also in {path}:", *self.journal.lines(is_whole=False), "", f"The end of {self.hub.log}:"]
-        return "\n".join([*parts, *map(shortened, log)])
+        parts = [f"Statements, also in {path}:", *self.journal.lines(is_whole=False)]
+        for log in self.hub.logs:
+            parts += ["", f"The end of {log}:", *map(shortened, log.read_text().splitlines()[-LOG_LINES:])]
+        return "\n".join(parts)
 
     def _prepare(self, dice):
         marker = self.schema["marker"] = Table("marker", key=("tag",), is_open=False)
@@ -224,20 +237,20 @@ class Trial:
         expected = rows.read(self.oracle, self.schema)
         self.await_none(lambda: self._wrong(expected), remedy, details=lambda: self._wrong_rows(expected))
 
-    def await_none(self, find_wrong, remedy=lambda: None, details=list):
+    def await_none(self, find_wrong, remedy=lambda: None, details=list, hub=None):
         """Wait until `find_wrong()` returns no sentences.  A failure also shows `details()` and the status."""
         began = changed = time.monotonic()
         last = None
         while True:
             looked = time.monotonic()
-            assert self.hub.is_running, "The hub has ended by itself."
+            assert (hub or self.hub).is_running, "The hub has ended by itself."
             if not (wrong := find_wrong()):
                 return
             if wrong != last:
                 last, changed = wrong, looked
             if looked > min(changed + self._patience, began + 4 * self._patience):
-                wrong = dict.fromkeys([*wrong, *details(), *self.wrong_status()])
-                verdict = "" if any(self.wrong_status()) else " The status says that all is well."
+                wrong = dict.fromkeys([*wrong, *details(), *self.wrong_status(hub)])
+                verdict = "" if any(self.wrong_status(hub)) else " The status says that all is well."
                 raise AssertionError("\n".join([f"The databases do not come to agree.{verdict}", *wrong]))
             remedy()
             # The looks get rarer, and leave the hub most of a busy machine.
@@ -254,10 +267,11 @@ class Trial:
             or list(self.wrong_status())
         )
 
-    def _wrong_markers(self):
-        for site in self.sites if self._markers and not self.incidents.open else ():
+    def _wrong_markers(self, sites=None):
+        writers = [each.name for each in sites or self.writers]
+        for site in (sites or self.sites) if self._markers and not self.incidents.open else ():
             try:
-                found = site.read(self.schema["marker"], ["tag", "count"], [each.name for each in self.writers])
+                found = site.read(self.schema["marker"], ["tag", "count"], writers)
             except ERRORS as error:  # it has just been added
                 yield f"{site.name}: {str(error).splitlines()[0]}"
                 continue
@@ -297,12 +311,13 @@ class Trial:
             if not wrong:
                 self._has_right_schema.add(site)
 
-    def wrong_status(self):
-        passes, status = self.hub.strict_status()
+    def wrong_status(self, hub=None):
+        hub = hub or self.hub
+        passes, status = hub.strict_status()
         complaints = [*status["problems"], *status["warnings"]]
         yield from (f"status: {each}" for each in complaints if not PAST_LATENCY.search(each))
         if status["open_conflicts"]:
-            yield from (f"conflict: {shortened(json.dumps(each))}" for each in self.hub.conflicts())
+            yield from (f"conflict: {shortened(json.dumps(each))}" for each in hub.conflicts())
         if status.get("dead_letters"):
             yield f"dead letters: {shortened(json.dumps(self.dead_letters()))}"
         yield from (f"status: {flow['name']} has a backlog" for flow in status["flows"] if flow["lag"])

@@ -10,6 +10,7 @@ from tests.hub.randomised.events import (
     keyless,
     migrations,
     new_types,
+    nodes,
     partitions,
     renames,
     restores,
@@ -20,5 +21,5 @@ from tests.hub.randomised.events import (
 
 __all__ = [
     "contention", "distance", "drops", "enums", "failures", "file_changes", "keyless", "migrations", "new_types",
-    "partitions", "renames", "restores", "rules", "traffic", "truncations",
+    "nodes", "partitions", "renames", "restores", "rules", "traffic", "truncations",
 ]  # fmt: skip
