@@ -22,7 +22,7 @@ def test_every_target_gets_a_count(name, system, tmp_path):
 @pytest.mark.parametrize(("name", "figure"), [("hub-sites", "p95"), ("hub-site-changes", "reader_cpu")])
 def test_a_node_at_each_site_does_the_work(name, figure, tmp_path):
     require("hub-shop-sites")
-    found = sample(name, "hub-shop-sites", tmp_path)
+    found = sample(name, workload.find(name).systems[0], tmp_path)
     assert found.checks and found.right and found.figures[figure] > 0, found
 
 

@@ -83,6 +83,7 @@ ADAPTERS = {
     "hub-shop-10x": ("crdtsync.devtools.bench.adapters.shop_copies", "HubLargeShop"),
     "hub-shop-two-way-10x": ("crdtsync.devtools.bench.adapters.shop_copies", "HubLargeShopTwoWay"),
     "hub-shop-sites": ("crdtsync.devtools.bench.adapters.shop_sites", "ShopSites"),
+    "hub-shop-sites-ranges": ("crdtsync.devtools.bench.adapters.shop_sites", "ShopSitesWithRanges"),
     "hub-far-postgres": ("crdtsync.devtools.bench.adapters.far_sites", "FarPostgres"),
     "hub-far-mariadb": ("crdtsync.devtools.bench.adapters.far_sites", "FarMariaDB"),
     "hub-banks": ("crdtsync.devtools.bench.adapters.bank_sites", "HubBanks"),

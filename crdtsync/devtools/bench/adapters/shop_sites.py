@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
+import tomllib
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from crdtsync.devtools.bench.adapters.hubs import HubProcess, output_of
+from crdtsync.devtools.bench.adapters.hubs import HubProcess, output_of, written_by_init
 from crdtsync.devtools.bench.adapters.shop import PostgresShop
 from crdtsync.devtools.bench.adapters.shop_copies import STRUCTURE_PAUSE, HubShopTwoWay, ShopCopy
 from crdtsync.devtools.bench.results import Check
@@ -20,7 +22,7 @@ class ShopSites(ShopCopy[PostgresShop, PostgresShop]):
     """`source` is the office's database, and `target` the newest branch's. `shops` and `hubs` begin with the office."""
 
     title = "crdtsync hub, with a node at each site"
-    semantics = "two-way after `hub invite`, over TLS; each node has all records and reaches only its own database"
+    semantics = "two-way after `hub invite`, with TLS and local ids; each node reaches only its own database"
     durability = HubShopTwoWay.durability
     kinds = PostgresShop, PostgresShop
 
@@ -47,14 +49,18 @@ class ShopSites(ShopCopy[PostgresShop, PostgresShop]):
 
     def copy(self) -> None:
         """Start the office, and invite the first branch."""
-        certs, file = self._certs, self.directory / "written.toml"
+        certs = self._certs
         output_of("tls", "ca", str(certs))
         output_of("tls", "node", "office", "--ca", str(certs), "--host", LOOPBACK)
-        output_of("hub", "init", str(file), "--from", self.source.url, "--two-way")
         tls = [f"--tls-ca={certs}/ca.crt", f"--tls-cert={certs}/office.crt", f"--tls-key={certs}/office.key"]
-        self._start("office", file.read_text(), ["--name=office", f"--listen={LOOPBACK}:{self._port}", *tls])
+        self._start("office", self._office_file(), ["--name=office", f"--listen={LOOPBACK}:{self._port}", *tls])
         self.hubs[0].wait_until_idle()
         self._invite()
+
+    def _office_file(self) -> str:
+        file = self.directory / "written.toml"
+        output_of("hub", "init", str(file), "--from", self.source.url, "--two-way")
+        return file.read_text()
 
     def add_branch(self) -> None:
         """Invite another branch, and wait for its first copy."""
@@ -93,8 +99,8 @@ class ShopSites(ShopCopy[PostgresShop, PostgresShop]):
 
     def await_agreement(self) -> None:
         """Wait until all sites have the same checkouts. A status does not show those that are on a line."""
-        totals = """SELECT (SELECT sum(id) FROM orders WHERE status = 'paid'), (SELECT sum(id) FROM order_lines),
-            (SELECT sum(id) FROM customers), (SELECT sum(id * stock) FROM products)"""
+        totals = """SELECT (SELECT count(*) FROM orders WHERE status = 'paid'), (SELECT count(*) FROM order_lines),
+            (SELECT count(*) FROM customers), (SELECT sum(price * stock) FROM products)"""
         self._poll(lambda: len({shop.query(totals)[0] for shop in self.shops}) == 1, STRUCTURE_PAUSE)
 
     def settle(self) -> None:
@@ -105,6 +111,19 @@ class ShopSites(ShopCopy[PostgresShop, PostgresShop]):
         self.hubs[0].wait_until_idle()
 
     def checks(self) -> list[Check]:
-        digests = [shop.digests() for shop in self.shops]
-        equal = same("all sites have the same rows", digests, digests[:1] * len(digests))
-        return [*super().checks(), equal, self.hubs[0].check_dead_letters()]
+        """Ids are left out, since each site may number its new rows itself."""
+        office, *branches = (shop.contents() for shop in self.shops)
+        equal = same("all branches have the office's rows", branches, [office] * len(branches))
+        return [equal, self.hubs[0].check_dead_letters()]
+
+
+class ShopSitesWithRanges(ShopSites):
+    title = "a node at each site, with ranges of ids"
+    semantics = "the file that one hub would have for both databases, whose second one is invited instead"
+
+    def _office_file(self) -> str:
+        whole = written_by_init(self.directory, self.source.url, self.target.url, "--two-way")
+        _, second = tomllib.loads(whole)["systems"]
+        sections = re.split(r"(?m)^(?=\[)", whole)
+        is_of_second = re.compile(rf'(?m)^(\[systems\.{second}\b|system = "{second}")').search
+        return "".join(section for section in sections if not is_of_second(section))
