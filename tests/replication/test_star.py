@@ -192,3 +192,13 @@ def test_no_heartbeat_is_skipped_unless_both_ends_have_offered_that(monkeypatch:
     cluster, _, _ = star(1)
     cluster.run(10)
     assert len(cluster.sent) == 20
+
+
+def test_a_spoke_resyncs_if_the_office_cannot_repair_its_row() -> None:
+    cluster, _, (first, _) = star(2)
+    cluster.cut("office", "b0")
+    first.add("s", "unsent")
+    first.damage("s", "unsent")
+    cluster.heal()
+    cluster.until(lambda: first.engine.ctx.counters["joined"] == 2)
+    assert cluster.equal()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+from msgspec.structs import replace
+
 from crdtsync.config import Config
 from crdtsync.devtools.sim.checkers import Checkers
 from crdtsync.devtools.sim.disk import SimDisk
@@ -111,6 +113,8 @@ class Cluster:
     def config(self, node: SimNode) -> Config:
         """Return the settings for a node's next incarnation."""
         config = node_config(self.plan, node.identity, node.address, self.seeds(node.sponsor), node.accept_damage)
+        if self.plan.star and node.identity != FOUNDER:
+            config = replace(config, listen="", join=(self.nodes[FOUNDER].address,))
         return placed(config, self.plan, node.replica.patterns, node.edge)
 
     def opened(self, node: SimNode) -> None:

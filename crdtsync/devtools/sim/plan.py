@@ -61,6 +61,7 @@ class Plan(msgspec.Struct):
     small_parts: bool = False  # split deltas into many chunks
     long_transfers: bool = False  # use a snapshot transfer for all but the smallest deltas
     sparse: bool = False  # gossip as in a large cluster: each node sends to one peer, which forwards
+    star: bool = False  # only the founder listens, and the other members are its spokes
     tight: bool = False  # minimal buffers, and one transfer at a time
     stretch: float = 1.0  # factor on all durations, so that temporary faults outlast the nodes' timeouts
     extended: float = 0.0  # share of calls that the extended workload makes: extension types, records, expiry

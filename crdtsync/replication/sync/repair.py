@@ -96,14 +96,15 @@ class Repair:
     def _resync_if_hopeless(self, bucket: str, unable: dict[str, float]) -> None:
         """Begin a full resync if every other holder has been asked and none could help.
 
-        In a partial mesh the linked members are enough, because they receive whatever any other member has.
+        In a partial mesh and on a spoke the linked members are enough, because they receive whatever any other has.
         """
         ctx = self.ctx
         placement = ctx.replica.placement()
         others = [name for name in placement.others(ctx.store.node) if placement.has_copy(name, bucket)]
         linked = [peer.node for peer in ctx.holders(bucket)]
-        if 0 < ctx.links_wanted() <= len(ctx.partners()):
+        if ctx.settings.is_spoke or 0 < ctx.links_wanted() <= len(ctx.partners()):
             others = linked
+        others = sorted(set(others).difference(ctx.intermediaries()))
         if others and all(ctx.now - unable.get(name, ctx.now) > RESYNC_AFTER for name in others):
             self.bootstrap.begin_resync(f"no member can repair the corrupt rows of bucket {bucket!r}")
 

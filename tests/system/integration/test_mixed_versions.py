@@ -137,3 +137,21 @@ def test_rescue_file_with_new_rows_replays_only_after_the_old_member_leaves(tmp_
             until(lambda: not lacking(b), SECONDS)
             b.rescue.replay(name)
             until(lambda: a.lwwregister("day").value == DATE, SECONDS)
+
+
+@pytest.mark.parametrize("dials_old", [False, True])
+def test_spokes_replicate_and_collect_beside_the_release(tmp_path: Path, old: Released, dials_old: bool) -> None:
+    address = old.open(tmp_path / "old", name="old")
+    old("node.orset('tags').add('gone')")
+    with (
+        opened(tmp_path / "office", address) as office,
+        crdtsync.open(tmp_path / "a", name="a", join=[address if dials_old else office.address]) as a,
+        crdtsync.open(tmp_path / "b", name="b", join=[address if dials_old else office.address]) as b,
+    ):
+        a.orset("tags").remove("gone")
+        a.pncounter("n").increment(1)
+        old("node.pncounter('n').increment(2)")
+        until(lambda: old("node.pncounter('n').value") == b.get("n") == a.get("n") == 3, SECONDS)
+        until(lambda: old("node.status()['counters'].get('rows_collected')"), SECONDS)
+        until(lambda: b.status()["counters"].get("rows_collected"), SECONDS)
+        assert "peer_faults" not in old("node.status()['counters']")
