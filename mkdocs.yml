@@ -111,6 +111,7 @@ nav:
           - reference/hub/file.md
           - reference/hub/records.md
           - reference/hub/consent.md
+          - reference/hub/subsets.md
           - reference/hub/schemas.md
           - reference/hub/values.md
           - reference/hub/ids.md

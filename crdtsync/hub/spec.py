@@ -216,12 +216,13 @@ class Movements(Table, omit_defaults=True):
 
 
 class Restriction(Struct):
-    """What `consent` and `regions` mean for a flow or a derived entity; see `rules/privacy/`."""
+    """What `consent`, `regions` and `subset` mean for a flow or a derived entity; see `rules/privacy/`."""
 
     purposes: list[str]  # to all of which a person must have consented
     region: str  # of the system.  Empty if all personal fields may go there
     parents: list[str]  # the entities with whose records its own are withheld
     digest: str  # of all the rules that count for it
+    subset_of: str = ""  # the system, if it has a subset
 
 
 class Flow(Table):
@@ -327,6 +328,11 @@ class Flow(Table):
     @property
     def outbound(self) -> bool:
         return self.direction != "in"
+
+    @property
+    def has_subset(self) -> bool:
+        """Whether it writes to a system that holds only some rows; see `rules/subsets/`."""
+        return self.restriction is not None and bool(self.restriction.subset_of)
 
     @property
     def may_create_table(self) -> bool:

@@ -17,7 +17,6 @@ from crdtsync.hub.config.extension import file_extension_of
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.config.reach import elsewhere, reaches
 from crdtsync.hub.config.restrictions import restrict
-from crdtsync.hub.config.subsets import condition_of
 from crdtsync.hub.config.tracing import destination
 from crdtsync.hub.connector import Connector, Notes, Problem, Unavailable
 from crdtsync.hub.connectors import connector_class
@@ -124,8 +123,6 @@ def problems(config: HubConfig) -> Findings:
                 )
     for entity in config.entities.values():
         yield from _entity(config, entity)
-    for name, system in config.systems.items():
-        yield from _attempt(("systems", name, "subset"), condition_of, system.subset) if system.subset else ()
     yield from derived.problems(config)
     yield from partitions.problems(config)
     yield from logins.problems(config)

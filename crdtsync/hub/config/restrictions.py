@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from crdtsync.errors import QueryError
+from crdtsync.hub.config import subsets
 from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.config.lineage import Lineage, Topic, closure
 from crdtsync.hub.kit import expressions
@@ -25,8 +26,11 @@ def is_used(config: HubConfig) -> bool:
 
 def restrict(config: HubConfig) -> Findings:
     """Fill in the restrictions of a file whose entities and flows are valid otherwise, and yield the mistakes."""
-    if not is_used(config):
-        return
+    yield from _restrict_personal_data(config) if is_used(config) else ()
+    yield from subsets.restrict(config)
+
+
+def _restrict_personal_data(config: HubConfig) -> Findings:
     for name, entity in config.entities.items():
         if mistakes := list(_rule(entity)):
             yield from ((("entities", name, key), message) for key, message in mistakes)

@@ -75,7 +75,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
         history = connector.coarse_versions or (two_way and not connector.marks_own_writes)
         writers = [each for each in config.flows_about(flow.entity) if each.outbound and each.link == flow.link]
         writer = writers[0] if two_way else flow
-        policies, restriction = _policies(config, reader, history), writer.restriction if two_way else None
+        policies, restriction = _policies(config, reader, history), _privacy_of(writer) if two_way else None
         routes[flow.name] = Route(
             flow=flow,
             mapper=extension.mapper(config, flow, fields, store),
@@ -149,6 +149,11 @@ def _policies(config: HubConfig, flow: Flow, history: bool) -> dict[str, str]:
     policies |= {name: IGNORED for name, field in fields.items() if field.locations}
     policies |= dict.fromkeys(flow.write_only, IGNORED)
     return policies if flow.deletes else {**policies, EXISTS: NO_DELETES}
+
+
+def _privacy_of(flow: Flow) -> Restriction | None:
+    """A subset alone needs no other rules, since its system's log tells a removal from a deletion."""
+    return flow.restriction if flow.restriction and (flow.restriction.purposes or flow.restriction.region) else None
 
 
 def _without_removals(flow: Flow, policies: dict[str, str], restriction: Restriction | None) -> dict[str, str]:

@@ -6,7 +6,7 @@ import json
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from itertools import chain
 
@@ -21,10 +21,12 @@ from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.config.reach import elsewhere, reaches
 from crdtsync.hub.config.renames import Followed
 from crdtsync.hub.config.risks import risks
+from crdtsync.hub.config.subsets import one_way_filters
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.leases.settings import coordinator_for
 from crdtsync.hub.connectors.messengers import Message, Messenger
 from crdtsync.hub.connectors.standard_webhooks import key_of
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.operations.reading import Row
@@ -35,6 +37,7 @@ from crdtsync.hub.rules.ids.checks import problems as id_problems
 from crdtsync.hub.rules.ids.interleaving.preview import remarks
 from crdtsync.hub.rules.ids.ranges.preview import Preview
 from crdtsync.hub.rules.privacy.columns import refused_blanks
+from crdtsync.hub.rules.subsets.shape import Shaper, Unusable, origins
 from crdtsync.hub.rules.triggers.advice import foresee
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
@@ -83,7 +86,7 @@ def _findings(config: HubConfig, connect: bool, find_followed: FindFollowed | No
                 answers.pop(name, None)
                 found = list(check_system(config, name, answers=answers))
         yield from found
-    yield from chain(_interleaving(config), _ranges(config)) if connect else ()
+    yield from chain(_interleaving(config), _ranges(config), _subsets(config)) if connect else ()
 
 
 def _test_messages(config: HubConfig) -> Iterator[Row]:
@@ -123,6 +126,26 @@ def _ranges(config: HubConfig) -> Iterator[Row]:
     for level, found in (("ok", preview.notes), ("warning", preview.warnings)):
         for name, texts in found.items():
             yield from (finding(level, config.where("systems", name), name, text) for text in texts)
+
+
+def _subsets(config: HubConfig) -> Iterator[Row]:
+    """A system that cannot be read has had its finding."""
+    conditions, tables = {name: each.subset for name, each in config.systems.items() if each.subset}, {}
+    for system, flows in grouped(origins(config).values(), lambda flow: flow.system).items() if conditions else ():
+        if not reaches(config, system, None):
+            return
+        with (
+            suppress(Unavailable),
+            closing(connector_with_state(config, system, None)) as connector,
+            one_look(catalogue := connector.catalogue()),
+        ):
+            tables |= {flow.entity: table for flow in flows if (table := catalogue.table(flow.resource))}
+    for name, condition in conditions.items() if tables.keys() == origins(config).keys() else ():
+        try:
+            Shaper(config, None, tables, condition).shape({}, lambda entity, fields: True)
+        except Unusable as error:
+            advice = "If a migration has renamed a column, change nothing: `crdtsync hub plan` knows that."
+            yield finding("error", config.where("systems", name, "subset"), name, f"{error} {advice}")
 
 
 def check_coordinator(config: HubConfig) -> Iterator[Row]:
@@ -203,7 +226,8 @@ def finding(level: str, where: str, system: str, message: str) -> Row:
 def _file(config: HubConfig) -> Iterator[Row]:
     if not config.flows:
         yield finding("warning", config.where(), "", "The file has no [[flows]], so the hub moves no data.")
-    for where, message in chain(without_listener(config), risks(config), wildcards.left_out(config)):
+    doubts = chain(without_listener(config), risks(config), one_way_filters(config), wildcards.left_out(config))
+    for where, message in dict.fromkeys(doubts):
         yield finding("warning", where, "", message)
     if config.hub.retention.dead_letters:
         message = "A dead letter that expires takes its event or delivery with it. Remove `dead_letters` to keep them."

@@ -13,6 +13,7 @@ from crdtsync.hub.config.subsets import condition_of
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.rules.subsets.shape import lack_of_columns
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.inventory import usage
@@ -54,6 +55,8 @@ def _check_condition(store: State, where: str) -> None:
         condition_of(where)
     except ValueError as error:
         raise Rejected(f"--where: {error}") from None
+    if lack := lack_of_columns(store, describe(store).flows, where):
+        raise Rejected(f"--where: {lack}")
 
 
 def _source(shared: SharedFile, given: str) -> str:

@@ -2,92 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-
-from crdtsync.hub.kit import expressions
-from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations.description import Description, FlowInfo
+from crdtsync.hub.operations.description import Description
 from crdtsync.hub.rules.migrations.models import model_in
-from crdtsync.hub.rules.privacy.joins import KEY, Join, key_fields, stored_rows, texts
-from crdtsync.hub.spec import Entity, LooseKey
+from crdtsync.hub.rules.privacy.joins import KEY
+from crdtsync.hub.rules.privacy.references import References
+from crdtsync.hub.spec import Entity
 from crdtsync.hub.store.inventory import retained
 from crdtsync.hub.store.state import State
 
 
-class Relations:
+class Relations(References):
     """It includes the entities with partitions, and those that have ended and left a table behind."""
 
     def __init__(self, store: State, hub: Description) -> None:
-        self._store, flows = store, [*hub.flows, *hub.partitioned_flows]
-        self._flows = grouped(flows, lambda flow: flow.entity)
-        outlines = retained.outlines(store)
-        self.entities = {name: Entity(foreign_keys=each.foreign_keys) for name, each in outlines.items()}
+        flows, outlines = [*hub.flows, *hub.partitioned_flows], retained.outlines(store)
+        entities = {name: Entity(foreign_keys=each.foreign_keys) for name, each in outlines.items()}
         for flow in hub.partitioned_flows:
-            self.entities[flow.entity] = Entity(fields=flow.fields, foreign_keys=flow.foreign_keys)
-        self.entities |= {name: entity for name, entity in hub.entities.items() if not entity.sql}
-        self._keys = {name: each.key for name, each in outlines.items()}
-        self._keys |= {name: key_fields(some) for name, some in self._flows.items()}
-        self._unread: set[Join] = set()
-        joins = [*self._declared(), *(join for system in hub.systems for join in self._enforced(system, flows))]
-        self.joins = list(dict.fromkeys(joins))
-
-    def key_fields(self, entity: str) -> list[str]:
-        return self._keys.get(entity, [])
+            entities[flow.entity] = Entity(fields=flow.fields, foreign_keys=flow.foreign_keys)
+        entities |= {name: entity for name, entity in hub.entities.items() if not entity.sql}
+        readers = (flow for flow in flows if flow.inbound and not flow.movements)
+        models = ((flow, model_in(store.rows.load, flow.system, flow.resource)) for flow in readers)
+        super().__init__(store, entities, flows, [(flow, model.table) for flow, model in models if model])
+        self._keys = {name: each.key for name, each in outlines.items()} | self._keys
 
     def fields_in_joins(self, entity: str) -> set[str]:
         """Return the fields by which the entity's records refer to others, or are referred to."""
         ours = (name for join in self.joins if join.child == entity for name in (*join.fields, join.type_field))
         return {KEY, *ours, *(name for join in self.joins if join.parent == entity for name in join.referenced)}
-
-    def can_follow(self, join: Join) -> bool:
-        """Whether the hub has the values on both sides, and in clear text."""
-        sides = ((join.child, (*join.fields, join.type_field)), (join.parent, join.referenced))
-        fields = (self.entities.get(entity, Entity()).fields.get(name) for entity, names in sides for name in names)
-        return join not in self._unread and not any(field.pii for field in fields if field)
-
-    def _declared(self) -> Iterator[Join]:
-        for name, entity in self.entities.items():
-            parents = {field: each.references for field, each in entity.fields.items() if each.references}
-            yield from (Join(name, (field,), parent) for field, parent in (parents | entity.foreign_keys).items())
-            for field, key in entity.loose_keys.items():
-                for parent in sorted({each for each in key.entities.values() if isinstance(each, str)}):
-                    yield Join(name, (field,), parent, (KEY,), key.type_column, self._types(entity, key, parent))
-
-    def _types(self, entity: Entity, key: LooseKey, parent: str) -> frozenset[str]:
-        """Return the values of a type column that stand for the parent."""
-        names = {name for name, each in key.entities.items() if each == parent}
-        if not key.type_names:
-            return frozenset(names)
-        table = entity.foreign_keys.get(key.type_column, "")
-        rows = stored_rows(self._store, table, self.key_fields(table)) if table else ()
-        return frozenset(row[KEY] for row in rows if ".".join(texts(row, key.type_names) or ()) in names)
-
-    def _enforced(self, system: str, flows: Sequence[FlowInfo]) -> Iterator[Join]:
-        """A file cannot state a foreign key of several columns, or one to other columns than the parent's key."""
-        readers = (flow for flow in flows if flow.system == system and flow.inbound and not flow.movements)
-        models = ((flow, model_in(self._store.rows.load, system, flow.resource)) for flow in readers)
-        tables = [(flow, model.table) for flow, model in models if model]
-        by_name = grouped(tables, lambda each: each[1].name)
-        for child, table in tables:
-            for key in table.foreign_keys:
-                for parent, _ in by_name.get(key.table, ()):
-                    yield self._join(child, key.columns, parent, key.referenced)
-
-    def _join(self, child: FlowInfo, columns: Sequence[str], parent: FlowInfo, referenced: Sequence[str]) -> Join:
-        ours, theirs = (
-            [self._field(child, each) for each in columns],
-            [self._field(parent, each) for each in referenced],
-        )
-        fields = tuple(field or column for field, column in zip(ours, columns, strict=True))
-        is_key = len(referenced) == 1 and list(referenced) == [each.strip('"') for each in parent.key_paths]
-        join = Join(child.entity, fields, parent.entity, (KEY,) if is_key else tuple(theirs))
-        if not all([*ours, *join.referenced]):
-            self._unread.add(join)
-        return join
-
-    def _field(self, flow: FlowInfo, column: str) -> str:
-        """Return the name under which a flow's records have a column.  Empty if the flow does not read it."""
-        mapped = (field for field, path in flow.map.items() if expressions.plain_path(path) == (column,))
-        name = flow.first_name(column)
-        is_unmapped = not flow.map and (flow.all_columns or not flow.fields or name in flow.fields)
-        return next(mapped, name if is_unmapped or name in self.key_fields(flow.entity) else "")

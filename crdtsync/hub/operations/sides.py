@@ -165,7 +165,7 @@ class Side:
 
     def not_plainly_equal(self, store: State, records: Records) -> Records:
         """Those that need `differences`.  Most records are settled, and show that they agree without being expanded."""
-        if self.route.plain_rules is not None:  # they may be withheld
+        if self.writer is not None and self.writer.flow.restriction is not None:  # they may be withheld
             return records
         keys = [key for key, _ in records]
         rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)

@@ -24,5 +24,6 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `work`           | the records of one page: read once, changed in memory, committed once        |
 | `ledger_reads`   | a record's ledgers as the store has them now                                 |
 | `claims`         | the rows that are not the hub's, or whose writes wait                        |
+| `members`        | the rows that belong to a system's subset                                    |
 | `flow_conflicts` | the questions about a whole flow                                             |
 """

@@ -15,7 +15,7 @@ from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.trace_context import TraceMark
 from crdtsync.hub.records import settled
 from crdtsync.hub.records.merged import Merged, Provenance, Published, Winner
-from crdtsync.hub.records.settling import expand
+from crdtsync.hub.records.settling import expand, system_of
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Time, Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State, merged_prefix
@@ -104,6 +104,14 @@ def read_traces(row: bytes | None) -> list[TraceMark]:
     if row is None:
         return []
     return settled.Settled.unpack(row).traces if is_settled(row) else _decode_merged_row(row).traces
+
+
+def read_creator(row: bytes) -> str:
+    """Return the system in which the record was created."""
+    if is_settled(row):
+        return system_of(settled.Settled.unpack(row).links[0].name)
+    winner = _expanded(_decode_merged_row(row)).winners.get(EXISTS)
+    return winner.system if winner else ""
 
 
 def read_merged(row: bytes | None) -> Merged:

@@ -7,6 +7,7 @@
 | `ids`            | translates the ids that each database generates                         |
 | `migrations`     | notices what migrations do to the tables that are read                  |
 | `privacy`        | withholds what consent and regions forbid                               |
+| `subsets`        | selects the rows that a branch's database holds                         |
 | `triggers`       | finds which of an application's triggers need a guard                   |
 | `uncopied`       | names what a copy of a schema leaves out                                |
 | `presence`       | says whether another node's system is away                              |

@@ -7,7 +7,7 @@ both bound to one bucket.  Queues and logs are in a bucket of their own, so that
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from functools import cache
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -201,6 +201,15 @@ class Rows:
             with self.bucket.batch():
                 for key in some:
                     self.delete(key)
+
+    def delete_groups(self, prefix: str, kept: Container[str]) -> None:
+        """Delete the rows under each `prefix + NAME/` that is not `kept`, without listing the others."""
+        after = prefix
+        while (key := next(self.bucket.keys(prefix, after), None)) is not None:
+            group = key[: key.index("/", len(prefix)) + 1]
+            if group not in kept:
+                self.delete_all(self.bucket.keys(group))
+            after = group + "~"  # which sorts after all of its rows
 
     def allows_pieces(self) -> bool:
         """Of the records' bucket.  A hub of format 1 would take the reference to a large value for the value."""

@@ -6,6 +6,7 @@ look through the same screen, so the removal is an ordinary write, and nothing p
 
 | module       | job                                                                          |
 |--------------|------------------------------------------------------------------------------|
+| `references` | finds the references between entities, in the file and in their tables       |
 | `joins`      | finds the records that refer to others, for `hub forget` and for old data    |
 | `columns`    | the columns that get a null, and `hub check` for those that refuse it        |
 | `screen`     | judges a record, and shows it as the flow may see it                         |

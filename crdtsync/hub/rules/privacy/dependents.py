@@ -11,12 +11,13 @@ from collections.abc import Iterator
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.records import members
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.rules.privacy.screen import Level, Name, Screen, Values, Verdict
 from crdtsync.hub.spec import QUERY, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
-from crdtsync.hub.store.logs.cursors import Cursor, PageMissing, Position
+from crdtsync.hub.store.logs.cursors import Cursor, PageMissing
 from crdtsync.hub.store.state import State
 
 PRIVACY = state.ROOT + "privacy/"  # + digest of a flow or a derived entity/, and one of these:
@@ -71,8 +72,7 @@ class Dependents:
         self._rows.put(self._prefix + PROGRESS, (self.screen.restriction.digest, self._cursors))
 
     def _at_end(self, entity: str) -> Cursor:
-        positions = {segment: Position(end.count, end.count) for segment, end in self._log.ends(entity).items()}
-        return Cursor(entity, "", positions, self._store.clock.time())
+        return Cursor.at_end(self._log, entity, self._store.clock.time())
 
     # -- verdicts
 
@@ -161,9 +161,5 @@ def drop_leftovers(config: HubConfig, store: State) -> None:
     derived = [name for name, entity in config.entities.items() if entity.restriction]
     owners = [flow.name for flow in config.flows if flow.restriction]
     owners += [owner_of_source(name, source) for name in derived for source in config.entities]
-    kept, after = {prefix_of(owner) for owner in owners}, PRIVACY
-    while (key := next(store.bucket.keys(PRIVACY, after), None)) is not None:
-        prefix = key[: len(prefix_of(""))]
-        if prefix not in kept:
-            store.rows.delete_all(store.bucket.keys(prefix))
-        after = prefix + "~"  # which sorts after all of its rows
+    store.rows.delete_groups(PRIVACY, {prefix_of(owner) for owner in owners})
+    members.drop_leftovers(config, store)

@@ -16,6 +16,7 @@ from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.json_null import parsed
 from crdtsync.hub.kit.spelling import joined_key, key_text, split_key
 from crdtsync.hub.mapping.mapper import NULL_PART
+from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.merged import Merged, Published, Winner
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.spec import Restriction
@@ -37,6 +38,7 @@ class Level(IntEnum):
     FIELDS = 1  # the personal ones
     UNREAD = 2  # the record, since the hub has yet to read one that it refers to
     RECORD = 3
+    OUTSIDE = 4  # the record, since it is not in the system's subset
 
 
 class Verdict(NamedTuple):
@@ -61,6 +63,7 @@ class Screen:
         self._personal = {name: field for name, field in lineage.entities[entity].fields.items() if field.pii}
         self.topics: list[Topic] = ["consent"] if restriction.purposes and lineage.is_covered("consent", entity) else []
         self.topics += ["regions"] if restriction.region else []
+        self._members = Members(store, restriction.subset_of) if restriction.subset_of else None
 
     @classmethod
     def of(cls, store: State, route: Route | None) -> Screen | None:
@@ -73,7 +76,12 @@ class Screen:
 
     def verdict(self, key: str, values: Values, consulted: dict[Name, Published] | None = None) -> Verdict:
         """About a record with these values.  The others that it depends on are added to `consulted`."""
-        consulted = {} if consulted is None else consulted
+        verdict = self._privacy_verdict(key, values, {} if consulted is None else consulted)
+        if verdict.hides or self._members is None or not self._members.outside(self.entity, [key]):
+            return verdict
+        return Verdict(Level.OUTSIDE, f"{self.entity}:{key} is not in the subset of {self.restriction.subset_of}.")
+
+    def _privacy_verdict(self, key: str, values: Values, consulted: dict[Name, Published]) -> Verdict:
         for topic in self.topics:
             verdict = self._judge(topic, (self.entity, key), values, consulted, set())
             if verdict.level:

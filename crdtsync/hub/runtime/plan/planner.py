@@ -22,6 +22,7 @@ from crdtsync.hub.rules.ids import apis, doubts
 from crdtsync.hub.rules.ids.interleaving.preview import remarks
 from crdtsync.hub.rules.ids.origins import store_origins
 from crdtsync.hub.rules.ids.ranges.preview import Preview
+from crdtsync.hub.rules.subsets.shape import Unusable, origins, stored_tables
 from crdtsync.hub.rules.triggers.advice import foresee
 from crdtsync.hub.runtime import continuity, reconfiguration
 from crdtsync.hub.runtime.inventories import take_inventory
@@ -29,6 +30,7 @@ from crdtsync.hub.runtime.plan.actions import Actions, prepare_actions
 from crdtsync.hub.runtime.plan.new_tables import with_new_tables
 from crdtsync.hub.runtime.plan.outcome import Outcome, Question
 from crdtsync.hub.runtime.plan.sources import Progress, Source, SourceReading, compute_derived, merge_service_edits
+from crdtsync.hub.runtime.plan.subsets import select
 from crdtsync.hub.runtime.plan.targets import Messages, OneWayWrites, TwoWayWrites
 from crdtsync.hub.schema.dry_run.scratch import Previous, scratch_copy, states_of
 from crdtsync.hub.schema.dry_run.systems import Systems
@@ -97,6 +99,9 @@ class Planner:
         self._begun = prepare_actions(self._pipeline)
         self._read(routes)
         compute_derived(self._pipeline)
+        for name in (name for name, system in self._config.systems.items() if system.subset):
+            with self._reporting(name, name):
+                self._select(name)
         for route in routes:
             if route.flow.outbound and not route.flow.dry_run and self._is_planned(route):
                 with self._reporting(route.flow.system, route.flow.name):
@@ -186,6 +191,22 @@ class Planner:
                 with self._reporting(side.flow.system, side.flow.name):
                     connector, source = self._systems[side.flow.system], source_of(side.flow.system)
                     SourceReading(*given, side, connector, source, self._progress).run()
+
+    def _select(self, name: str) -> None:
+        tables = stored_tables(self._config, self._store)
+        for entity, flow in origins(self._config).items():
+            if flow.system not in self._left_out:
+                table = self._systems[flow.system].inner.catalogue().table(flow.resource)
+                tables |= {entity: table} if table else {}
+        if tables.keys() != origins(self._config).keys():  # their system has had its error
+            self._left_out.add(name)
+            return
+        try:
+            for text in select(self._config, self._store, name, tables):
+                self._outcome.note(name, text)
+        except Unusable as error:
+            self._left_out.add(name)
+            self._outcome.systems[name].errors.append(str(error))
 
     def _write(self, route: Route) -> None:
         flow, connector = route.flow, self._systems[route.flow.system]

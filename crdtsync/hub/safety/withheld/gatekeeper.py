@@ -23,7 +23,9 @@ class Gatekeeper:
         self, pipeline: Pipeline, context: WorkerContext, system: str, source: Source, deliveries: Iterable[Delivery]
     ) -> None:
         self._pipeline, self._store, self._gaps = pipeline, pipeline.state, source.gaps
-        self._reviews = {WITHHELD + table_id(each.route.flow): Review(pipeline, each) for each in deliveries}
+        self._reviews: dict[str, Review] = {}
+        for each in deliveries:
+            self._reviews[WITHHELD + table_id(each.route.flow)] = Review(pipeline, each, self._reviews.values())
         unaccepted = [flow.name for flow in self._gaps.unaccepted]
         self._previews = {
             name: preview.Preview(pipeline.config, self._store, pipeline.routes[name], can_list=name in source.verified)

@@ -6,7 +6,7 @@ An answer covers exactly the rows that its conflict has counted.  Rows that are 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
 from msgspec.structs import replace
@@ -48,7 +48,9 @@ Held = dict[str, Claim]  # by key
 class Review:
     """Of one flow."""
 
-    def __init__(self, pipeline: Pipeline, delivery: Delivery) -> None:
+    def __init__(self, pipeline: Pipeline, delivery: Delivery, system: Collection[Review] = ()) -> None:
+        """`system` has the reviews of all flows into its system."""
+        self._system = system
         self._pipeline, self._store, self._delivery = pipeline, pipeline.state, delivery
         self._route, self._flow = delivery.route, delivery.route.flow
         self._claims = Claims(pipeline.state, self._flow)
@@ -62,6 +64,8 @@ class Review:
         withheld_at, now = self._claims.withheld_at, self._pipeline.clock.monotonic()
         if not withheld_at or self._store.is_paused(self._flow.name) or not self._delivery.first_copy.is_done:
             return False
+        if self._flow.has_subset and not all(each._has_listed_all() for each in self._system):
+            return False
         if any(self._store.rows.get(state.OPEN_CONFLICTS + id) is None for id in self._asked):
             return True
         if withheld_at == self._reviewed:
@@ -70,6 +74,9 @@ class Review:
         is_quiet = self._store.clock.time() > withheld_at + QUIET_SECONDS
         is_complete = is_quiet and not queues.depth(self._store, queues.MERGE) and not self._has_requests()
         return is_complete or now > self._waiting_since + QUIET_WAIT_MAX
+
+    def _has_listed_all(self) -> bool:
+        return self._delivery.first_copy.is_done or self._store.is_paused(self._flow.name)
 
     def _has_requests(self) -> bool:
         return queues.depth(self._store, queues.outbox(self._flow.name)) > 0
@@ -102,6 +109,8 @@ class Review:
 
     def _settle(self, connector: Callable[[], Connector], conflict: str, cause: Cause, held: Held) -> str:
         """Returns the conflict in which the writes wait, if they do."""
+        if self._flow.has_subset and cause == "changed file" and next(iter(held.values())).is_own:
+            return self._settle_subset(connector, conflict)
         if conflict and (winner := flow_conflicts.winner_of(self._store, conflict)):
             self._spare(held) if winner == self._flow.system else self._release(held)
             return ""
@@ -121,6 +130,32 @@ class Review:
             self._update(held, lambda claim: replace(claim, conflict=conflict))
         return conflict
 
+    def _settle_subset(self, connector: Callable[[], Connector], conflict: str) -> str:
+        """The rows that a new condition leaves out wait or go together in all tables, or orders would lose lines."""
+        parts = {each: held for each in self._system if (held := each._left_out(conflict))}
+        winner = conflict and flow_conflicts.winner_of(self._store, conflict)
+        if parts and not winner:
+            if conflict and self._store.rows.get(state.OPEN_CONFLICTS + conflict) is not None:
+                return conflict
+            found = {each: each._removals(connector(), "changed file", held) for each, held in parts.items()}
+            verdicts = {each: judge(each._flow, harm) for each, (harm, _) in found.items()}
+            if asker := next((each for each, verdict in verdicts.items() if verdict.action != "pass"), None):
+                effects = [found[each][1][0] for each in found]
+                conflict = asker._ask("changed file", effects, verdicts[asker].reason, is_own=True)
+                for each, held in parts.items():
+                    each._update(held, lambda claim: replace(claim, conflict=conflict))
+                return conflict
+        with self._pipeline.lock:  # so that one turn has them all
+            for each, held in parts.items():
+                each._spare(held) if winner == self._flow.system else each._release(held)
+        return ""
+
+    def _left_out(self, conflict: str) -> Held:
+        """Return the removals for a changed file that wait in this conflict, or in none if it is empty."""
+        wanted = ("held", "changed file", True, conflict)
+        claims = self._claims.items()
+        return self._still_deleted({k: c for k, c in claims if (c.status, c.cause, c.is_own, c.conflict) == wanted})
+
     # -- what the writes would do
 
     def _effect(self, action: Any) -> Effect:
@@ -137,11 +172,11 @@ class Review:
         if not self._route.two_way:
             return held
         records = (each for keys in chunks(held) for each in Work(self._store).records(self._flow.entity, keys))
-        back = {record.key for record in records if record.merged.exists and not self._lacks_consent(record.key)}
+        back = {record.key for record in records if record.merged.exists and not self._is_removal(record.key)}
         self._claims.drop(back)
         return {key: claim for key, claim in held.items() if key not in back}
 
-    def _lacks_consent(self, key: str) -> bool:
+    def _is_removal(self, key: str) -> bool:
         return self._screen is not None and self._screen.present_verdict(key).hides
 
     def _removals(self, connector: Connector, cause: Cause, held: Held) -> tuple[Harm, list[Effect]]:
@@ -177,7 +212,7 @@ class Review:
     # -- the question, and its answers
 
     def _ask(self, cause: Cause, effects: list[Effect], why: str, *, is_own: bool) -> str:
-        flow, table = self._flow, effects[0].table
+        flow, table = self._flow, ", ".join(dict.fromkeys(each.table for each in effects if not each.is_cascade))
         rows = sum(each.rows for each in effects if not each.is_cascade)
         saved = "The hub saves them first, and `crdtsync hub undo` puts them back."
         if not is_own:
@@ -214,7 +249,7 @@ class Review:
                 self._update({key: held[key] for key in keys}, lambda claim: replace(claim, status="allowed"))
 
     def _spare(self, held: Held) -> None:
-        existing = {key: claim for key, claim in held.items() if not self._route.two_way or self._lacks_consent(key)}
+        existing = {key: claim for key, claim in held.items() if not self._route.two_way or self._is_removal(key)}
         self._update(existing, lambda claim: Claim("spared", claim.is_own, claim.cause))
         for keys in chunks((key for key in held if key not in existing), 100):
             self._restore_records(keys)

@@ -111,7 +111,7 @@ class Layouts(dict[str, Layout]):
             copies=owns_records and bool(links) and self.has_rivals and not standing.alone,
             format=standing.format,
             links_ever=len(self.links[entity]),
-            creators=frozenset(flow.link for flow in writers if flow.creates and not flow.dry_run) & merged,
+            creators=frozenset(f.link for f in writers if f.creates and not (f.dry_run or f.has_subset)) & merged,
             counters=counters,
             converts=owns_records and self._runs_all(entity, but=nodes.keys()),
             special=frozenset(

@@ -29,6 +29,7 @@ from crdtsync.hub.stages.edits.openings import Openings
 from crdtsync.hub.stages.edits.overlaps import Overlaps
 from crdtsync.hub.stages.edits.recovery import Recovery
 from crdtsync.hub.stages.edits.reinsertions import Reinsertions
+from crdtsync.hub.stages.edits.removals import Removals
 from crdtsync.hub.stages.edits.restores import Restores
 from crdtsync.hub.stages.edits.settled import SettledEdits
 from crdtsync.hub.store.links.edit import (
@@ -73,6 +74,7 @@ class RecordReader:
         self._has_coarse_rival = any(each.rules.history for each in self._readers)  # such as a shop
         self._other_links = sorted({each.link_prefix for each in self._readers} - {route.link_prefix})
         self._writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
+        self._removals = Removals(route) if self._writer and self._writer.flow.has_subset else None
         self._defaults = Defaults(route, routes, self._writer)
         self._counters, self._reinsertions = Counters(route, self._readers), Reinsertions(route, self._other_links)
         self._merges_each_event = any(each.flow.deliver == "changes" or each.flow.starts_sagas for each in routes)
@@ -199,6 +201,8 @@ class RecordReader:
         if not (arrival.event.own or arrival.origin.attempts or arrival.origin.baseline):
             self._check_scale(link, arrival)
             self._check_revival(record, link, arrival)
+            if self._removals is not None:
+                self._removals.check_key(work, record, link)
         if self._validator.needed:
             self._validate(work, record, reading.values, snapshot, arrival.event.own)
         if arrival.event.own or not (self._route.exact or arrival.event.type == "insert"):
@@ -251,6 +255,8 @@ class RecordReader:
         First the link gets all that is no edit, such as echoes and first values.  Then `Link.observe` finds the edits
         as the remaining differences, and last they are dated and marked.
         """
+        if self._removals is not None and self._removals.take(work, record, snapshot, arrival):
+            return False
         route, event = self._route, arrival.event
         is_reinserted = self._reinsertions.take_back_deletion(work, record, snapshot, arrival)
         link = work.link(record, route.link_prefix)

@@ -24,7 +24,7 @@ from crdtsync.hub.records.claims import FOREIGN, UNSURVEYED, Claim, Claims, Surv
 from crdtsync.hub.records.generated_keys import reads_all_rows
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.rules.identity.witnesses import Witnesses
-from crdtsync.hub.rules.privacy.screen import Screen
+from crdtsync.hub.rules.privacy.screen import Level, Screen
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.restores import is_before_recovery, why_writes_wait
 from crdtsync.hub.stages.gate.addresses import holds_records
@@ -43,6 +43,10 @@ LEFT_OUT = "The table has another row with this key, which the flow leaves out. 
 SPREADS = (
     "The record has no consent, but a foreign key would delete or change rows of {tables} with it, which the hub "
     "reads. It waits until they are gone. List that foreign key in `foreign_keys` of their entity."
+)
+REACHES = (
+    "The row has left the subset, but a foreign key would delete or change rows of {tables} with it. It stays until "
+    "those no longer refer to it."
 )
 UNSEEN = WholeRow({}, None)
 
@@ -181,7 +185,7 @@ class Gate:
     def _cause(self, item: Item, usual: Cause) -> Cause:
         """`usual` is that of a one-way flow's writes in general: not `event` while it delivers all records again."""
         write = item.write
-        if self._lacks_consent(write):
+        if self._is_removal(write):
             return "event" if self._is_copied() else "changed file"
         if write.correlation.startswith(undo_log.ID_PREFIX):
             return "undo"
@@ -193,7 +197,7 @@ class Gate:
             return "changed file"
         return "repair" if write.forced and not self._is_outstanding(write) else "event"
 
-    def _lacks_consent(self, write: Write) -> bool:
+    def _is_removal(self, write: Write) -> bool:
         return write.deleted and self._screen is not None and self._screen.present_verdict(write.key).hides
 
     def _exists(self, key: str) -> bool:
@@ -236,8 +240,8 @@ class Gate:
         if row is None or is_harmless or (write.erase and claim is None):
             return
         may_go = cause == "event" if claim is None else claim.status == "allowed"
-        if may_go and row.cascade and self._lacks_consent(write) and (tables := self._read_tables(row)):
-            decisions.results[write.key] = Result("rejected", SPREADS.format(tables=", ".join(tables)), curable=True)
+        if may_go and row.cascade and self._is_removal(write) and (reason := self._spreading(write, row)):
+            decisions.results[write.key] = Result("rejected", reason, curable=True)
         elif claim is None:
             self._decide_own(connector, write, cause, row, decisions)
         elif claim.status == "allowed":
@@ -247,11 +251,18 @@ class Gate:
         else:
             self._decide_foreign(write, cause, row, claim, difference, decisions)
 
-    def _read_tables(self, row: WholeRow) -> list[str]:
-        """Those that a row's cascade reaches, and from which the hub would carry that to other systems."""
+    def _spreading(self, write: Write, row: WholeRow) -> str:
+        """Return why the cascade of a removal is not acceptable, or "".
+
+        Without consent, it must not reach a table from which the hub would carry it to other systems.  A row that has
+        only left a subset destroys nothing.
+        """
+        if self._screen is not None and self._screen.present_verdict(write.key).level == Level.OUTSIDE:
+            return REACHES.format(tables=", ".join(sorted(row.cascade)))
         flows = self._pipeline.config.whole.flows_of(self._flow.system)
         read = {_bare_name(flow.resource) for flow in flows if flow.inbound}
-        return sorted(table for table in row.cascade if _bare_name(table) in read)
+        tables = sorted(table for table in row.cascade if _bare_name(table) in read)
+        return SPREADS.format(tables=", ".join(tables)) if tables else ""
 
     def _ends_claim(self, write: Write, cause: Cause, claim: Claim) -> bool:
         """Whether the hub no longer wants to delete a row of its own, or now wants that because its source has."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from typing import NamedTuple
 
@@ -21,6 +21,7 @@ from crdtsync.hub.kit.alias_scopes import split_scope
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.gate_policy import BRAKE_ROWS_MIN, Harm, judge
 from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.connecting import connect
@@ -214,7 +215,10 @@ class Brake:
     def _known_rows(self) -> int:
         """How many rows the hub's records stand for."""
         entity = self.flow.entity
-        keys = (name.removeprefix(f"{entity}:") for name in self._store.bucket.keys(f"{entity}:"))
+        keys: Iterator[str] = (name.removeprefix(f"{entity}:") for name in self._store.bucket.keys(f"{entity}:"))
+        members = Members(self._store, self.flow.system)
+        if self._route.two_way and (rule := members.rule(entity)) and rule.is_divided:
+            keys = members.keys(entity)
         if not self.flow.is_keyless:
             return sum(1 for _ in keys)
         records = (record for some in chunks(keys) for record in load_published(self._store, entity, some))

@@ -17,6 +17,8 @@ from collections.abc import Collection, Sequence
 from itertools import combinations
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.mapping.sameness import same
@@ -124,7 +126,7 @@ class Creations:
     def _creators(self, work: Work, record: Record) -> list[Creator]:
         """The earliest first."""
         routes = (route for route in self._routes if _may_choose_keys(work, route))
-        links = [(route, work.link(record, route.link_prefix)) for route in routes]
+        links = [(route, _with_removed_row(record, work.link(record, route.link_prefix))) for route in routes]
         edits = ((route, link, without_reinsertions(link.edits.get(EXISTS))) for route, link in links)
         found = [Creator(route, link, edit) for route, link, edit in edits if edit is not None]
         return sorted(found, key=lambda each: each.edit.time)
@@ -208,6 +210,12 @@ class Creations:
 
 def _is_generated(work: Work, rows: list[Creator]) -> bool:
     return any(has_generated_key(work.state, each.route.flow) for each in rows)
+
+
+def _with_removed_row(record: Record, link: Link) -> Link:
+    """A row that the hub has taken out of the system in which it was entered still claims its key."""
+    is_elsewhere = link.is_removed and record.merged.exists and not link.known.get(EXISTS)
+    return replace(link, known={**record.merged.values, EXISTS: True}) if is_elsewhere else link
 
 
 def _may_choose_keys(work: Work, route: Route) -> bool:

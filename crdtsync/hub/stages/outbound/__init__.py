@@ -31,6 +31,7 @@
 | `old_files`        | deletes a derived entity's old files after an erasure in its sources      |
 | `failures`         | the dead letters of writes that were rejected                             |
 | `retries`          | when to try those again whose cause can end by itself                     |
+| `subsets`          | makes the rows due that enter or leave a system's subset                  |
 | `screened_dues`    | makes the records due whose verdict of `rules/privacy` has changed        |
 | `screened_changes` | applies that verdict to a flow that delivers every change                 |
 """

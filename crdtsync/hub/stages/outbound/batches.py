@@ -19,6 +19,7 @@ from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.giving_way import GivingWay
 from crdtsync.hub.stages.outbound.one_way import RowSource
 from crdtsync.hub.stages.outbound.retries import Retries
+from crdtsync.hub.store.links.edit import EXISTS, REMOVED
 from crdtsync.hub.tasks.lifecycle.conditions import CASCADE, COPY_SCHEMA, MIGRATION, MustWait, Reason, reason_behind
 
 Dues = dict[Delivery, Due]
@@ -65,6 +66,12 @@ class Part:
     items: list[Item] = field(default_factory=list)
     results: dict[str, Result] = field(default_factory=dict)
     awaits_standby: bool = False  # it has creations that a standby has yet to confirm
+
+    @property
+    def removals(self) -> list[str]:
+        """The keys of the rows that it takes out of a two-way system's subset."""
+        items = self.items if self.delivery.flow.has_subset else ()
+        return [item.write.key for item in items if item.intent and item.intent.times.get(EXISTS) == REMOVED]
 
     def add(self, keys: Sequence[str], *, force: bool = False, is_repeat: bool = False) -> Postponement | None:
         """Plan records that are due.  After a postponement, call it again."""

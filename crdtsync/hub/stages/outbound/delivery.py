@@ -116,6 +116,7 @@ class Delivery:
         self._note_delivered(self.runs.last.covered if self.runs else 0.0)
         # Its plans read only the store, so that they can be made under the pipeline's lock.
         self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
+        self.plans_at_once |= flow.has_subset and not route.two_way  # it has no window to rewind to
         self._parts, self._pipeline, self.planner = parts, pipeline, parts.planner
         self._numbers = parts.numbers
         gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
@@ -128,7 +129,7 @@ class Delivery:
         self._old_files = OldFiles(flow, self.worker, self.failures) if route.purges else None
         self._spans = _spans_of(pipeline, route)
         # Until it is false, the flow's first copy takes pages of new records whole; see `ordered/whole_pages.py`.
-        is_plain = isinstance(parts.planner, OneWay | TwoWay) and not (flow.dry_run or self._spans)
+        is_plain = isinstance(parts.planner, OneWay | TwoWay) and not (flow.dry_run or flow.has_subset or self._spans)
         self.takes_whole_pages = is_plain and flow.creates and self.first_copy.is_new
         self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
         self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys

@@ -83,6 +83,7 @@ class DueRecords:
 
     def __init__(self, pipeline: Pipeline, route: Route, *, takes_windows: bool, has_run: bool) -> None:
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
+        takes_windows &= not route.flow.has_subset  # whose members follow from the present records
         # A flow with a rate is written in small batches, so it cannot keep transactions whole.
         self._takes_windows = takes_windows and not (route.two_way or route.flow.rate)
         self.measures_from = 0 if has_run else pipeline.clock.time()

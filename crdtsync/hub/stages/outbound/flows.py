@@ -43,6 +43,7 @@ from crdtsync.hub.stages.outbound.retries import Retries
 from crdtsync.hub.stages.outbound.scheduled import ScheduledLoop
 from crdtsync.hub.stages.outbound.screened_changes import ScreenedChanges
 from crdtsync.hub.stages.outbound.screened_dues import ScreenedRecords
+from crdtsync.hub.stages.outbound.subsets import Subset
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.layout import joint_flows
@@ -80,6 +81,7 @@ class OutboundFlows:
         self._lanes = Counter[str]()  # by tier, the loops so far
         self._have_run = flows_with_position(pipeline)
         self._numbers = Numbers(pipeline, system, source)
+        self._subset = Subset(pipeline, system, source) if pipeline.config.systems[system].subset else None
         self._ordered: list[Delivery] = []
         self.deliveries: dict[str, Delivery] = {}
         self.workers: list[Worker] = []
@@ -117,7 +119,7 @@ class OutboundFlows:
         else:
             missing = MissingRows(flow.system, source.has_read_until) if route.two_way and route.exact else None
             if route.two_way:
-                planner = TwoWay(pipeline, route, source.slow_reads, missing, source.has_read_until)
+                planner = TwoWay(pipeline, route, source.slow_reads, missing, source.has_read_until, self._subset)
             else:
                 planner = OneWay(pipeline, route, checks_answers=flow.verify and flow.name not in source.verified)
             if dependents is not None and dependents.followed:
@@ -133,6 +135,9 @@ class OutboundFlows:
         parts = FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, checks, [], numbers)
         if isinstance(planner, TwoWay) and route.exact:
             parts.chores.append(planner.updates.release_unexplained)
+        if self._subset is not None:
+            parts.checks.append(partial(self._subset.reason_to_wait, worker))
+            parts.chores.append(partial(self._subset.go_on_building, worker))
         return parts
 
     def _add_group(self, flows: list[Delivery], *, is_joint: bool) -> None:
@@ -157,7 +162,7 @@ class OutboundFlows:
         if not flows[0].is_ordered:
             has_quota = not connector_class(pipeline.config.systems[self._system].type).scans_cheaply
             return loop(worker, flows, Batches(Retries(pipeline, has_quota=has_quota)), self._before_write)
-        grouping = Grouping(pipeline, worker, self._ordered, self._compounds)
+        grouping = Grouping(pipeline, worker, self._ordered, self._compounds, self._subset)
         if is_joint and self._exchange is not None and pipeline.config.partition is not None:
             return RoundLoop(worker, flows, grouping, self._exchange, self._before_write)
         return loop(worker, flows, grouping, self._before_write)

@@ -12,7 +12,8 @@ from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.mapping.pages import Invalid, Item, Plan
 from crdtsync.hub.records.generated_keys import guards_creations
 from crdtsync.hub.records.joining import OPENINGS, row_key, row_of
-from crdtsync.hub.records.merged import Merged, is_parking_key
+from crdtsync.hub.records.members import Members
+from crdtsync.hub.records.merged import WHOLE_RECORD, Merged, is_parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
@@ -34,6 +35,7 @@ from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
 from crdtsync.hub.stages.outbound.stamps import expect_stamps, take_stamps, take_unanswered_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
+from crdtsync.hub.stages.outbound.subsets import Subset
 from crdtsync.hub.stages.outbound.updates import Updates
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.intent import Creations, Intent
@@ -49,10 +51,11 @@ class TwoWay:
         slow_reads: SlowReads | None = None,
         missing: MissingRows | None = None,
         has_read_until: Callable[[float], bool] = lambda moment: True,
+        subset: Subset | None = None,
     ) -> None:
         """`slow_reads` are those of the system, if it is being read.
 
-        `missing` and `has_read_until` are for a system with an exact log.
+        `missing` and `has_read_until` are for a system with an exact log.  `subset` decides when rows may leave.
         """
         self._has_read_until = has_read_until
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
@@ -62,6 +65,7 @@ class TwoWay:
         self.updates = Updates(pipeline.state, route, has_read_until)
         self.pages = PageCreations(pipeline, route, self._settled, self._forms)
         self._dependents = Dependents.of(pipeline.state, route)
+        self._subset, self._members = subset, Members.of(pipeline.state, route.flow)
         self.levels = extension_of(route).level_planner(route)
         self.failures = Failures(pipeline.config, pipeline.state, route)
 
@@ -79,6 +83,7 @@ class TwoWay:
             records = work.entity(self._flow.entity)
             keys, plan.placed = Places(work, self._route).writable(keys)
             records.load(keys)
+            keys = self._without_waiting_removals(work, keys)
             for key in keys if self._expects_stamps else ():
                 records.record(key)  # which keeps the compiled routine from that key's record
             creations = Creations(work.clock.unique_id(), {EXISTS: True}, {}, {}, -math.inf)
@@ -102,6 +107,25 @@ class TwoWay:
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
             self._pipeline.in_flight.creations[self._flow.entity][self._route.link_prefix] = creations
         return plan
+
+    def _without_waiting_removals(self, work: Work, keys: Sequence[str]) -> Sequence[str]:
+        """Also expand the records outside the subset, since the compiled routine knows of none."""
+        if self._members is None:
+            return keys
+        leaving, waiting, are_merged = [], set(), True
+        for record in work.records(self._flow.entity, self._members.outside(self._flow.entity, keys)):
+            link = work.link(record, self._route.link_prefix)
+            if record.merged.open_conflict(WHOLE_RECORD):  # the system's row may be another one with the same key
+                waiting.add(record.key)
+            elif record.merged.exists and link.exists and link.refused.get(EXISTS) is not False:
+                leaving.append(record.key)
+                are_merged &= self._is_merged(record.merged, link)
+        if leaving and self._subset is not None:
+            waiting |= self._subset.postpone_removals(self._flow, leaving, are_merged=are_merged)
+        return [key for key in keys if key not in waiting]
+
+    def _is_merged(self, merged: Merged, link: Link) -> bool:
+        return link.unmerged in ("", merged.inputs.get(self._flow.link))
 
     @property
     def _expects_stamps(self) -> bool:
@@ -203,8 +227,11 @@ class TwoWay:
 
     def _with_own_edits(self, record: Record, seen: Merged, link: Link) -> Merged | None:
         """Return what can be written without undoing an edit that another node has yet to merge, if anything."""
-        if link.unmerged in ("", record.merged.inputs.get(self._flow.link)):
+        if self._is_merged(record.merged, link):
             return seen
+        has_deleted = EXISTS in link.edits and not link.edits[EXISTS].value
+        if self._members and not has_deleted and (isinstance(seen, Withheld) or (link.is_removed and not link.exists)):
+            return seen  # its link keeps the edits, and it has to leave or return together with its relatives
         layout = self._pipeline.layouts[self._flow.entity]
         if self._route.link_prefix not in layout.branches or isinstance(seen, Withheld) or self._ledgers:
             return None
@@ -270,6 +297,8 @@ class TwoWay:
 
     def _item(self, record: Record, seen: Merged, link: Link, intent: Intent) -> Item | None:
         """Also notes the write in the link."""
+        if intent.creates and self._members and link.is_removed and link.known.get(EXISTS):
+            link.take_removal(link.version)  # a gap has swallowed its echo
         ref = None if intent.creates and not link.exists else link.ref
         item = item_for_intent(self._mapper, record.key, seen, intent, ref)
         if item and link.intent is None and not self._flow.dry_run and link.sending(self._route.rules, intent):

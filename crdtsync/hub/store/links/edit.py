@@ -190,8 +190,10 @@ def after_deletion(edits: dict[str, Edit], deleted_at: Time | None, policies: Ma
     `deleted_at` is set if the hub carried out a deletion of that time.  A record that the system created later than
     that was deleted by mistake, and is restored from its edits.
     """
-    if policies.get(EXISTS) == NO_DELETES or deleted_at == REMOVED:
-        # The record lives on elsewhere, and must not go back to older values.
+    # In these two cases the record lives on elsewhere, and must not go back to older values.
+    if deleted_at == REMOVED:
+        return edits
+    if policies.get(EXISTS) == NO_DELETES:
         return {name: edit for name, edit in edits.items() if policies.get(name) not in ACCUMULATING}
     existence = edits.get(EXISTS)
     if existence is None:

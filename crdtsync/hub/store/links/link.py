@@ -19,8 +19,10 @@ from msgspec.structs import astuple, replace
 from crdtsync.hub.kit import codec
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
+    AS_IT_IS,
     EXISTS,
     NEVER,
+    REMOVED,
     UNKNOWN,
     Edit,
     Rules,
@@ -131,6 +133,11 @@ class Link(Struct, array_like=True):
         """Whether the hub has set out to delete the record there, and not to create it since."""
         written = self.written.get(EXISTS)
         return written is not None and written.value is False
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether the hub has set out to delete the row only because the system may not have the record."""
+        return self.was_deleted_by_hub and self.written[EXISTS].time == REMOVED
 
     def present(self, name: str) -> Any:
         """Return the value that the system has unless it has made an unread edit, or UNKNOWN."""
@@ -317,6 +324,11 @@ class Link(Struct, array_like=True):
         if self.pending.get(name, UNKNOWN) == value:
             self._end_pending(name, is_echoed=True)
         self._note_echo(name, value)
+
+    def take_removal(self, version: Version) -> None:
+        """The row is gone, and its record lives on.  So the system's edits stay, with its share of each counter."""
+        self.rewind(AS_IT_IS, {EXISTS: False})
+        self.version, self.written = version, {EXISTS: Written(False, False, REMOVED, REMOVED)}
 
     def _note_echo(self, name: str, value: Any) -> None:
         written = self.written.get(name)

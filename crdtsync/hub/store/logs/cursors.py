@@ -59,6 +59,11 @@ class Cursor(Struct, array_like=True):
     positions: dict[str, Position]  # by segment.  Any other segment is unread
     committed: float
 
+    @classmethod
+    def at_end(cls, log: ChangeLog, entity: str, now: float) -> Cursor:
+        """Return a cursor that has read all that the log has now."""
+        return cls(entity, "", {name: Position(end.count, end.count) for name, end in log.ends(entity).items()}, now)
+
     def position(self, segment: str) -> Position:
         return self.positions.get(segment) or Position()
 

@@ -145,6 +145,8 @@ RESTORE = _define(
     None,
     Phase.RECOVERING,
 )
+SUBSET = _define("subset", "Its `subset` does not fit the tables. {subject}", Awaited.PERSON, None, Phase.NEEDS_PERSON)
+SELECTION = _define("selection", "The hub is computing the subset of {subject}.", Awaited.HUB, HOUR, Phase.PREPARING)
 
 # -- before a flow writes to a system that the hub also reads
 
@@ -249,6 +251,7 @@ PARTITION_RECORDS = _define("partition_records", "A partition that {subject} rea
 # -- within a batch
 
 ORDERS = _define("orders", "Stock is corrected only after the orders of {subject} are read.", Awaited.SYSTEM, HOUR)
+LAST_EDITS = _define("last_edits", "Rows leave {subject} once their last edits there are merged.", Awaited.HUB, HOUR)
 STANDBY = _define(
     "standby", "New rows and keys are written to {subject} once a standby knows of them.", Awaited.HUB, 15 * MINUTE
 )

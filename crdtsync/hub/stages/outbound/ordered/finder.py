@@ -142,7 +142,7 @@ class Finder:
 
     def awaits_span(self, delivery: Delivery) -> bool:
         """A two-way flow must also get its turn beside sources that are always inside some transaction."""
-        if not (delivery.route.two_way and delivery.flow.entity in self._open_spans):
+        if not ((delivery.route.two_way or delivery.flow.has_subset) and delivery.flow.entity in self._open_spans):
             return False
         return self._pipeline.clock.monotonic() < self._was_whole_at + OPEN_SECONDS
 

@@ -8,11 +8,13 @@ from collections.abc import Iterator, Sequence, Set
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Batches, Dues, Piece, Reasons
 from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
 from crdtsync.hub.stages.outbound.ordered.dependencies import Dependencies
 from crdtsync.hub.stages.outbound.ordered.finder import Finder, pieces_of
@@ -22,6 +24,7 @@ from crdtsync.hub.stages.outbound.ordered.overtaking import Overtaking
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
 from crdtsync.hub.stages.outbound.retries import Retries
+from crdtsync.hub.stages.outbound.subsets import Subset
 from crdtsync.hub.store import state
 
 BUSY_FILE_RECORDS = 1_000  # in one transaction.  SQLite has one lock, for which most applications wait only 5 s
@@ -29,14 +32,26 @@ CATALOGUE_SECONDS = 60.0  # after which a write has the catalogue read again
 DOUBTED_SECONDS = 2.0  # the same for a write that is refused
 
 
+def _by_flow(dues: Dues) -> dict[str, Due]:
+    return {each.flow.name: due for each, due in dues.items()}
+
+
 class Grouping(Batches):
-    def __init__(self, pipeline: Pipeline, worker: Worker, system: Sequence[Delivery], compounds: Compounds) -> None:
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        worker: Worker,
+        system: Sequence[Delivery],
+        compounds: Compounds,
+        subset: Subset | None = None,
+    ) -> None:
         """`worker` runs the loop, and `system` has all flows into the database."""
         self._retries: Retries
         super().__init__(Retries(pipeline, has_quota=False))
         self._pipeline, self._rows, self.lock = pipeline, pipeline.state.rows, pipeline.atomic_lock
         self._clock, self._worker, self._system, self._compounds = pipeline.clock, worker, system, compounds
-        self.finder = Finder(pipeline)
+        self.finder, self._subset = Finder(pipeline), subset
+        self._moves_members = False  # in this turn, rows enter or leave the subset together with others
         self._tables: Tables | None = None
         self._tables_read_at, self._schema_changes = 0.0, 0
         self._dependencies = Dependencies(system, compounds, self._read_tables)
@@ -66,6 +81,8 @@ class Grouping(Batches):
         if not with_news:
             return []
         tables, flows = self._read_tables(), list(active)
+        if (subset := self._subset) is not None and any(subset.concerns(each.flow) for each in with_news):
+            with_news = list({*with_news, *(each for each in active if subset.concerns(each.flow))})
         if len(with_news) < len(active) and not self.finder.needs_all:
             names = {name for each in with_news for name in tables.neighbours(each.flow.name)}
             entities = (each.flow.entity for each in active if each.flow.name in names)
@@ -90,13 +107,18 @@ class Grouping(Batches):
             self._overtaking.hide()
 
     def find(self, dues: Dues, *, takes_changes: bool) -> tuple[list[Delivery], list[Piece] | None]:
+        if self._subset is not None:
+            takes_changes &= self._subset.begin_turn(_by_flow(dues))
         if takes_changes:
             self.finder.find(dues)
         else:
             self.finder.stay(dues)
+        is_between = takes_changes and not any(map(self.finder.awaits_span, dues))
+        if self._subset is not None:
+            copying = {each.flow.name for each in dues if not each.first_copy.is_done}
+            self._moves_members = is_between and self._subset.add_moves(_by_flow(dues), copying)
         if self._overtaking is not None:
-            is_between = takes_changes and not any(map(self.finder.awaits_span, dues))
-            self._overtaking.hold_back(dues, is_between_transactions=is_between)
+            self._overtaking.hold_back(dues, is_between_transactions=is_between, has_unknown_ties=self._moves_members)
         for each, due in dues.items():
             if due.created and self._is_written_ahead(each):
                 due.created = frozenset()  # the gate would take such a row for another's, if a trigger has changed it
@@ -140,7 +162,7 @@ class Grouping(Batches):
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         system = self._worker.system
         kind = connector_class(self._pipeline.config.systems[system].type)
-        if kind.has_one_write_lock and self._pipeline.applications.is_active(system):
+        if kind.has_one_write_lock and self._pipeline.applications.is_active(system) and not self._moves_members:
             pieces = pieces_of(self._rows, dues, BUSY_FILE_RECORDS)
         else:
             pieces = pieces_of(self._rows, dues)
@@ -155,16 +177,21 @@ class Grouping(Batches):
         for flow in (each.flow for each in reversed(dues) if each.route.two_way and tables[each.flow.name].referenced):
             for piece in (each for each in pieces if flow.name in each.keys):
                 keys = piece.keys[flow.name]
-                records = dict(zip(keys, load_published(self._pipeline.state, flow.entity, keys), strict=True))
-                if deleted := [key for key in keys if not records[key].exists]:
-                    piece.keys[flow.name] = [key for key in keys if records[key].exists]
-                    yield Piece({flow.name: deleted})
+                records = zip(keys, load_published(self._pipeline.state, flow.entity, keys), strict=True)
+                going = {key for key, record in records if not record.exists}
+                if members := Members.of(self._pipeline.state, flow):
+                    going.update(members.outside(flow.entity, keys))
+                if going:
+                    piece.keys[flow.name] = [key for key in keys if key not in going]
+                    yield Piece({flow.name: [key for key in keys if key in going]})
 
     def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
         cascades = Cascades(self._pipeline, tables := self._read_tables(), self._system)
         parents = MovingParents(self._pipeline.state, tables, self._system)
         locking = Locking(self._pipeline, self._worker, tables)
-        batch = Transaction(dues, attempts, tables, cascades, parents, self._compounds, locking, self._clock)
+        batch = Transaction(
+            dues, attempts, tables, cascades, parents, self._compounds, locking, self._clock, self._subset
+        )
         batch.giving_way = locking.giving_way
         return batch
 
@@ -190,6 +217,8 @@ class Grouping(Batches):
         """All cursors of a window move in one batch of the store."""
         if self._overtaking is not None:
             self._overtaking.end_turn(dues)
+        if self._subset is not None:
+            self._subset.end_turn(_by_flow(dues))
         store = self._pipeline.state
         if advanced := {each: due.share.cursor for each, due in dues.items() if due.share and due.share.pages}:
             with store.bucket.batch():

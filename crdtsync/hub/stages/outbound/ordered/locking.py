@@ -41,7 +41,7 @@ class Locking:
         return self._applications.is_active(self._system.name)
 
     def locks_first(self, parts: Parts) -> bool:
-        if self.is_felt:
+        if self.is_felt or any(part.removals for part in parts.values()):  # whose cascades must reach no new row
             return True
         is_two_way = any(part.delivery.route.two_way for part in parts.values())
         return is_two_way and connector_class(self._system.type).ends_deadlocks_at_once

@@ -103,11 +103,12 @@ class Overtaking:
 
     # -- a turn
 
-    def hold_back(self, dues: Dues, *, is_between_transactions: bool) -> None:
+    def hold_back(self, dues: Dues, *, is_between_transactions: bool, has_unknown_ties: bool = False) -> None:
         """Take the records that wait out of the turn, and add those whose wait has ended.  Hold the pipeline's lock."""
         self._places.begin_turn(dues)
         self._has_all_changes = all(due.is_all for each, due in dues.items() if each.first_copy.is_done)
         self._may_overtake = not self._waiting.groups or (self._follow_log(dues) and self._can_wait(dues))
+        self._may_overtake &= not has_unknown_ties
         if not self._may_overtake and is_between_transactions:
             self._forget(list(self._held))
         self._released = [each for each in self._waiting.groups if is_between_transactions and not each.held]

@@ -33,6 +33,7 @@ from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.window import RECORDS_MAX
+from crdtsync.hub.stages.outbound.subsets import Subset
 from crdtsync.support.clock import Clock
 
 REPEATS_MAX = 8
@@ -69,11 +70,12 @@ class Transaction(Batch):
         compounds: Compounds,
         locking: Locking,
         clock: Clock,
+        subset: Subset | None = None,
     ) -> None:
         """`dues` has the flows that may be written now, parents first."""
         super().__init__(dues, attempts)
         self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
-        self._moving_parents, self._locking = parents, locking
+        self._moving_parents, self._locking, self._subset = parents, locking, subset
         self._at_once = AtOnce(self.parts, tables, parents, locking)
         self._written = 0  # items
         # By flow, the results of the rows that have got preliminary values, and the keys of those that must not.
@@ -236,7 +238,15 @@ class Transaction(Batch):
         if takes_detours:
             self._take_detours()
         self._delete_cycles()
+        self._check_removals()
         self._check_detours()
+
+    def _check_removals(self) -> None:
+        """An order that has just got another line must not stay behind without its earlier ones.  Raises MustWait."""
+        for part in self.parts.values() if self._is_atomic else ():
+            is_refused = any(part.results[key].curable for key in part.removals if key not in part.repeated)
+            if is_refused and self._subset is not None and part.delivery.first_copy.is_done:
+                self._subset.call_off_removals()
 
     def _write_rows(self, items: Items) -> None:
         """The deletions of a table to which nothing refers go with its other writes."""
@@ -268,7 +278,9 @@ class Transaction(Batch):
         if held := self._cascades.held(flow, items, self.parts) | self._moving_parents.held(flow, items):
             part.results |= held
             items = [item for item in items if item.write.key not in held]
-        for batch in part.delivery.calls(items):
+        # The gate does not count a cascade among the rows of one call, and the log would show it as an edit.
+        are_apart = any(child == flow for child, _ in self._tables[flow].cascades) and part.removals
+        for batch in ([item] for item in items) if are_apart else part.delivery.calls(items):
             results = self._call(part, batch)
             part.results.update(zip([item.write.key for item in batch], results, strict=True))
             self._written += sum([result.is_written for result in results])

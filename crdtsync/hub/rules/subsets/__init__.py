@@ -1,0 +1,18 @@
+"""A system's `subset`: which rows its database holds.  See docs/reference/hub/subsets.md.
+
+- A row is the system's *own* if it matches the condition.  In a table without the condition's columns, that is so if
+  any of its parents is, or if it has no parent and was entered there.
+- The *members* are the own rows, and all rows that they refer to, over any number of steps.
+- A table is *divided* if it has those columns, or follows a table that is divided.  Any other goes whole.
+
+The screen of `rules/privacy` withholds every row of a divided table that is no member.
+
+| module      | job                                                                 |
+|-------------|---------------------------------------------------------------------|
+| `shape`     | derives the rule for each table from its columns and foreign keys   |
+| `graph`     | computes the members from the rows' references, change by change    |
+| `selection` | feeds the graph from the records and the change log                 |
+
+`records/members.py` stores the result.  `stages/outbound/subsets.py` delivers its changes, and
+`stages/edits/removals.py` keeps a removal from being read as a deletion.
+"""

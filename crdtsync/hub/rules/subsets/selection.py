@@ -1,0 +1,138 @@
+"""Keeps the members of one system's subset current.
+
+The graph is not stored.  It is built from all records of the divided tables, and then follows their change log.  So a
+start, a failover, a migration and a new condition are one case: the graph differs from the stored members.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from crdtsync.hub.config.subsets import condition_of
+from crdtsync.hub.kit.batching import chunks, grouped
+from crdtsync.hub.kit.json_null import parsed
+from crdtsync.hub.mapping.mapper import NULL_PART
+from crdtsync.hub.records.members import Members
+from crdtsync.hub.records.stored import read_creator, read_published
+from crdtsync.hub.rules.privacy.joins import Join, Row, Texts, key_fields, row_of, texts
+from crdtsync.hub.rules.subsets.graph import Graph, Move, Node
+from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Tables, origins
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.change_log import ChangeLog
+from crdtsync.hub.store.logs.cursors import Cursor, PageMissing
+from crdtsync.hub.store.state import State
+
+KEYS_AT_ONCE = 500
+IGNORING_CASE = ("mysql", "mariadb")  # their usual collations let 'ab' refer to 'AB '
+
+NoteMoves = Callable[[str, list[Move]], None]  # takes an entity and moves of its rows, before the members change
+
+
+class Selection:
+    """Only one thread at a time may use it."""
+
+    def __init__(self, config: HubConfig, store: State, system: str) -> None:
+        self._config, self._store, self._system, self._log = config, store, system, ChangeLog(store)
+        self._condition = config.systems[system].subset
+        self._keys = {entity: key_fields(config.flows_about(entity)) for entity in config.entities}
+        kinds = {entity: config.systems[flow.system].type for entity, flow in origins(config).items()}
+        self._ignoring_case = {entity for entity, kind in kinds.items() if kind in IGNORING_CASE}
+        self.members, self.graph, self.shape = Members(store, system), Graph(), Shape({}, {})
+        self._cursors: list[Cursor] = []
+        self.notes: list[str] = []  # about the new columns that do not count yet
+        self._unfilled: dict[tuple[str, ...], str] = {}  # by an entity and its new fields, a key that lacks a value
+
+    # -- the tables
+
+    def shape_of(self, tables: Tables) -> Shape:
+        """Return how the condition applies to these tables.  Raises Unusable."""
+        rules = ((entity, self.members.rule(entity)) for entity in self._config.entities)
+        before = {entity: rule for entity, rule in rules if rule and rule.condition == self._condition}
+        self.notes = []
+        return Shaper(self._config, self._store, tables, self._condition).shape(before, self._is_filled)
+
+    def _is_filled(self, entity: str, fields: Sequence[str]) -> bool:
+        """The search goes on from the key at which it has stopped last."""
+        prefix, start = state.merged_prefix(entity), self._unfilled.pop((entity, *fields), "")
+        for item in self._store.bucket.items(prefix, start=prefix + start):
+            row = self._row(entity, key := item.key.removeprefix(prefix), item.value)
+            if row is not None and texts(row, fields) is None:
+                self._unfilled[entity, *fields] = key
+                subject = f"The new {', '.join(fields)} of {entity}"
+                self.notes.append(f"{subject} does not count for the subset of {self._system} until no row has null.")
+                return False
+        return not start or self._is_filled(entity, fields)
+
+    # -- the graph
+
+    def build(self, shape: Shape, note: NoteMoves) -> Iterator[None]:
+        """Compute and store the members from all records.  It yields after each bounded step."""
+        self.graph, self.shape = Graph(), shape
+        self._cursors = [Cursor.at_end(self._log, entity, self._store.clock.time()) for entity in shape.joins]
+        for entity in shape.joins:
+            was_whole = shape.rules[entity].is_divided and not self.members.is_divided(entity)
+            for keys in chunks(self.members.keys(entity), KEYS_AT_ONCE):
+                self.graph.note_stored(entity, keys, is_certain=True)
+                yield
+            prefix = state.merged_prefix(entity)
+            for keys in chunks((each.removeprefix(prefix) for each in self._store.bucket.keys(prefix)), KEYS_AT_ONCE):
+                self.graph.note_stored(entity, keys if was_whole else (), is_certain=False)
+                self._read(entity, keys)
+                yield
+        while self.store_moves(note):
+            yield
+        self.members.store_rules(shape.rules)
+
+    def follow(self, most: float) -> bool:
+        """Read about so many changes from the log.  Returns whether that was all.  Raises PageMissing."""
+        for cursor in self._cursors:
+            ends = self._log.ends(cursor.entity)
+            if cursor.positions.keys() - ends.keys():  # the segment may have grown before it went
+                raise PageMissing
+            for unread in cursor.pages(self._log, ends):
+                if most <= 0:
+                    return False
+                self._read(cursor.entity, [each.key for each in unread.page.changed_records()])
+                cursor.advance(unread)
+                most -= unread.page.count
+        return True
+
+    def store_moves(self, note: NoteMoves) -> bool:
+        """Store some of the graph's changes.  Returns whether there were any."""
+        moves = self.graph.moves(KEYS_AT_ONCE)
+        for entity, some in grouped(moves, lambda move: move.entity).items():
+            note(entity, [each for each in some if each.exists])
+            added = (each.key for each in some if each.is_member)
+            self.members.update(entity, added, (each.key for each in some if not each.is_member))
+        self.graph.note_moves(moves)
+        return bool(moves)
+
+    def _read(self, entity: str, keys: list[str]) -> None:
+        referring = [join for joins in self.shape.joins.values() for join in joins if join.parent == entity]
+        rows = zip(keys, self._store.rows.packed(state.merged_prefix(entity), keys), strict=True)
+        self.graph.update(entity, {key: self._node(entity, key, packed, referring) for key, packed in rows})
+
+    def _row(self, entity: str, key: str, packed: bytes | None) -> Row | None:
+        """A withdrawn record has values, and stays in a two-way system."""
+        record = read_published(packed)
+        return row_of(self._keys[entity], key, record.values) if record.exists or record.values else None
+
+    def _node(self, entity: str, key: str, packed: bytes | None, referring: list[Join]) -> Node | None:
+        if packed is None or (row := self._row(entity, key, packed)) is None:
+            return None
+        rule, joins = self.shape.rules[entity], self.shape.joins[entity]
+        values = {name: parsed(row.get(field)) for name, field in rule.fields.items() if row.get(field) != NULL_PART}
+        parents = ((join, found) for join in joins if (found := join.values_in(row)))
+        return Node(
+            matches=bool(rule.fields) and condition_of(self._condition).matches(values),
+            is_local=rule.is_divided and not rule.fields and read_creator(packed) == self._system,
+            is_whole=not rule.is_divided,
+            addresses=[self._address(join, found) for join in referring if (found := texts(row, join.referenced))],
+            references=[(self._address(join, found), self.shape.follows(join)) for join, found in parents],
+        )
+
+    def _address(self, join: Join, values: Texts) -> str:
+        if join.parent in self._ignoring_case:
+            values = tuple(each.rstrip(" ").casefold() for each in values)
+        return state.digest(join.parent, join.referenced, values)

@@ -1,0 +1,60 @@
+"""Tells the removal of a row that has left a system's subset from a deletion, which would reach all other systems.
+
+A deletion that the log shows as the application's is an edit as anywhere, even if the row was about to leave.  Any
+other is a removal if it can be one.  At worst the hub then writes a row again that somebody has deleted.
+
+A log shows a cascade as the application's, so the gate lets no removal have one.
+"""
+
+from __future__ import annotations
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.pages import Arrival, Invalid
+from crdtsync.hub.records.generated_keys import keys_can_clash
+from crdtsync.hub.records.members import Members
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import verifications
+
+
+class Removals:
+    """Serves a flow that reads a table which the hub writes under a subset."""
+
+    def __init__(self, route: Route) -> None:
+        self._route, self._flow = route, route.flow
+
+    def take(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
+        """Give the link a snapshot that is part of a removal, and so has no edit.  Returns whether it is one."""
+        route, link = self._route, work.link(record, self._route.link_prefix)
+        if arrival.version < link.version or (snapshot[EXISTS] and not (arrival.event.own and link.is_removed)):
+            return False
+        members = Members(work.state, self._flow.system)
+        if not snapshot[EXISTS]:
+            if not (members.is_divided(record.entity) and self._is_removal(work, link, arrival)):
+                return False
+            link.take_removal(arrival.version)
+        elif members.outside(record.entity, [record.key]):  # a reference was cleared, so that a cycle of rows can go
+            link.observe(route.rules, snapshot, arrival.version, arrival.time, own=True)
+        else:
+            return False
+        record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
+        return True
+
+    def _is_removal(self, work: Work, link: Link, arrival: Arrival) -> bool:
+        if link.is_removed:  # the application may also finish a removal that was refused or withheld
+            return not arrival.is_logged_edit or link.refused.get(EXISTS) is False or not link.known.get(EXISTS)
+        if arrival.is_logged_edit or link.was_deleted_by_hub:
+            return False
+        gap = verifications.open_gap(work.state, self._flow.name)  # the hub may have lost its note of the removal
+        return arrival.may_be_unknown_write or (gap is not None and (gap.at_takeover or gap.state_time > 0))
+
+    def check_key(self, work: Work, record: Record, link: Link) -> None:
+        """Raise Invalid if the application has used a key again, whose row it had entered and cannot see any more."""
+        is_gone = link.is_removed and not link.known.get(EXISTS) and record.merged.exists
+        if is_gone and EXISTS in link.edits and keys_can_clash(work.state, self._route):
+            raise Invalid(
+                f"{record.name} has left the subset of {self._flow.system}, which now has a new row with its key. "
+                "Delete that row and enter it under another key. If it is the same one, replay this event."
+            )
