@@ -14,7 +14,7 @@ from crdtsync.hub.runtime.removal.sites import SiteRemoval
 from crdtsync.web.metrics.hub import HubCollector
 from tests.hub.clock import clock
 from tests.hub.helpers import until
-from tests.hub.leaving.removing import schema
+from tests.hub.leaving.removing import edit, schema
 from tests.hub.whole_databases.databases import SQLite, has, init, status_of
 
 STOCK = "SELECT quantity FROM stock"
@@ -136,3 +136,15 @@ def test_a_removal_checks_its_name_and_goes_on_after_an_interruption(chain):
     for _ in range(2):
         sites.removal("node1").carry_out(sites.office.node.revoke)
     until(lambda: status_of(sites.office)["state"] == "healthy", 60)
+
+
+@pytest.mark.long
+def test_a_sale_that_has_arrived_counts_although_its_site_goes_before_the_merge(chain, hub):
+    sites = chain(2)
+    sites.office.stop()
+    sites.sell(1, 7)
+    clock.sleep(3)
+    sites.cluster.partition(["node1"])
+    edit(sites.office, lambda editor: (editor.remove_flows_of("node1"), editor.remove_system("node1")))
+    hub(crdtsync.hub.load(sites.file), node=sites.office.node)
+    sites.have(93, 0)

@@ -111,11 +111,15 @@ def _needs_attention(flow: Row) -> bool:
     return bool(is_stuck or flow["degraded"] or flow["dead_letters"] or flow["dry_run"] or is_copying)
 
 
+def _kind_of(alert: Row) -> str:
+    return f"{alert['condition']}/{alert['system']}/{'flow' if alert.get('flow') else ''}"
+
+
 def _alert_lines(alerts: list[Row], limit: int | None) -> Iterator[str]:
     """An outage fails all flows of its system, so `limit` applies to the flows that share a system and a condition."""
     for level in ("problem", "warning"):
         own = (alert for alert in alerts if alert["level"] == level)
-        for alike in grouped(own, lambda alert: (alert["condition"], alert["system"], not alert.get("flow"))).values():
+        for alike in grouped(own, _kind_of).values():
             shown = alike[:limit] if alike[0].get("flow") else alike
             yield from (f"{level.title()}: {safe(alert['text'])}" for alert in shown)
             if more := len(alike) - len(shown):
