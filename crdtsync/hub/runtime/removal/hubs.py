@@ -14,7 +14,7 @@ from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.pending import Drain, Pending
 from crdtsync.hub.operations.reading import wait_until
-from crdtsync.hub.operations.reload import reload
+from crdtsync.hub.operations.reload import OF_SITES, reload
 from crdtsync.hub.operations.status import differing_files, heartbeats
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.inventory import draining, retirement
@@ -107,7 +107,7 @@ class Hubs:
         """Raises Rejected unless all hubs that are running have the same file afterwards."""
         if self.are_running():
             for row in reload(self._store):
-                if row["state"] not in ("applied", "started", "stopped", "silent"):
+                if row["state"] not in ("applied", "started", "stopped", "silent", *OF_SITES.values()):
                     reason = row["error"] or "It has not finished in time."
                     raise Rejected(f"The hub on {row['node']} has not taken the changed file. {reason}", hint=AGAIN)
             for text in differing_files(heartbeats(self._store)):
