@@ -5,6 +5,7 @@ from pyarrow.parquet import read_table
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config.elsewhere import NOWHERE
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.invitations.office import STOCK, Office, succeed
@@ -144,3 +145,28 @@ def test_the_offices_second_node_takes_over(office):
         till.run("UPDATE stock SET quantity = quantity - 1")
         has(office.database, NAMES, [("Tea", 99)])
         assert (spare.roles, leeds.roles) == (["erp"], ["leeds"])
+
+
+def test_the_commands_that_read_the_offices_file_know_its_sites(office):
+    office.database.run("ALTER TABLE stock ADD COLUMN sold INTEGER NOT NULL DEFAULT 0")
+    site, till = office.run_site(office.invite()), SQLite(office.folder / "leeds.db")
+    has(till, "SELECT sold FROM stock", [(0,)])
+    for command in (["init", "--counters", "stock.sold"], ["check"], ["plan"]):
+        done = office.command(*command, office.file)
+        assert done.code == 0 and NOWHERE not in done.out + done.err
+    assert office.command("reload").code == 0
+    until(lambda: "sold" in site.config.entities["stock"].fields)
+    for each in (office.database, till):
+        each.run("UPDATE stock SET sold = sold + 1")
+    for each in (office.database, till):
+        has(each, "SELECT sold FROM stock", [(2,)])
+
+
+def test_a_second_invitation_changes_the_condition_at_once(office):
+    office.database.run("INSERT INTO stock (name, quantity) VALUES ('Jam', 5)")
+    office.run_site(office.invite("leeds", "--where", "name = 'Tea'"))
+    till = SQLite(office.folder / "leeds.db")
+    has(till, NAMES, [("Tea", 100)])
+    office.invite("leeds", "--where", "name = 'Jam'")
+    has(till, NAMES, [("Jam", 5)])
+    assert office.database.rows(NAMES) == [("Jam", 5), ("Tea", 100)]
