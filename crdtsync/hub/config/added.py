@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from fnmatch import fnmatchcase
 
 import msgspec
@@ -19,6 +19,7 @@ from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.sites import SharedFile, Site
 from crdtsync.hub.store.state import State
+from crdtsync.hub.store.successors import kept_additions, own_notices
 
 ADDITIONS = state.ROOT + "additions/"  # + system: a list of `Addition`.  It exists from the first look at its tables
 KNOWN = state.ROOT + "known-tables/"  # + system/digest: the name of a table that is not new, whatever the file says
@@ -38,8 +39,13 @@ def revision(config: HubConfig, store: State) -> list[bytes | None]:
     """Changes when the additions, the names, the sites or the answers about counters do."""
     databases = [name for name, system in config.systems.items() if system.type in TRACKED]
     prefixes = (sites.FILE,) if config.site else (sites.SITES, sites.OFFICE) if config.sites else (sites.SITES,)
-    return [item.value for prefix in prefixes for item in store.bucket.items(prefix)] + store.rows.packed(
-        "", [ANSWERS, *(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
+    kept = [each.entity.encode() for each in own_notices(store) if each.additions is not None]
+    return (
+        kept
+        + [item.value for prefix in prefixes for item in store.bucket.items(prefix)]
+        + store.rows.packed(
+            "", [ANSWERS, *(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
+        )
     )
 
 
@@ -79,22 +85,40 @@ def with_additions(config: HubConfig, store: State, joining: Site | None = None)
         return config
     if config.site:
         shared = sites.load_file(store)
-        config = at_site(config.as_loaded, shared, _namings(store, shared.document.get("systems", ())))
+        shared = msgspec.structs.replace(shared, additions=_or_kept(store, shared.additions))
+        namings = _namings(store, shared.document.get("systems", ()))
+        config = at_site(config.as_loaded, shared, namings, _later_successors(store))
     else:
         registry = sites.load_all(store) | ({joining.name: joining} if joining else {})
         joined = [site for _, site in sorted(registry.items()) if site.state == "joined"]
         config = office.with_sites(config.as_loaded, joined, sites.office_nodes(store) if joined else ())
         namings = _namings(store, config.systems)
-        config = extended(config, _additions_to(config, store, namings), namings)
+        config = extended(
+            config, _or_kept(store, _additions_to(config, store, namings)), namings, _later_successors(store)
+        )
         office.check_size(config)
     return with_counters(_with_kept_ranges(config, store), store)
 
 
-def at_site(own: HubConfig, shared: SharedFile, namings: Sequence[Naming] = ()) -> HubConfig:
+def _or_kept(store: State, additions: list[Addition]) -> list[Addition]:
+    kept = kept_additions(store)
+    return [each for each in additions if each.system not in kept] + [each for some in kept.values() for each in some]
+
+
+def _later_successors(store: State) -> set[str]:
+    """Return those that this site has yet to take.  Their renames say nothing about the entities that it runs."""
+    waiting = (each for each in own_notices(store) if each.additions is not None)
+    pairs = ((notice, each) for notice in waiting for each in stored_additions(store, notice.source) or ())
+    return {each.entity for notice, each in pairs if notice.entity in each.replaces}
+
+
+def at_site(
+    own: HubConfig, shared: SharedFile, namings: Sequence[Naming] = (), later: Collection[str] = ()
+) -> HubConfig:
     """Return a site's file, with the additions that the office has taken.  Raises ConfigError."""
     if own.site not in shared.sites:  # it has been removed, or the office has not taken it yet
         return own
-    return extended(branch.with_shared_part(own, shared), shared.additions, namings)
+    return extended(branch.with_shared_part(own, shared), shared.additions, namings, later)
 
 
 def _namings(store: State, systems: Iterable[str]) -> list[Naming]:
@@ -144,16 +168,18 @@ def with_these(config: HubConfig, additions: Sequence[Addition]) -> HubConfig:
     )
 
 
-def extended(config: HubConfig, additions: Sequence[Addition], namings: Sequence[Naming] = ()) -> HubConfig:
+def extended(
+    config: HubConfig, additions: Sequence[Addition], namings: Sequence[Naming] = (), later: Collection[str] = ()
+) -> HubConfig:
     """The file with these additions and names in place of those that it has.  Raises ConfigError."""
     file = config.without_additions
     additions = [_beside_the_file(file, each) for each in additions]
     if not additions:
-        return with_namings(file, namings)
+        return with_namings(file, namings, later)
     for keys in (keys for each in additions for keys in allowed.forbidden_in(each)):
         raise branch.refusal(keys)
     try:
-        return with_namings(read_again(file, additions), namings)
+        return with_namings(read_again(file, additions), namings, later)
     except ConfigError as error:
         names = ", ".join(each.table for each in additions if each.is_entity and each.entity not in file.entities)
         hint = f"The hub has added entities for these tables: {names}. To leave one out, list it in `known_tables`."

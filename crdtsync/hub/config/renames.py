@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -83,8 +83,8 @@ def _namings_beside(config: HubConfig, stored: Sequence[Naming]) -> list[Naming]
     return [Naming.of(flow).with_resource(name_beside(flow.resource, flow.entity)) for flow in flows]
 
 
-def with_namings(config: HubConfig, namings: Sequence[Naming]) -> HubConfig:
-    """`config` has none yet.  Raises ConfigError."""
+def with_namings(config: HubConfig, namings: Sequence[Naming], later: Collection[str] = ()) -> HubConfig:
+    """`config` has none yet, and is from before the `later` entities.  Raises ConfigError."""
     stored, namings = list(namings), [*namings, *_namings_beside(config, namings)]
     if not namings:
         return config
@@ -92,7 +92,8 @@ def with_namings(config: HubConfig, namings: Sequence[Naming]) -> HubConfig:
     for naming in namings:
         by_entity.setdefault(naming.entity, []).append(naming)
     entities = {name: _entity(each, by_entity.get(name, ())) for name, each in config.entities.items()}
-    left = {(each.system, each.first_resource) for each in namings if each.resource != each.first_resource}
+    earlier = (each for each in namings if each.entity not in later)
+    left = {(each.system, each.first_resource) for each in earlier if each.resource != each.first_resource}
     flows = []
     for written in config.flows:
         entity, own = entities[written.entity], by_entity.get(written.entity, [])

@@ -20,7 +20,7 @@ from crdtsync.hub.runtime.upkeep import Upkeep
 from crdtsync.hub.safety.verification.verifier import Verifier
 from crdtsync.hub.safety.withheld.gatekeeper import Gatekeeper
 from crdtsync.hub.schema.new_tables.watcher import MigrationWatcher
-from crdtsync.hub.schema.publisher import publisher
+from crdtsync.hub.schema.publisher import forget_former_systems, publisher
 from crdtsync.hub.schema.tables.describer import describers
 from crdtsync.hub.schema.tables.keeper import table_keeper
 from crdtsync.hub.schema.tables.references import reference_watchers
@@ -58,6 +58,7 @@ class RoleTasks:
         pipeline, context = self._pipeline, self._context
         if role == MERGE:
             reconfiguration.drop_leftovers(pipeline)
+            forget_former_systems(pipeline.config, pipeline.state)
             continuity.carry_places(pipeline)
             upgrade.skip_empty_entities(pipeline)
             found = [

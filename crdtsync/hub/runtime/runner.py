@@ -48,6 +48,7 @@ from crdtsync.hub.store.logs import heartbeats, reloads
 from crdtsync.hub.store.logs.standbys import offer_confirmations
 from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.hub.store.state import State
+from crdtsync.hub.store.successors import kept_additions
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 from crdtsync.hub.tasks.lifecycle.waits import WaitTracker
@@ -223,12 +224,16 @@ class Hub:
         """Return an ASGI application that receives this hub's webhooks.  Each event loop needs its own."""
         return self._receivers.new_app()
 
+    def _lacks_whole_file(self) -> bool:
+        """Another hub then brings the shared state in line with the file."""
+        return bool(self.pipeline.config.site or kept_additions(self.pipeline.state))
+
     def _adopt(self) -> None:
         """Bring the state in line with the pipeline's entities and flows.  Raises ConfigError."""
         pipeline = self.pipeline
         pipeline.layouts.stop_merging()
         reconfiguration.check(pipeline)
-        if pipeline.config.site:  # the office has done the rest, with the whole file
+        if self._lacks_whole_file():
             return
         store_origins(pipeline.config, pipeline.state)
         for _, sentence in continuity.note(pipeline):
@@ -237,7 +242,7 @@ class Hub:
 
     def _publish(self) -> None:
         pipeline = self.pipeline
-        if pipeline.config.site:
+        if self._lacks_whole_file():
             return
         if pipeline.config.partition is None:
             added.note_written_tables(self.config, pipeline.state)

@@ -15,10 +15,10 @@ from crdtsync.hub.connectors.sequences import Busy, HasSequences
 from crdtsync.hub.connectors.sql import key_columns
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.descriptions.description import Description
-from crdtsync.hub.rules.descriptions.facts import Facts, Index, decode, key_of
+from crdtsync.hub.rules.descriptions.facts import DESCRIBED, Facts, Index, decode, key_of
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.rules.ids.ranges.copies import copied_flows
-from crdtsync.hub.rules.ids.recorded import IdRequest, open_requests
+from crdtsync.hub.rules.ids.recorded import REQUESTS, IdRequest, open_requests
 from crdtsync.hub.rules.migrations.holds import HOLDS, HoldReader
 from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.sequences import allot_ranges
@@ -27,6 +27,7 @@ from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.first_copies import was_ever_read
 from crdtsync.hub.store.state import State
+from crdtsync.hub.store.successors import NOTICES
 from crdtsync.hub.tasks.activity import Poll
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
@@ -46,6 +47,13 @@ def publisher(context: WorkerContext, system: str) -> Publisher | None:
         return None
     is_needed = is_database(config, system) or any(flow.table_like == system for flow in config.flows)
     return Publisher(context, system, others) if is_needed and connector_can(config, system, "catalogue") else None
+
+
+def forget_former_systems(config: HubConfig, store: State) -> None:
+    """Remove what the nodes have told each other about the systems that have left the file."""
+    for prefix in () if config.site else (DESCRIBED, NOTICES, REQUESTS):  # a site's file may be behind the office's
+        systems = ((key, key.removeprefix(prefix).partition("/")[0]) for key in store.bucket.keys(prefix))
+        store.rows.delete_all([key for key, system in systems if system not in config.whole.systems])
 
 
 class Publisher:

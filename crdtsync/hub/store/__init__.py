@@ -8,6 +8,7 @@
 | `inventory`      | what the hub has put into outside systems, and has decided there |
 | `logs`           | what is kept beside the records: logs, queues and statistics     |
 | `sites`          | the registry of invited sites                                    |
+| `successors`     | tells a site that a table is copied again                        |
 | `feeds`          | wakes a task when rows change                                    |
 | `first_copies`   | says whether a source has been read, and a target has its copy   |
 """

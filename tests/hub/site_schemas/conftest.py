@@ -32,7 +32,7 @@ class Sites:
             for other in self._node_of.keys() - {database}:
                 name = other.path.name if isinstance(other, SQLite) else other.url
                 assert name in text
-                text = text.replace(name, f"{name}_out_of_reach")
+                text = text.replace(f'{name}"', f'{name}_out_of_reach"')
             self.running[database] = self._hub(text, node=self._node_of[database])
 
     def cut_off(self, database):

@@ -137,3 +137,59 @@ def test_a_site_follows_the_migrations_that_it_has_missed(sites, files, is_runni
     sites.have(files, ORDERS.replace("orders", "sales"), [("Yan", "ale"), *FIRST_ORDERS])
     sites.have(files, "SELECT text FROM notes", [("hello",)])
     sites.come_to_rest()
+
+
+STOCK = "CREATE TABLE stock (sku TEXT PRIMARY KEY, name TEXT, quantity INT)"
+WITH_DEPOT = "sku TEXT, name TEXT, quantity INT, depot TEXT NOT NULL DEFAULT 'main', PRIMARY KEY (sku, depot)"
+
+
+def open_stock(sites, files, count=3):
+    files[0].run(STOCK, NOTES, "INSERT INTO stock VALUES ('T', 'Tea', 100), ('J', 'Jam', 50), ('P', 'Pie', 5)")
+    sites.write_file(*files, options=["--two-way", "--counters", "stock.quantity"])
+    sites.start(*files[:count])
+    sites.have(files[:count], "SELECT count(*) FROM stock", [(3,)])
+    sites.come_to_rest()
+    return files
+
+
+@pytest.mark.long
+@running_or_not
+def test_a_table_is_copied_again_while_a_site_is_away(sites, files, is_running):
+    office, leeds, york = open_stock(sites, files)
+    sites.leave(york, is_running=is_running)
+    york.run(
+        "UPDATE stock SET quantity = quantity - 3 WHERE sku = 'T'", "UPDATE stock SET name = 'Gel' WHERE sku = 'J'"
+    )
+    york.run("DELETE FROM stock WHERE sku = 'P'", "INSERT INTO stock VALUES ('A', 'Ale', 9)")
+    office.run("UPDATE stock SET quantity = quantity - 20 WHERE sku = 'T'")
+    sites.have([leeds], "SELECT max(quantity) FROM stock", [(80,)])
+    office.run(*rebuilt("stock", WITH_DEPOT, "*, 'main'"))
+    sites.have([leeds], "SELECT count(depot) FROM stock", [(3,)])
+    leeds.run("UPDATE stock SET quantity = quantity - 10 WHERE sku = 'T'")
+    sites.have([office], "SELECT max(quantity) FROM stock", [(70,)])
+    office.run("ALTER TABLE stock RENAME name TO title", "ALTER TABLE stock RENAME TO levels")
+    sites.have([leeds], "SELECT count(title) FROM levels", [(3,)])
+    sites.come_back(york)
+    wanted = [("A", "Ale", 9, "main"), ("J", "Gel", 50, "main"), ("T", "Tea", 67, "main")]
+    sites.have(files, "SELECT sku, title, quantity, depot FROM levels ORDER BY sku", wanted)
+    sites.come_to_rest()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count", [2, 3], ids=["never-started", "stopped"])
+def test_a_site_misses_two_new_copies_and_a_table_that_returns(sites, files, count):
+    office, leeds, york = open_stock(sites, files, count)
+    if has_started := count == 3:
+        sites.leave(york, is_running=False)
+        york.run("UPDATE stock SET quantity = quantity - 3 WHERE sku = 'T'")
+    office.run(*rebuilt("stock", WITH_DEPOT, "*, 'main'"), "DROP TABLE notes")
+    sites.have([leeds], "SELECT count(depot) FROM stock", [(3,)])
+    sites.have([leeds], "SELECT * FROM notes", None)
+    with_bin = WITH_DEPOT.replace("PRIMARY KEY (", "bin INT NOT NULL DEFAULT 1, PRIMARY KEY (bin, ")
+    office.run(*rebuilt("stock", with_bin, "*, 1"))
+    office.run("CREATE TABLE notes (title TEXT PRIMARY KEY)", "INSERT INTO notes VALUES ('hello')")
+    query = "SELECT quantity, bin, title FROM stock, notes WHERE sku = 'T'"
+    sites.have([leeds], query, [(100, 1, "hello")])
+    sites.come_back(york)
+    sites.have(files, query, [(97 if has_started else 100, 1, "hello")])
+    sites.come_to_rest()

@@ -9,6 +9,7 @@ from types import GenericAlias
 from typing import Any, NamedTuple, TypeVar, cast
 
 from crdtsync.hub.config.reach import reaches
+from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.connectors.sql import key_columns
@@ -128,7 +129,15 @@ class Description:
         return self._ask("tables", list[TableDefinition], lambda: self._catalogue().tables(), [])
 
     def table(self, name: str) -> TableDefinition | None:
+        if self._pinned and key_of("table", name) not in self._pinned[1].digests:  # its node has no such flow
+            return {each.name: each for each in self.tables()}.get(self._present_name(name))
         return self._ask(key_of("table", name), TableDefinition | None, lambda: self._catalogue().table(name), None)
+
+    def _present_name(self, name: str) -> str:
+        """A site may still run an entity whose table was renamed under its successor."""
+        namings = stored_namings(self._store, self.system) if self._store else []
+        later = (each for each in namings if each.entity not in self._config.entities and name in each.resources)
+        return next((each.resource for each in later), name)
 
     def detailed(self, table: TableDefinition, *, is_fitted: bool) -> TableDefinition:
         """`is_fitted` says whether the table is an answer of `fitted` or of `table`."""

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import added
 from crdtsync.hub.config.ids import is_database, is_local
+from crdtsync.hub.config.reach import is_far_copy
 from crdtsync.hub.config.renames import is_beside, naming_of
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import TableDefinition
@@ -21,6 +22,7 @@ from crdtsync.hub.rules.migrations.models import TableModel, load_model
 from crdtsync.hub.spec import Addition, Ending, Field, Flow, HubConfig, Naming
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.store.successors import is_behind
 
 
 def table_row_key(flow: Flow) -> str:
@@ -28,9 +30,18 @@ def table_row_key(flow: Flow) -> str:
     return state.TABLES + state.digest(flow.name, flow.first_resource)
 
 
-def needs_new_copy(config: HubConfig, flow: Flow, changes: Sequence[Change], table: TableDefinition) -> bool:
+def is_yet_to_be_created(config: HubConfig, store: State, flow: Flow) -> bool:
+    """Return whether a flow writes to another site, which has not reported a table for it."""
+    return is_far_copy(config, flow, store) and not store.rows.get(table_row_key(flow), {}).get("columns")
+
+
+def needs_new_copy(
+    config: HubConfig, store: State, flow: Flow, changes: Sequence[Change], table: TableDefinition
+) -> bool:
     """Judge the changes of a table that the `flow` reads.  A new copy that is still being filled follows none."""
-    if changes and any(map(is_beside, config.flows_about(flow.entity))):
+    if changes and any(
+        is_beside(each) and not is_behind(store, each.system) for each in config.flows_about(flow.entity)
+    ):
         return True
     if table.primary_key and any(each.kind is Kind.KEY_CHANGED for each in changes):
         cannot_add_key = config.systems[flow.system].type == "sqlite"
@@ -50,7 +61,7 @@ def may_get_hold(config: HubConfig, store: State, flow: Flow, table: TableDefini
     has_lost_key = outcomes.hold_after(
         None, model, TableModel(table), flow, naming_of(flow, config.namings) or Naming.of(flow)
     )
-    return bool(has_lost_key) or needs_new_copy(config, flow, list(changes), table)
+    return bool(has_lost_key) or needs_new_copy(config, store, flow, list(changes), table)
 
 
 def _changes_rows(change: Change, table: TableDefinition) -> bool:
@@ -69,6 +80,7 @@ def can_be_copied_again(config: HubConfig, store: State, flow: Flow) -> bool:
     copies = [each for each in flows if each.table_like == flow.system and is_database(config, each.system)]
     if flow.system not in config.followed or not 0 < len(copies) == len(flows) - 1 or flow.table_like:
         return False
+    copies = [each for each in copies if not is_yet_to_be_created(config, store, each)]
     if not all(is_beside(each) or store.rows.get(table_row_key(each), {}).get("is_ours") for each in copies):
         return False
     holders = (each for each in config.entities.values() if flow.entity in each.foreign_keys.values())

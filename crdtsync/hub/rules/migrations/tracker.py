@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config import renames
 from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
@@ -38,6 +39,7 @@ from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Alteration, Flow, HubConfig, Naming
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
+from crdtsync.hub.store.successors import has_notice
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
@@ -175,6 +177,9 @@ class Tracker:
             return None
         if self.awaits_conversion(flow):
             return conditions.CONVERSION.about(flow.resource)
+        has_far_model = flow.table_like and not reaches(self._config, flow.table_like, self._store)
+        if has_far_model and has_notice(self._store, flow.system, flow.entity):
+            return conditions.NEW_COPY.about(flow.resource)
         return self._reader.reason_to_wait(flow) or self.keys.reason_to_wait(flow)
 
     def awaits_conversion(self, flow: Flow) -> bool:
@@ -353,7 +358,7 @@ class Tracker:
         self, earlier: Hold | None, flow: Flow, changes: list[Change], new: TableModel
     ) -> Hold | None:
         is_held = earlier is not None and earlier.condition == conditions.NEW_COPY.name
-        is_needed = is_held or recopies.needs_new_copy(self._config, flow, changes, new.table)
+        is_needed = is_held or recopies.needs_new_copy(self._config, self._store, flow, changes, new.table)
         if is_needed and recopies.can_be_copied_again(self._config, self._store, flow):
             return Hold(conditions.NEW_COPY.name, new.name, "Its copies can be used meanwhile.")
         return None

@@ -8,7 +8,7 @@
 | is held, since no copy can follow it in place     | gets a successor                                               |
 
 A *successor* is a new entity for the same table, with the policies of the old one and none of its records.  It begins
-once `schema/tables/` has taken the old copies away, or is ready to replace them.
+once `schema/tables/` has taken the old copies away, or is ready to replace them.  A site that is away does that later.
 """
 
 from __future__ import annotations
@@ -19,11 +19,13 @@ from msgspec.structs import replace
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import added
-from crdtsync.hub.config.ids import is_local
+from crdtsync.hub.config.ids import is_database, is_local
+from crdtsync.hub.config.reach import is_far_copy, reaches
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.rules.migrations.holds import Hold, Holds
-from crdtsync.hub.rules.migrations.recopies import policies_have_names
+from crdtsync.hub.rules.migrations.recopies import is_yet_to_be_created, policies_have_names
+from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.schema.new_tables.proposal import Tables
 from crdtsync.hub.schema.tables.copies import SUCCESSIONS, is_own_table, successions
 from crdtsync.hub.schema.tables.erasures import row_key_of
@@ -32,6 +34,7 @@ from crdtsync.hub.schema.tables.recopying.progress import Recopy, load_recopies
 from crdtsync.hub.spec import Addition, Ending, Flow, HubConfig
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
+from crdtsync.hub.store.successors import Notice
 from crdtsync.hub.tasks.lifecycle import conditions
 
 QUIET_SECONDS = 3.0  # for which a new or returning table must not change
@@ -149,7 +152,8 @@ class Endings:
     def _can_take_new_key(self, name: str) -> bool:
         """Any other target would keep the records under their old keys."""
         flow, others = self._flows[name], self._others(self._flows[name].entity)
-        is_copied = all(map(self._is_own, others)) and len(self._config.flows_about(flow.entity)) == len(others) + 1
+        created = (each for each in others if not is_yet_to_be_created(self._config, self._store, each))
+        is_copied = all(map(self._is_own, created)) and len(self._config.flows_about(flow.entity)) == len(others) + 1
         is_free = not (flow.table_like or self._reference_to(flow.entity)) and policies_have_names(self._config, flow)
         gap = verifications.open_gap(self._store, flow.name)
         awaits_key = gap and "restored" in gap.kinds and not (flow.is_keyless or self._tables[name].keys)  # of a dump
@@ -165,16 +169,35 @@ class Endings:
         return list(filter(self._are_copies_ready, entities))
 
     def _are_copies_ready(self, entity: str) -> bool:
-        if (ending := self._ended.get(entity)) is None:
-            return {flow.system for flow in self._others(entity)} <= {each.system for each in self._recopies([entity])}
-        return all(
-            any(
-                (case.topic, case.entity, case.is_done) == ("table", entity, True)
-                for case in load_cases(self._store, name)
-            )
-            for name in ending.copies
-            if self._config.flows_of(name)
-        )
+        return all(is_away(self._config, self._store, name) for name in self._unprepared(entity))
+
+    def _systems_with_copies(self, entity: str) -> list[str]:
+        if ending := self._ended.get(entity):
+            return [name for name in ending.copies if self._config.flows_of(name)]
+        return [flow.system for flow in self._others(entity)]
+
+    def _unprepared(self, entity: str) -> list[str]:
+        systems = self._systems_with_copies(entity)
+        if entity in self._ended:
+            cases = ((name, case) for name in systems for case in load_cases(self._store, name))
+            ready = {name for name, case in cases if (case.topic, case.entity, case.is_done) == ("table", entity, True)}
+        else:
+            ready = {each.system for each in self._recopies([entity])}
+        return [name for name in systems if name not in ready]
+
+    def notices(self, additions: list[Addition]) -> list[Notice]:
+        """Return those for the other nodes' systems, about the successors that begin with these additions."""
+        before, found = [each for each in self._config.additions if each.system == self._system], []
+        for entity in (each.replaces[-1] for each in additions if self._is_new_successor(each)):
+            unprepared = self._unprepared(entity)
+            for name in self._systems_with_copies(entity):
+                if not reaches(self._config, name, self._store):
+                    nodes, kept = self._config.systems[name].nodes, before if name in unprepared else None
+                    found.append(Notice(name, entity, self._system, nodes, len(additions), kept))
+        return found
+
+    def _is_new_successor(self, addition: Addition) -> bool:
+        return bool(addition.replaces) and all(each.entity != addition.entity for each in self._config.additions)
 
     def copies_of(self, entities: list[str]) -> set[tuple[str, str]]:
         """Return (system, table) for each."""
@@ -185,11 +208,15 @@ class Endings:
             for each in load_recopies(self._store)
             if (flow := each.flow_in(self._config)) and flow.entity in entities
         )
+        far = (flow for name in entities for flow in self._others(name) if is_far_copy(self._config, flow, self._store))
+        running |= {(flow.system, flow.first_resource) for flow in far}  # whose old table may not be noted yet
         return running.union(*ended, ((each.system, each.table) for each in old))
 
     def with_old_tables(self, successor: Addition) -> Addition:
         """Return it with the systems in which the table of its predecessor stays until the new copy is complete."""
         systems = [each.system for each in self._recopies(successor.replaces[-1:]) if each.table]
+        if self._is_new_successor(successor) and (entity := successor.replaces[-1]) not in self._ended:
+            systems += [name for name in self._unprepared(entity) if is_database(self._config, name)]
         return replace(successor, beside=successor.beside or systems)
 
     def _recopies(self, entities: list[str]) -> list[Recopy]:

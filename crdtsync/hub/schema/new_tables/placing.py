@@ -15,6 +15,7 @@ from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.descriptions.description import Description
+from crdtsync.hub.rules.migrations.recopies import is_yet_to_be_created
 from crdtsync.hub.schema.setup import migrations, text
 from crdtsync.hub.schema.setup.addresses import Address
 from crdtsync.hub.schema.setup.entities import Subject
@@ -88,6 +89,7 @@ class Placer:
             return wildcard.get("table_like") == self._source
         present = {table.name for table in tables}
         flows = [flow for flow in self._config.flows_of(wildcard["system"]) if flow.resource in present]
+        flows = [flow for flow in flows if not is_yet_to_be_created(self._config, self._store, flow)]
         return 2 * sum(Known.load(self._store, flow).is_ours for flow in flows) >= len(flows)
 
     def _unplaced(self, target: Target, *, may_create: bool) -> Iterator[tuple[str, str]]:

@@ -18,6 +18,7 @@ from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.rules.migrations.holds import Holds, load_holds
 from crdtsync.hub.rules.migrations.models import load_models
+from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.schema.new_tables.endings import QUIET_SECONDS, Endings
 from crdtsync.hub.schema.new_tables.placing import IsQuiet
 from crdtsync.hub.schema.new_tables.proposal import LaterTables, Proposal, Replaced, Tables
@@ -25,6 +26,7 @@ from crdtsync.hub.spec import Addition, HubConfig
 from crdtsync.hub.store.inventory.leftovers import note_dropped
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
+from crdtsync.hub.store.successors import Notice
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -81,7 +83,7 @@ class Review:
             additions = endings.applied_to(proposal.additions)
             proposal.warnings += [*refusals, *endings.warnings]
         if additions != before:
-            self._replace({each.entity: each for each in before}, additions)
+            self._replace({each.entity: each for each in before}, additions, endings.notices(additions))
         warnings = [self._config.redact(text) for text in proposal.warnings]
         return Outcome(warnings, additions != before, bool(endings.is_open or warnings or doubtful))
 
@@ -120,7 +122,11 @@ class Review:
 
     def _children_of_old_tables(self, new: list[TableDefinition], holds: Holds) -> dict[str, str]:
         """A table that came before the new copy of its parent would not get its foreign key."""
-        entities = {*holds.held, *(flow.entity for flow in self._config.flows if is_beside(flow))}
+        filling = filter(is_beside, self._config.flows)
+        entities = {
+            *holds.held,
+            *(each.entity for each in filling if not is_away(self._config, self._store, each.system)),
+        }
         parents = {name for name, flow in self._later.flows.items() if flow.entity in entities}
         pairs = ((table.name, key.table) for table in new for key in table.foreign_keys if key.table in parents)
         return {
@@ -135,7 +141,7 @@ class Review:
                 return {table.name: f"It follows once {system} is resumed." for table in new}
         return {}
 
-    def _replace(self, before: dict[str, Addition], additions: list[Addition]) -> None:
+    def _replace(self, before: dict[str, Addition], additions: list[Addition], notices: list[Notice]) -> None:
         old = [(before[each.entity], each) for each in additions if each.entity in before]
         returning = {now.entity for was, now in old if (was.ending and not now.ending) or now.is_entity > was.is_entity}
         ended = {name for each in additions for name in (*each.replaces, *[each.entity] * bool(each.ending))}
@@ -143,6 +149,8 @@ class Review:
         # After a gap of this kind, only a person can have the missing rows deleted elsewhere.
         with self._store.bucket.batch():
             added.store_additions(self._store, self._system, additions)
+            for notice in notices:
+                notice.save(self._store)
             for name in ended | returning:
                 note_dropped(self._store, name, is_dropped=name in ended)
             for flow in flows:

@@ -27,6 +27,7 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `drop_answers`     | whether `follow_drops` or an earlier answer covers a drop        |
 | `conversions`      | follows a narrower or another type                               |
 | `recopying/`       | copies a table again if it cannot follow in place                |
+| `late_successors`  | lets a site do that after the others                             |
 | `partitions`       | removes the partitions that a model has given up                 |
 | `questions`        | asks a person before a copy loses data                           |
 | `copies`           | what they share during a look                                    |

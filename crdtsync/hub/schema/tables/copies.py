@@ -23,6 +23,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.store.successors import own_notices
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -30,7 +31,9 @@ SUCCESSIONS = state.ROOT + "successions/"  # + system: the entities that are rep
 
 
 def successions(store: State, system: str) -> list[str]:
-    return list(store.rows.get(SUCCESSIONS + system, ()))
+    """Return the entities of a source for whose successors this node's copies have to be prepared."""
+    begun = (each.entity for each in own_notices(store) if each.source == system)
+    return [*store.rows.get(SUCCESSIONS + system, ()), *begun]
 
 
 def is_own_table(config: HubConfig, store: State, flow: Flow) -> bool:

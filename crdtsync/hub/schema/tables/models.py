@@ -26,7 +26,6 @@ class Models:
         self._all = {name: Description(pipeline.config, self._store, name) for name in self.systems}
         self.reached = [name for name, each in self._all.items() if each.is_reached]
         self.used: dict[str, Description] = {}  # of the systems that have been read
-        self.catalogue, self.connectors = self.of, self.used  # as `recopying` calls them
         self.earlier_changes = {system: EarlierChanges(context, system) for system in self.systems}
 
     def close(self) -> None:

@@ -11,6 +11,7 @@ from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.look import Look
 from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store.successors import has_notice
 
 
 class Settling:
@@ -37,6 +38,7 @@ class Settling:
             assert reader is not None
             is_held = likeness is not None and may_get_hold(config, look.store, reader, likeness.model)
             is_held |= any(flow.entity in self._holds.of(name).held for name in (flow.system, flow.table_like))
+            is_held |= has_notice(look.store, flow.system, flow.entity)
             is_unknown = is_unnoted(look.store, reader, likeness.model if likeness else None)
             is_unknown |= look.reader.is_unnoted(flow, table) and (table is not None or renames.is_due(flow))
             if is_held or is_unknown or is_outdated or (likeness and renames.follow(likeness, table)):

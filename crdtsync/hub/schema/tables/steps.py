@@ -8,7 +8,7 @@ from functools import partial
 from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.rules.migrations.holds import HoldReader
-from crdtsync.hub.schema.tables import columns, declared, dropped_columns, dropped_tables, rights
+from crdtsync.hub.schema.tables import columns, declared, dropped_columns, dropped_tables, late_successors, rights
 from crdtsync.hub.schema.tables.awaited_keys import AwaitedKeys
 from crdtsync.hub.schema.tables.closest import Rules, detailed
 from crdtsync.hub.schema.tables.completion import WARNINGS_MAX, Completion
@@ -60,6 +60,7 @@ class LookSteps:
             self._settling.find_due_revisions,
             self._settling.find_settled,
             preparation.prepare,
+            late_successors.follow,
             self._make_room,
             self._loosen_keys,
             await_parents,

@@ -38,7 +38,7 @@ class NewTable:
     @cached_property
     def model(self) -> dict[ObjectId, SchemaObject]:
         """The objects of the model's schema, if the old table is an exact copy."""
-        catalogue = self._look.models.catalogue(self._flow)
+        catalogue = self._look.models.of(self._flow)
         catalogue.forget()
         return {each.id: each for each in in_order(catalogue.schema_objects())} if self._recopy.is_exact else {}
 
@@ -64,7 +64,7 @@ class NewTable:
         if is_exact:
             self._create_exactly(switch)
         else:
-            fitted = without_triggers([look.models.fitted(self._likeness)], look.models.connectors[flow.table_like])
+            fitted = without_triggers([look.models.fitted(self._likeness)], look.models.of(flow))
             (table,) = new_tables(fitted, look.followed, look.tables | parents_of(look, fitted))
             switch.create_closest(table)
         look.note_altered([flow])

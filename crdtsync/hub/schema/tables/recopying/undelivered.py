@@ -11,14 +11,15 @@ from crdtsync.hub.connectors.sql.refusals import Refused, Results, narrow_down
 from crdtsync.hub.connectors.sql.switching import Switch
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.mapping.pages import Invalid
-from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.recopying.progress import Recopy
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.stages.inbound.remapping import linked_keys
+from crdtsync.hub.store.links.edit import EXISTS, moved
 from crdtsync.hub.store.links.link import Link
 
 
@@ -35,19 +36,35 @@ class Undelivered:
     def revert(self) -> int:
         """Return the number of records with an edit that cannot be repeated."""
         store, entity = self._copies.pipeline.state, self._flow.entity
-        for keys in chunks(record_keys(store, entity), KEYS_AT_ONCE):
-            work, writes = Work(store), []
+        for keys in chunks(linked_keys(store, self._route), KEYS_AT_ONCE):
+            work, writes = Work(store, self._copies.pipeline.layouts), []
             for record in (each for each in work.records(entity, keys) if not each.merged.erased):
                 own, model = (work.link(record, route.link_prefix) for route in (self._route, self._model_route))
+                starts = self._merge_own_edits(work, record, own, model)
                 try:
-                    if write := self._reversal(record.key, record.merged, own, model):
+                    if write := self._reversal(record.key, record.merged, own, model, starts):
                         writes.append(self._with_local_ids(write))
                 except Invalid:
                     self._doubtful.add(record.key)
             self._write(writes)
         return len(self._doubtful)
 
-    def _reversal(self, key: str, merged: Merged, own: Link, model: Link) -> Write | None:
+    def _merge_own_edits(self, work: Work, record: Record, own: Link, model: Link) -> dict[str, Any]:
+        """Merge them in memory, since no node does once the successor has begun elsewhere.
+
+        Return the copy's counters without those edits, where they are all that the source lacks.
+        """
+        merged, pipeline = record.merged, self._copies.pipeline
+        if own.unmerged in ("", merged.inputs.get(self._flow.link)):
+            return {}
+        before = {name: merged.values.get(name) for name in self._counters if model.has(name, merged.values.get(name))}
+        record.touch(None)
+        with pipeline.lock:
+            pipeline.mergers[record.entity].merge(work, record)
+        counts = {name: (own.known.get(name), merged.values.get(name), value) for name, value in before.items()}
+        return {name: moved(*each) for name, each in counts.items() if None not in each}
+
+    def _reversal(self, key: str, merged: Merged, own: Link, model: Link, starts: dict[str, Any]) -> Write | None:
         """Return the write that gives the row what its source has had, where this copy has changed that."""
         flow, mapper = self._flow, self._route.mapper
         # A deletion that came after the migration has found no row without a key, so only its echo counts.
@@ -64,6 +81,7 @@ class Undelivered:
         behind = {name for name in self._counters if merged.exists and not own.has(name, merged.values.get(name))}
         if self._has_rivals:  # what the source lacks may be another copy's change, which that one repeats
             behind |= lacking
+        behind -= starts.keys()
         is_unmerged = own.unmerged not in ("", merged.inputs.get(flow.link))
         if is_unmerged or merged.conflicts or behind & lacking or STORE in authors.values():
             self._doubtful.add(key)
@@ -80,7 +98,7 @@ class Undelivered:
             return None
         if not existed:
             return Write(key, mapper.key_data(key), {}, {}, deleted=True)
-        values = {name: model.present(name) for name in (*model.known, *model.pending) if name != EXISTS}
+        values = {name: model.present(name) for name in (*model.known, *model.pending) if name != EXISTS} | starts
         changed = {name: values.get(name) for name in edited}
         return Write(key, mapper.key_data(key), self._shaped(values), self._shaped(changed))
 
