@@ -83,6 +83,7 @@ class Link:
         # The rest is for spokes; see links/star.py.
         self.idle_interval = 0.0  # seconds between heartbeats without news; 0 if none may be skipped
         self.announced_at = self.stable_sent_at = float("-inf")
+        self.has_sent_changes = False  # since its last rest
         self.owes_answer = False  # the peer has asked for a heartbeat
         self.reach: frozenset[str] = frozenset()  # the members that are reached through the peer
         self.reach_sent = b""

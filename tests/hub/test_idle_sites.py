@@ -86,6 +86,28 @@ def test_an_idle_line_carries_at_most_ten_megabytes_a_day(star, branches):
     assert all(status(sites.store(name))["state"] == "healthy" for name in sites.hubs)
 
 
+@pytest.mark.parametrize(("size", "is_news"), [(0, False), (5, True)])
+def test_the_age_of_a_backlog_is_news_only_if_something_waits(star, monkeypatch, size, is_news):
+    sites = star("leeds")
+    workers = sites.hubs["leeds"].workers
+
+    def with_backlog():
+        found = workers()
+        found["stream/leeds"]["backlog"] = {"size": size, "unit": "bytes", "seconds": clock.monotonic()}
+        return found
+
+    monkeypatch.setattr(sites.hubs["leeds"], "workers", with_backlog)
+    clock.sleep(5)
+    assert (clock.time() - heartbeats(sites.store("office"))["leeds"]["time"] < 2) == is_news
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("branches", "rests"), [(["leeds"], True), (["leeds", "york"], False)])
+def test_sites_with_ports_rest_unless_a_branch_could_take_the_merging_over(star, branches, rests):
+    sites = star(*branches, are_spokes=False)
+    assert {bool(beat["rests"]) for beat in heartbeats(sites.store("office")).values()} == {rests}
+
+
 def test_every_site_soon_knows_which_are_out_of_reach(star):
     sites = star("leeds", "york")
     sites.cluster.partition(["york"])

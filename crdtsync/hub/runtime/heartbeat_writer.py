@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from crdtsync.hub.config.branches import branch_systems, can_exchange_rows
 from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
@@ -60,9 +61,13 @@ class HeartbeatWriter:
         if any("rests" not in beat for node, beat in others.items() if node in members):
             return 0  # a hub of an earlier release would take a rest for a failure
         spokes = {name for name, each in members.items() if not each["address"]}
-        if self._me in spokes:
-            return len(spokes)
-        return int(bool(spokes) and others.keys() & members.keys() <= spokes)  # or the merging could fail over
+        if self._me in spokes and config.is_partial:
+            return len(spokes)  # it never merges
+        branches = branch_systems(config)
+        offices = {node for nodes in lists for node in nodes}.difference(branches.values())
+        if not branches or can_exchange_rows(branches, members, members) or (self._me in offices and len(offices) > 1):
+            return 0  # the merging can fail over
+        return len(spokes) if self._me in spokes else 1
 
     def _find_absent(self, beat: Beat, others: Beats) -> dict[str, float]:
         """Return the resting hubs that have been out of reach for `failover_after`, with the time of the last contact.
@@ -98,7 +103,8 @@ class HeartbeatWriter:
     def _figures_in(self, beat: Beat, *, with_gauges: bool) -> bytes:
         parts = (beat, *beat["workers"].values())
         gauges = [each.get("gauges") for each in parts if with_gauges]
-        return codec.pack([self._stats.updates, gauges, [each.get("backlog") for each in parts]])
+        backlogs = [each["backlog"] for each in parts if each.get("backlog", {}).get("size")]  # an empty one has an age
+        return codec.pack([self._stats.updates, gauges, backlogs])
 
 
 def _without_figures(part: dict[str, Any]) -> dict[str, Any]:

@@ -96,6 +96,7 @@ class Heartbeats:
         changed = {bucket: pair for bucket, pair in clocks.items() if link.sent_clocks.get(bucket) != pair}
         if is_regular and not changed and self.star.may_rest(link):
             return
+        whole = self.star.note_heartbeat(link, is_regular=is_regular, has_changes=bool(changed)) or whole
         sent = clocks if whole else changed
         changes = {bucket: self._change(link, bucket, *pair, whole) for bucket, pair in sent.items()}
         if is_regular and link.is_summarized:
@@ -131,7 +132,7 @@ class Heartbeats:
         out, roster = ctx.state in (states.JOINING, states.STARTING_OVER), ctx.list_to_send()
         members = self._list_for(link, roster)
         link.reach_sent, passed_ms = self.star.summary_for(link)
-        link.announced_at, link.owes_answer = ctx.now, False
+        link.owes_answer = False
         announce = Announce(
             node=store.node, start=store.identity.start, actor=store.identity.actor(),
             wall_ms=ctx.wall_ms, seq=ctx.announce_seq,

@@ -69,7 +69,7 @@ class Star:
     def may_rest(self, link: Link) -> bool:
         """Return whether a link can go without a heartbeat in this round, provided that no vector has changed."""
         ctx, roster = self.ctx, self.ctx.replica.roster()
-        if ctx.now + ctx.settings.heartbeat_interval / 2 >= link.announced_at + link.idle_interval:
+        if self._has_rested(link):
             return False
         return (
             ctx.state == states.MEMBER
@@ -78,6 +78,23 @@ class Star:
             and link.digests_sent == (roster.digest, roster.features_digest)
             and link.reach_sent == self.summary_for(link)[0]
         )
+
+    def _has_rested(self, link: Link) -> bool:
+        return self.ctx.now + self.ctx.settings.heartbeat_interval / 2 >= link.announced_at + link.idle_interval
+
+    def note_heartbeat(self, link: Link, *, is_regular: bool, has_changes: bool) -> bool:
+        """Note that a heartbeat is about to be sent, and return whether it should be complete.
+
+        On a link that rests, a dropped change would be missing for minutes. So the vectors are repeated after the first
+        rest, and whenever the peer has to be prompted again to pull.
+        """
+        if not link.idle_interval:
+            return False
+        repeats = not has_changes and (not is_regular or (link.has_sent_changes and self._has_rested(link)))
+        link.has_sent_changes = has_changes or (link.has_sent_changes and not (repeats and is_regular))
+        if is_regular:
+            link.announced_at = self.ctx.now
+        return repeats
 
     # -- receiving
     def on_heartbeat(self, link: Link, announce: Announce) -> None:
