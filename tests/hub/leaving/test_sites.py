@@ -36,6 +36,7 @@ class Chain:
         self.office = self.hubs[0]
         self.have(100, *range(len(self.hubs)))
         until(lambda: status_of(self.office)["ready"], 60)
+        until(lambda: not status_of(self.office)["first_copy"])
 
     def sell(self, site, amount):
         self.databases[site].run(f"UPDATE stock SET quantity = quantity - {amount}")
