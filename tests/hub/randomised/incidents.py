@@ -5,6 +5,7 @@ The hub may ask nothing after that, and what it has shown beside the chosen answ
 """
 
 import json
+from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal, InvalidOperation
@@ -13,6 +14,7 @@ from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.randomised import commands, rows
 from tests.hub.randomised.journal import shortened
 from tests.hub.randomised.sites import Site
+from tests.hub.randomised.statements import Delete
 
 
 @dataclass
@@ -41,6 +43,9 @@ class Incidents:
         incident, hub = self.open, self._trial.hub
         if not incident or not (parts := hub.conflicts()):
             return
+        if notices := [each for each in parts if each["kind"] == "gap" and "that no source has" in each["reason"]]:
+            self._delete_forgotten_rows(notices)
+            return
         assert not incident.is_answered, f"The hub asks a second time: {shortened(json.dumps(parts))}"
         before, incident.seen = incident.seen, {each["id"] for each in parts}
         states = [(flow["verification"] or {}).get("state") for flow in hub.strict_status()[1]["flows"]]
@@ -48,11 +53,34 @@ class Incidents:
             return
         truth = rows.read(self._trial.oracle, self._trial.schema)
         parts = [json.loads(hub.command("conflicts", "show", each["id"]).out) for each in parts]
+        if any(part["status"] != "open" for part in parts):  # later writes have settled it since the listing
+            return
         for part, answer in [(part, self._answer(part, truth)) for part in parts]:
             self._trial.journal.note("", f"-- {json.dumps(part)}", f"-- the answer: {answer}")
             done = hub.command("conflicts", "resolve", part["id"], answer, "--reason", "test", "--wait", 60)
             assert done.code == 0 or part["id"] not in (each["id"] for each in hub.conflicts()), done
         incident.is_answered = True
+
+    def _delete_forgotten_rows(self, notices):
+        """Follow the advice about a one-way copy's rows that a restored hub has forgotten, and their source deleted.
+
+        Without a key, such a row is deleted together with the others of its tag, which verification writes again.
+        """
+        trial = self._trial
+        truth, order = rows.read(trial.oracle, trial.schema), list(trial.schema)
+        for notice in sorted(notices, key=lambda each: -order.index(self._table(each["entity"]).name)):
+            site, table = self._sites()[notice["flow"].partition(".")[0]], self._table(notice["entity"])
+            assert site not in trial.writers
+            tags = Counter(row["tag"] for row in site.read(table, ["tag"]))
+            surplus = sorted(tags - Counter(row["tag"] for row in truth[table.name]))
+            trial.journal.note(site.name, f"-- {notice['reason']} The operator deletes {surplus}.")
+            if surplus:
+                site.run(Delete(table, surplus).sql(site))
+            assert trial.hub.command("conflicts", "resolve", notice["id"], "--side=hub", "--reason", "test").code == 0
+        trial.hub.command("verify")
+
+    def _table(self, entity):
+        return self._trial.schema[commands.read_file(self._trial)["entities"][entity].get("resource", entity)]
 
     def _answer(self, part, truth):
         """Return the option for the true answer, and note what the hub promises for it."""
@@ -108,7 +136,7 @@ class Incidents:
     def _locate(self, part):
         """Return the table and the tag of the row that a part is about."""
         entity, key = part["entity"], part["key"]
-        table = self._trial.schema[commands.read_file(self._trial)["entities"][entity].get("resource", entity)]
+        table = self._table(entity)
         return table, key if table.key == ("tag",) else self._record(f"{entity}:{key}")["tag"]
 
     def _sites(self):
