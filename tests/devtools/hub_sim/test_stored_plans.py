@@ -120,3 +120,8 @@ def test_a_copy_has_not_caught_up_with_a_state_that_only_a_later_restore_brings_
 @pytest.mark.long
 def test_the_advice_of_the_dead_letters_settles_opposite_merges_of_two_parents():
     assert_passes(load("parents-are-merged-crosswise"))
+
+
+@pytest.mark.long
+def test_a_question_about_an_address_lapses_although_another_node_has_asked_it():
+    assert_passes(load("standby-meets-a-wrong-address"))

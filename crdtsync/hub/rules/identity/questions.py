@@ -35,6 +35,11 @@ class Question:
     def __init__(self, store: State, config: HubConfig, system: str) -> None:
         self._store, self._config, self._system, self._key = store, config, system, QUESTIONS + system
 
+    @property
+    def is_asked(self) -> bool:
+        """It may come from a node that ran the system while this one was cut off."""
+        return self._asked(self._store) is not None
+
     def is_confirmed(self, found: Identity) -> bool:
         """Whether a person has said that the system has moved to `found`."""
         asked = self._asked(self._store)

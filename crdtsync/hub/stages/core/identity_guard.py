@@ -79,7 +79,7 @@ class Guard:
     def check(self, connector: Connector) -> None:
         """Like `admit`, but it always asks the system, and so can end a doubt."""
         try:
-            if not self._is_unchanged(connector) or self._passed_at is None or self.doubt:
+            if not self._is_unchanged(connector) or self._passed_at is None or self.doubt or self._question.is_asked:
                 with self._lock:
                     self._settle(connector)
                     self._passed_at = self._pipeline.clock.monotonic()
