@@ -103,7 +103,7 @@ def _after_later_writes(work: Work, hub: Description, question: Row, side: Row, 
         ours, theirs = values[name], link.reverted[name]
         value = moved(ours, link.present(name), theirs) if side["system"] == restored else ours
         return result(found["record"], name, {restored: theirs, "hub": ours}, value)
-    if not field.pii and field.merge != "sum" and name in values and _is_only_behind(hub, question, link, name):
+    if not field.pii and name in values and _is_only_behind(hub, question, link, name):
         return result(found["record"], name, {restored: link.known[name], "hub": values[name]}, values[name])
     if field.pii or name not in values or result(found["record"], name, {}, values[name])["value"] == then:
         return found

@@ -5,6 +5,7 @@ import pytest
 from crdtsync.hub import Unavailable
 from crdtsync.hub.kit import codec
 from crdtsync.hub.operations import Rejected, actions, views
+from crdtsync.hub.safety.verification.source_pass import SourcePass
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, NEVER, Edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
@@ -126,6 +127,22 @@ def test_a_restored_hub_asks_about_a_delivered_sale_that_a_return_has_cancelled(
 
 
 @pytest.mark.long
+def test_a_restored_hub_asks_about_a_sale_that_only_the_echo_of_its_delivery_shows(site, pair):
+    erp, branch = pair
+    backup, slots = site.cluster.backup("a"), dict(branch.lineage.slots)
+    sell(erp, 1)
+    execute(branch, "UPDATE items SET quantity = quantity + 1 WHERE id = '1'")
+    site.wait(5)
+    site.kill("a")
+    branch.lineage.slots |= slots
+    site.cluster.restore("a", backup)
+    start_without_logs(site, erp)
+    assert totals(site) == {"erp": 100, "branch": 100, "sum": 101}
+    site.answer("branch")
+    until_quantity(site, pair, 100)
+
+
+@pytest.mark.long
 def test_a_sale_in_a_restored_database_does_not_spread_its_older_total(site, pair):
     erp, branch = pair
     backup = erp.back_up()
@@ -215,6 +232,64 @@ def test_sales_just_after_the_answer_open_no_second_question(site, pair, side, q
         sell(erp, 1)
         site.wait(0.05)
     until_quantity(site, pair, quantity)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("units", [0, 3])
+def test_the_shared_counter_of_a_forgotten_row_belongs_to_the_incident(site, units):
+    erp, branch = pair = site.database("erp", STOCK), site.database("branch", STOCK)
+    entities = ENTITIES.replace('"sum"', '"sum", start = "shared"')
+    site.start(FLOWS, entities=entities)
+    site.wait(5)
+    backup = site.cluster.backup("a")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100)")
+    site.wait(5)
+    site.kill("a")
+    sell(branch, units)
+    site.cluster.restore("a", backup)
+    site.start(FLOWS, entities=entities)
+    if units:
+        assert site.question()["incident"]
+        assert answer_all(site, "branch") == 97
+    sell(erp, 1)
+    until_quantity(site, pair, 99 - units)
+
+
+@pytest.mark.long
+def test_a_restored_hub_finds_an_edit_that_it_had_read_and_not_delivered(site, pair):
+    erp, branch = pair
+    backup, branch.is_up = site.cluster.backup("a"), False
+    rename(erp, "Light")
+    site.wait(5)
+    assert site.record("1")["name"] == "Light"
+    site.kill("a")
+    site.cluster.restore("a", backup)
+    branch.is_up = True
+    start_without_logs(site, *pair)
+    site.until(lambda: rows(erp)[0][1] == rows(branch)[0][1] == "Light" and not site.status())
+
+
+@pytest.mark.long
+def test_a_sale_during_the_comparison_is_not_taken_back_by_the_row_that_was_read(site, pair, monkeypatch):
+    erp, branch = pair
+    backup = erp.back_up()
+    rename(erp, "Light")
+    site.wait(5)
+    erp.restore(backup)
+    judge = SourcePass._judge
+
+    def sell_after_the_read(*arguments):
+        monkeypatch.setattr(SourcePass, "_judge", judge)
+        sell(erp, 1)
+        yield 1
+        yield from judge(*arguments)
+
+    monkeypatch.setattr(SourcePass, "_judge", sell_after_the_read)
+    site.until(lambda: len(site.conflicts()) == 2)
+    sell(branch, 2)
+    site.wait(2)
+    assert answer_all(site, "erp") == 97
+    until_quantity(site, pair, 97)
 
 
 @pytest.mark.long

@@ -17,6 +17,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Snapshot, Version
+from crdtsync.hub.store.links.link import Link
 
 RECORDS_AT_ONCE = 250  # under the pipeline's lock
 
@@ -106,19 +107,28 @@ class Repairs:
         for some in chunks(mismatches if route.exact else (), RECORDS_AT_ONCE):
             with self._pipeline.work() as work:
                 for record, row in zip(work.records(route.flow.entity, [each.key for each in some]), some, strict=True):
-                    link, values = work.link(record, route.link_prefix), self._changed_values(row)
-                    totals = {name: values.pop(name) for name in counters if name in values}
-                    totals = totals if link.version == row.link.version else link.reverted
-                    digests = {name: state.digest(value) for name, value in values.items()}
+                    link = work.link(record, route.link_prefix)
+                    totals, digests = dict(link.reverted), dict(link.reverted_digests)
+                    for name, value in self._latest_values(row, link).items():
+                        notes, note = (totals, value) if name in counters else (digests, state.digest(value))
+                        if link.present(name) in (value, UNKNOWN):
+                            notes.pop(name, None)
+                        else:
+                            notes[name] = note
                     if (link.reverted, link.reverted_digests) != (totals, digests):
                         link.reverted, link.reverted_digests = totals, digests
                         record.dirty[route.link_prefix] = route.rules
 
-    def _changed_values(self, row: Mismatch) -> Snapshot:
-        """Return the stored form of the values in which a row differs from its link."""
-        link, values = row.link, row.event and self._side.values(row.event)
-        stored = self._side.route.mapper.fields.comparable(row.key, values or {}, link.known)
-        return {name: value for name, value in stored.items() if link.present(name) not in (value, UNKNOWN)}
+    def _latest_values(self, row: Mismatch, link: Link) -> Snapshot:
+        """Return the stored form of a row's values, without those that have been logged or written since its read."""
+        assert row.event is not None
+        version = link.version if row.event.version is None else row.event.version
+        values = self._side.route.mapper.fields.comparable(row.key, self._side.values(row.event) or {}, link.known)
+        return {
+            name: value
+            for name, value in values.items()
+            if link.versions.get(name, link.version) <= version and not link.is_written_after(name, version)
+        }
 
     def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
         """Note that rows have the keys which the hub has given them, although no echo has said so.

@@ -18,7 +18,9 @@ from crdtsync.hub.rules.migrations import refills
 from crdtsync.hub.safety.verification.forgotten_rows import deleted_since_backup
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass, may_be_under_way
 from crdtsync.hub.safety.verification.questions import Questions
+from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.safety.verification.rollbacks import LoadedTable
+from crdtsync.hub.stages.edits import forgotten_increments
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
@@ -68,6 +70,7 @@ class SourcePass(Pass):
         if self._job.gap is not None and self._has_met_rename:
             raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
         yield from self._judge_absent()
+        yield from self._review_forgotten_increments()
         for key, differences in self._comparison.incurable.items():
             self.tally.add_incurable(key, differences[0])
         if self._job.gap is not None and self._comparison.unjudged:
@@ -84,6 +87,14 @@ class SourcePass(Pass):
         if Places(Work(self._job.pipeline.state), self._side.route).any:
             yield from self._timing.catch_up(now := self._clock.time())
             self.repairs.finish_moves(now, self._lacks_row)
+
+    def _review_forgotten_increments(self) -> Steps[None]:
+        pipeline, gap, route = self._job.pipeline, self._job.gap, self._side.route
+        if gap and gap.state_time and route.two_way and "sum" in route.rules.policies.values():
+            yield from self._timing.catch_up(self._clock.time(), with_rivals=True)
+            for counters in chunks(forgotten_increments.noted(pipeline.state, route), RECORDS_AT_ONCE):
+                with pipeline.work() as work:
+                    forgotten_increments.review(work, route, gap, counters)
 
     def _lacks_row(self, *keys: str) -> bool:
         """Whether any of them has none.  The `keys` are those of the rows, and not of their records."""

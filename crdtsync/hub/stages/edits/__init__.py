@@ -2,24 +2,25 @@
 
 The rules for one record in one system are in `store/links/`.  This package applies them to a page.
 
-| module           | job                                                               |
-|------------------|-------------------------------------------------------------------|
-| `stage`          | gives each reading to the reader of its flow                      |
-| `keys`           | finds a reading's records, and whether the key of one has changed |
-| `key_changes`    | renames a record, or notes that only its row has moved            |
-| `records`        | shows a reading's snapshot to the links of its records            |
-| `counters`       | keeps the hub's increments and deleted rows out of a counter      |
-| `reinsertions`   | reads a row that is saved by deleting and inserting it            |
-| `removals`       | keeps a row that has left a subset from being deleted elsewhere   |
-| `filters`        | notes that a row has left the flow's `where`, or is back          |
-| `overlaps`       | tells apart the rows of a system that have one key for a while    |
-| `reused_keys`    | recognises a new row under a deleted record's key in a backfill   |
-| `recovery`       | marks what a gap of the log has hidden, for the merge to compare  |
-| `echoes`         | dates the writes that the hub knows only from their echoes        |
-| `defaults`       | dates a column's default so that it loses to a user's value       |
-| `openings`       | separates a sum's value at the start from the changes of it       |
-| `slow_reads`     | leaves out of a poll what the hub has replaced since it began     |
-| `restores`       | leaves what a restore or a load may have reverted to verification |
-| `settled`        | a compiled shortcut for settled records                           |
-| `aliases`        | finds records by a system's own ids, for events that carry no key |
+| module                 | job                                                               |
+|------------------------|-------------------------------------------------------------------|
+| `stage`                | gives each reading to the reader of its flow                      |
+| `keys`                 | finds a reading's records, and whether the key of one has changed |
+| `key_changes`          | renames a record, or notes that only its row has moved            |
+| `records`              | shows a reading's snapshot to the links of its records            |
+| `counters`             | keeps the hub's increments and deleted rows out of a counter      |
+| `reinsertions`         | reads a row that is saved by deleting and inserting it            |
+| `removals`             | keeps a row that has left a subset from being deleted elsewhere   |
+| `filters`              | notes that a row has left the flow's `where`, or is back          |
+| `overlaps`             | tells apart the rows of a system that have one key for a while    |
+| `reused_keys`          | recognises a new row under a deleted record's key in a backfill   |
+| `recovery`             | marks what a gap of the log has hidden, for the merge to compare  |
+| `echoes`               | dates the writes that the hub knows only from their echoes        |
+| `forgotten_increments` | casts doubt on a counter whose increment only an echo shows       |
+| `defaults`             | dates a column's default so that it loses to a user's value       |
+| `openings`             | separates a sum's value at the start from the changes of it       |
+| `slow_reads`           | leaves out of a poll what the hub has replaced since it began     |
+| `restores`             | leaves what a restore or a load may have reverted to verification |
+| `settled`              | a compiled shortcut for settled records                           |
+| `aliases`              | finds records by a system's own ids, for events that carry no key |
 """

@@ -19,7 +19,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen
-from crdtsync.hub.stages.edits import echoes, reused_keys, slow_reads
+from crdtsync.hub.stages.edits import echoes, forgotten_increments, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.filters import Filter
@@ -273,12 +273,13 @@ class RecordReader:
         if recovery is not None:
             snapshot = recovery.prepare(snapshot)
         is_forgotten = gap and gap.state_time and event.own and route.two_way and arrival.version >= link.version
-        forgotten = echoes.take_forgotten_writes(route, record, snapshot, arrival.version) if is_forgotten else []
+        forgotten = self._take_forgotten_writes(work, record, snapshot, arrival) if is_forgotten else []
         baseline = self._is_baseline(record, link, arrival)
         has_returned = baseline and link.exists and NEVER < record.merged.deleted_at < link.created_at
         if baseline:
             self._assume_before_baseline(work, record, link, snapshot, arrival)
-        self._openings.take(work, record, link, snapshot, arrival)
+        first_values = snapshot if recovery is None else recovery.without_found_counters(snapshot)
+        self._openings.take(work, record, link, first_values, arrival)
         if event.own:
             with echoes.still_awaiting(link, snapshot) if gap else nullcontext():
                 echoed = self._observe_echo(record, link, snapshot, arrival)
@@ -314,6 +315,10 @@ class RecordReader:
         record.note_steps(self._flow.link, link.edits, edited or [], is_certain=is_certain)
         self._hand_to_merge(record, snapshot, arrival, edited or [], is_new_row=is_new_row)
         return bool(edited)
+
+    def _take_forgotten_writes(self, work: Work, record: Record, echo: Snapshot, arrival: Arrival) -> list[str]:
+        forgotten_increments.note(work, self._route, self._readers, record, echo)
+        return echoes.take_forgotten_writes(self._route, record, echo, arrival.version)
 
     def _hand_to_merge(
         self, record: Record, snapshot: Snapshot, arrival: Arrival, edited: list[str], *, is_new_row: bool

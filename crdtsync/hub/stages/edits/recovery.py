@@ -200,7 +200,9 @@ class Recovery:
         if self._writer is None or name not in self._hidden or not self._is_written(name):
             return
         if name not in link.known:
-            if not (self._is_new_row and self._may_be_copy) or self._route.flow.fields[name].start == "shared":
+            is_joining = self._route.flow.name in self._arrival.origin.filling or not gap.state_time
+            is_shared = self._route.flow.fields[name].start == "shared"
+            if not (self._is_new_row and self._may_be_copy) or (is_shared and is_joining):
                 return  # it is an opening
             if value == self._record.merged.values.get(name):
                 self._take({name: value})
@@ -214,6 +216,11 @@ class Recovery:
             if new == link.known.get(name):  # the event would cancel the hidden change, and leave no edit to mark
                 link.edits[name] = next_edit("sum", link.edits.get(name), new, value, self._arrival.time, NEVER)
                 link.known[name] = value
+
+    def without_found_counters(self, snapshot: Snapshot) -> Snapshot:
+        """Leave out the counters of a forgotten row, which are compared after the merge and so are no openings."""
+        found = self._unexplained.keys() - self._link.known.keys()
+        return {name: value for name, value in snapshot.items() if name not in found}
 
     def mark(self, edited: Sequence[str]) -> None:
         """Mark those of the edits that the link has just found which were hidden."""
