@@ -56,7 +56,7 @@ def in_other_systems(
     config: HubConfig, store: State, routes: Iterable[Route], source: Route, keys: list[str]
 ) -> list[Effect]:
     """What would cascade if a source's records were deleted everywhere.  Raises Unavailable."""
-    effects = []
+    effects: list[Effect] = []
     for route in routes:
         flow, kind = route.flow, connector_class(config.systems[route.flow.system].type)
         is_reached = flow.outbound and flow.deletes and flow.deliver == "state" and not flow.dry_run
