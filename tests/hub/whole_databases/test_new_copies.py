@@ -9,10 +9,12 @@ import pytest
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.switching import MySQLSwitch
-from crdtsync.hub.connectors.sql.replay import Replay
+from crdtsync.hub.connectors.sql.journal import Journal
 from crdtsync.hub.connectors.sql.switching import Switch
+from crdtsync.hub.kit.catalogue import SchemaRefused
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.recopying import switching
+from crdtsync.hub.schema.tables.recopying.own_edits import OwnEdits
 from crdtsync.hub.schema.tables.recopying.progress import load_recopies
 from crdtsync.hub.store import state
 from tests.hub.helpers import until
@@ -45,6 +47,21 @@ def before_the_switch(site, monkeypatch):
             switching, "has_had_first_copy", lambda store, flow: is_filled(store, flow) and filled.add(flow.entity)
         )
         yield lambda entity="item_2": until(lambda: entity in filled, 90)
+
+
+def once_before(monkeypatch, owner, name, action):
+    original = getattr(owner, name)
+
+    def patched(*arguments):
+        monkeypatch.setattr(owner, name, original)
+        action()
+        return original(*arguments)
+
+    monkeypatch.setattr(owner, name, patched)
+
+
+def refuse():
+    raise SchemaRefused("the test does not allow it")
 
 
 def add_id(source, rules=""):
@@ -164,7 +181,7 @@ def test_the_source_migrates_again_while_the_new_table_is_filled(site, kinds, mo
 
 @long
 @pytest.mark.parametrize("options", [[], TWO_WAY], ids=["one-way", "two-way"])
-@pytest.mark.parametrize("step", ["_replay", "_note_final_name", "_drop_old_table", "_end"])
+@pytest.mark.parametrize("step", ["under_lock", "after_switch", "_note_final_name", "_drop_old_table", "_end"])
 def test_a_hub_that_ends_during_the_switch_goes_on(site, monkeypatch, step, options):
     source, target = start_with(site, SQLITE, WORDS, TWO_WORDS, options)
     failures = []
@@ -174,7 +191,7 @@ def test_a_hub_that_ends_during_the_switch_goes_on(site, monkeypatch, step, opti
         raise Unavailable("The hub is stopping.")
 
     with monkeypatch.context() as patch:
-        patch.setattr(switching, step, fail)
+        patch.setattr(switching if step.startswith("_") else OwnEdits, step, fail)
         source.run("ALTER TABLE item DROP mark")
         until(lambda: failures, 90)
         site.stop()
@@ -316,7 +333,7 @@ def test_an_index_and_a_trigger_of_the_copy_outlast_an_exchange_that_is_cut_shor
         "CREATE TRIGGER marking BEFORE INSERT ON item FOR EACH ROW SET NEW.mark = 9",
     )
 
-    def fail():
+    def fail(_):
         raise Unavailable("The hub is stopping.")
 
     exchange = MySQLSwitch.exchange
@@ -329,47 +346,18 @@ def test_an_index_and_a_trigger_of_the_copy_outlast_an_exchange_that_is_cut_shor
 
 
 @long
-def test_a_row_that_changes_again_during_an_unlocked_replay_is_not_taken_for_deleted(site, monkeypatch):
+@pytest.mark.parametrize("allows_triggers", [True, False])
+def test_a_row_that_changes_again_during_the_comparison_is_not_taken_for_deleted(site, monkeypatch, allows_triggers):
     source, target = start_with(site, MARIADB, "id int PRIMARY KEY, n int", "(1, 7), (2, 2)")
-    differing = Replay._differing
-
-    def edit_again(self, digest):
-        monkeypatch.setattr(Replay, "_differing", differing)
-        found = differing(self, digest)
-        target.run("UPDATE item SET n = 4 WHERE id = 2")
-        return found
-
-    monkeypatch.setattr(Replay, "_differing", edit_again)
+    once_before(monkeypatch, Journal, "_find_rows", lambda: target.run("UPDATE item SET n = 4 WHERE id = 2"))
+    if not allows_triggers:
+        once_before(monkeypatch, MySQLSwitch, "create_triggers", refuse)
     with before_the_switch(site, monkeypatch) as await_rows:
         widen_key(source)
         source.run("UPDATE item SET place = 9 WHERE id = 2")
         await_rows()
         target.run("UPDATE item SET n = 3 WHERE id = 2")
     ends_with(site, "SELECT place, n FROM item WHERE id = 2", [(9, 4)])
-
-
-@long
-def test_the_edits_of_a_table_without_a_key_share_one_scan_of_the_new_table(site, monkeypatch):
-    source, target = start_with(site, SQLITE, WORDS, TWO_WORDS)
-    source.run("INSERT INTO item VALUES " + ", ".join(f"({number}, 'cup')" for number in range(2, 202)))
-    has(target, "SELECT count(*) FROM item", [(202,)])
-    steps, count = [], Replay._count
-
-    def count_with_steps(self, where):
-        connection = self._db._db.connection
-        connection.set_progress_handler(lambda: steps.append(1), 1)
-        try:
-            return count(self, where)
-        finally:
-            connection.set_progress_handler(None, 0)
-
-    monkeypatch.setattr(Replay, "_count", count_with_steps)
-    with before_the_switch(site, monkeypatch) as await_rows:
-        add_id(source)
-        await_rows()
-        target.run("UPDATE item SET word = 'jug' WHERE mark <= 10")
-    ends_with(site, "SELECT count(id), sum(word = 'jug') FROM item", [(202, 10)])
-    assert 0 < len(steps) < 10 * 202
 
 
 @pairs("postgres postgres", "mariadb mariadb")

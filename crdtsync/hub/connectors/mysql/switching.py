@@ -30,17 +30,19 @@ from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Relation
 from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.sql.dialect import SqlRows
-from crdtsync.hub.connectors.sql.switching import Exchange, Switch
+from crdtsync.hub.connectors.sql.switching import DONE, ENTRIES, GAIN, HAD, INDEXED_MAX, Exchange, Switch, journaling
 from crdtsync.hub.connectors.sql.tables import Table
 from crdtsync.hub.kit.alterations import alterations_of
-from crdtsync.hub.kit.catalogue import Catalogue, SchemaObject
+from crdtsync.hub.kit.catalogue import Catalogue, SchemaObject, SchemaRefused
 
 LOOK_SECONDS = 0.005
+INDEX_CHARACTERS = 750  # of all parts of an index together
 WAITING = "SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting for table%' AND LOCATE({}, info)"
 
 
 class MySQLSwitch(Switch):
     is_transactional = False
+    entry_id = "crdtsync_entry"
     object_class = MySQLObject
 
     def __init__(self, catalogue: Catalogue, schema: Schema) -> None:
@@ -55,7 +57,7 @@ class MySQLSwitch(Switch):
         """Without the right to lock tables, the last edits reach the new table only just after the RENAME."""
         old, replaced, new, final = map(table_name, (tables.old, tables.replaced, tables.new, tables.final))
         objects = self._catalogue.schema_objects()
-        tables.before()  # so that few edits are left for the time of the lock
+        tables.ahead()
         with unavailable_on_error(), self._db.apart() as locker:  # the server ends its lock if it stays silent
             with refused_on_error(self._db), Ignoring(*DENIED):
                 locker.run([SHORT_WAIT, f"LOCK TABLES {old} READ"])
@@ -70,7 +72,53 @@ class MySQLSwitch(Switch):
                 opener.join()
         for trigger in (each for each in objects if (each.id.kind, each.id.table) == ("trigger", tables.old)):
             alterations_of(self._catalogue).drop_object(trigger)  # the new table needs its name
-        tables.after()
+        tables.after(tables.added)
+
+    def create_journal(self, name: str, old: Table, columns: Sequence[str]) -> None:
+        """The entries that an earlier attempt has repeated stay.  The outer join makes each column nullable."""
+        own = f"{self.entry_id} bigint AUTO_INCREMENT PRIMARY KEY, {GAIN} int, {HAD} int, {DONE} int, INDEX ({DONE})"
+        rows = f"SELECT {old.quoted(columns)} FROM (SELECT 1 AS {GAIN}) one LEFT JOIN {old.rows} o ON FALSE LIMIT 0"
+        table = table_name(name)
+        self._run(
+            f"CREATE TABLE IF NOT EXISTS {table} ({own}) ENGINE = InnoDB AS {rows}",
+            f"DELETE FROM {table} WHERE {DONE} = 0",
+        )
+
+    def create_triggers(self, journal: str, old: Relation, columns: Sequence[str]) -> None:
+        for event in ENTRIES:
+            name, body = table_name(f"{journal}_{event}"), journaling(table_name(journal), old, columns, event)
+            alter(self._db, [f"CREATE TRIGGER {name} AFTER {event} ON {old.sql} FOR EACH ROW {body}"], has_body=True)
+
+    def drop_triggers(self, journal: str) -> None:
+        for event in ENTRIES:
+            self._drop(f"TRIGGER IF EXISTS {table_name(f'{journal}_{event}')}")
+
+    def drop_index(self, name: str, table: str) -> None:
+        self._drop(f"INDEX {name.rpartition('.')[2]} ON {table_name(table)}")
+
+    def _drop(self, what: str) -> None:
+        """The server may also refuse to drop what does not exist."""
+        try:
+            self._run(f"DROP {what}")
+        except SchemaRefused as error:
+            if error.is_passing:
+                raise
+
+    def index_terms(
+        self, db: SqlRows[Any], table: Relation, columns: Sequence[str], *, are_key: bool
+    ) -> dict[str, str]:
+        usable = (
+            n for n in columns if are_key or db.kind_of(table, n) != "other" or table.columns[n].type == "decimal"
+        )
+        terms = {name: table.quote(name) for name in list(usable)[:INDEXED_MAX]}
+        for name in terms:
+            room = INDEX_CHARACTERS // len(terms)
+            if db.kind_of(table, name) in ("text", "bytes"):
+                terms[name] += f"({min(table.columns[name].length or room, room)})"
+        return terms
+
+    def index_condition(self, db: SqlRows[Any], table: Relation, name: str, value: Any) -> str:
+        return f"{table.quote(name)} <=> {db.literal(table, name, value)}"
 
     def digest_of(self, db: SqlRows[Any], table: Table, columns: Sequence[str]) -> str:
         values = ", ".join(f"IFNULL(SHA2(CAST({db.selection(table, name)} AS BINARY), 224), '')" for name in columns)

@@ -7,11 +7,9 @@ from contextlib import contextmanager
 from operator import itemgetter
 from typing import Any
 
-from xxhash import xxh3_128_hexdigest
-
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.dialect import SqlRows
-from crdtsync.hub.connectors.sql.switching import Exchange, Switch
+from crdtsync.hub.connectors.sql.switching import DONE, ENTRIES, GAIN, Exchange, Switch, journaling
 from crdtsync.hub.connectors.sql.tables import Table
 from crdtsync.hub.connectors.sql.tokens import find, tokens
 from crdtsync.hub.connectors.sqlite import object_writer
@@ -30,6 +28,8 @@ BELONGINGS = (
 
 
 class SQLiteSwitch(Switch):
+    entry_id = "_rowid_"
+
     def __init__(self, catalogue: Catalogue, database: Database) -> None:
         super().__init__(catalogue, lambda: SQLiteRows(database, ()))
         self._database = database
@@ -37,7 +37,6 @@ class SQLiteSwitch(Switch):
     @contextmanager
     def _changing(self) -> Iterator[Transaction]:
         with self._catalogue.one_change(), self._database.writing() as db, object_writer.refusals():
-            db.connection.create_function("crdtsync_digest", 1, xxh3_128_hexdigest, deterministic=True)
             yield db
 
     def create_beside(self, old: str, new: str, objects: Sequence[SchemaObject]) -> None:
@@ -68,14 +67,43 @@ class SQLiteSwitch(Switch):
                 if tables.statement:  # it has the foreign keys
                     defining = "UPDATE sqlite_master SET sql = ? WHERE type = 'table' AND name = ?"
                     db.execute(defining, (tables.statement, tables.final))
-            tables.after()
+            tables.after(tables.added)
 
     def digest_of(self, db: SqlRows[Any], table: Table, columns: Sequence[str]) -> str:
         values = " || ".join(f"(typeof({name}) || quote({name}) || hex({name}))" for name in map(quote, columns))
         return f"crdtsync_digest(CAST({values} AS BLOB))"
 
-    def locator(self, table: Layout) -> Sequence[str]:
-        return table.locator
+    def create_triggers(self, journal: str, old: Layout, columns: Sequence[str]) -> None:
+        """REPLACE deletes the rows in its way without a trigger.  So they are noted first, and count afterwards."""
+        table, is_note = quote(journal), f"{DONE} IS NULL"
+        clearing, counting = f"DELETE FROM {table} WHERE {is_note}", f"UPDATE {table} SET {DONE} = 0 WHERE {is_note}"
+        noting = (
+            f"INSERT INTO {table} ({GAIN}, {old.quoted(columns)}) "
+            f"SELECT -1, {old.quoted(columns)} FROM {old.rows} t WHERE ({_is_in_the_way(old)})"
+        )
+        is_itself = " AND ".join(f"t.{name} = OLD.{name}" for name in map(quote, old.locator))
+        bodies = {"before insert": [clearing, noting], "before update": [clearing, f"{noting} AND NOT ({is_itself})"]}
+        for event in ENTRIES:  # with `recursive_triggers`, REPLACE does fire the trigger of a deletion
+            bodies[f"after {event}"] = [
+                clearing if event == "delete" else counting,
+                journaling(table, old, columns, event),
+            ]
+        with self._changing() as db:
+            db.execute(f"CREATE INDEX {quote(f'{journal}:done')} ON {table} ({DONE})")
+            for when, body in bodies.items():
+                db.execute(
+                    f"CREATE TRIGGER {quote(f'{journal}:{when}')} {when} ON {old.sql} BEGIN {'; '.join(body)}; END"
+                )
+
+    def drop_triggers(self, journal: str) -> None:
+        with self._changing() as db:
+            for (name,) in db.rows(
+                "SELECT name FROM sqlite_master WHERE type = 'trigger' AND name GLOB ?", f"{journal}:*"
+            ):
+                db.execute(f"DROP TRIGGER {quote(name)}")
+
+    def index_condition(self, db: SqlRows[Any], table: Layout, name: str, value: Any) -> str:
+        return f"{quote(name)} IS {db.literal(table, name, value)}"
 
     def _run(self, *statements: str) -> None:
         with self._changing() as db:
@@ -87,3 +115,10 @@ class SQLiteSwitch(Switch):
 
     def _key_values(self, table: Layout, key: dict[str, str]) -> dict[str, Any]:
         return table.key_values(key)
+
+
+def _is_in_the_way(table: Layout) -> str:
+    """Return the condition for a row `t` that has a unique key of a trigger's new row."""
+    indexes = (zip(map(quote, index.columns), index.collations, strict=True) for index in table.indexes)
+    equal = (" AND ".join(f"t.{name} = NEW.{name} COLLATE {quote(how)}" for name, how in index) for index in indexes)
+    return " OR ".join(equal) or "0"

@@ -12,6 +12,8 @@ from contextlib import closing, contextmanager
 from datetime import datetime, timedelta
 from typing import Any
 
+from xxhash import xxh3_128_hexdigest
+
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import quote
@@ -58,6 +60,7 @@ class SQLiteRows(SqlRows[Layout]):
         self._db = db
         # SQLite's own reading of a decimal can be off by a bit.
         db.connection.create_function("crdtsync_real", 1, float.fromhex, deterministic=True)
+        db.connection.create_function("crdtsync_digest", 1, xxh3_128_hexdigest, deterministic=True)
 
     # -- tables
 

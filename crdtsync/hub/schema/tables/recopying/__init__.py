@@ -3,8 +3,8 @@
 1. The tracker holds the table.  The copy's application goes on using the old one, which the hub no longer writes.
 2. Each copy notes what a new table would lack.  A two-way copy also takes a baseline, without its undelivered edits.
 3. A successor of the entity begins; see `schema/new_tables/endings.py`.  Its flow fills a table with another name.
-4. Under a lock, the edits since the baseline are repeated in that table, which then takes the old one's name.  It has
-   no triggers and no foreign keys until then, and no row of the old table is ever deleted, so nothing else fires.
+4. The edits since the baseline are repeated in that table, the last ones under a lock, and it takes the old one's name.
+   It has no triggers and no foreign keys until then, and no row of the old table is deleted, so nothing else fires.
 5. The old table is dropped.  Its rows are saved first if it has anything that the new one lacks.
 
 A lake has no application that writes, so its table is dropped in step 2, and created again in step 3.
@@ -15,5 +15,6 @@ A lake has no application that writes, so its table is dropped in step 2, and cr
 | `preparation` | step 2                                                  |
 | `undelivered` | finds the edits of a copy that its source lacks         |
 | `new_table`   | creates the table of step 3, and finds its later parts  |
+| `own_edits`   | repeats the edits of step 4                             |
 | `switching`   | steps 4 and 5                                           |
 """

@@ -38,11 +38,20 @@ class Recopy(Struct):
     statement: str = ""  # see `Exchange`
     names: dict[str, str] = {}  # the new table's columns, by the old one's
     added: list[dict[str, Any]] = []  # a person's objects on the old table, if the exchange can be cut short
+    has_triggers: bool = False  # they have kept the journal in the last attempt to switch
     is_switched: bool = False  # and the flow has the final name
 
     @property
     def baseline(self) -> str:
         return self._beside(f"crdtsync_baseline_{self.case.id}")
+
+    @property
+    def journal(self) -> str:
+        return self._beside(f"crdtsync_journal_{self.case.id}")
+
+    @property
+    def index(self) -> str:
+        return self._beside(f"crdtsync_lookup_{self.case.id}")
 
     @property
     def replaced(self) -> str:

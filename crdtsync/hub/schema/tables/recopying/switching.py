@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
 import msgspec
 
 from crdtsync.hub.config.renames import is_beside
-from crdtsync.hub.connectors.sql.replay import Replay, Replayed
 from crdtsync.hub.connectors.sql.switching import CanSwitch, Exchange, Switch
 from crdtsync.hub.kit.catalogue import SchemaObject, SchemaRefused
 from crdtsync.hub.kit.sentences import listed
@@ -21,6 +21,7 @@ from crdtsync.hub.schema.tables.exact import ExactCopies
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
 from crdtsync.hub.schema.tables.recopying.new_table import HIDING_KINDS, NewTable
+from crdtsync.hub.schema.tables.recopying.own_edits import OwnEdits
 from crdtsync.hub.schema.tables.recopying.progress import EDITS_LEFT_OUT, Recopy, load_recopies
 from crdtsync.hub.spec import Flow, Naming
 from crdtsync.hub.store import state
@@ -59,6 +60,7 @@ def advance(exact: ExactCopies, look: Look) -> None:
         with look.copies.attempt(f"replace the table {recopy.table} with its new copy"):
             if flow.resource not in look.tables:
                 table.create(_switch_of(look))
+                OwnEdits(look.store, recopy, _switch_of(look), flow, recopy.table, flow.resource).create_index()
             elif has_had_first_copy(look.store, flow) and not _awaits_parent(look, likeness):
                 _switch(look, recopy, flow, table)
 
@@ -81,30 +83,31 @@ def _switch_of(look: Look) -> Switch:
 def _switch(look: Look, recopy: Recopy, flow: Flow, table: NewTable) -> None:
     later, added = table.later_objects(), table.added_objects()
 
-    def complete() -> None:
+    def complete(lacking: Sequence[SchemaObject]) -> None:
         for each in later:
             with suppress(SchemaRefused):  # the copier tries it again, and warns
                 look.catalogue.create_object(each)
-        _carry_over(look, added)
+        _carry_over(look, lacking)
 
     if not _switch_of(look).is_transactional:
         recopy.added = msgspec.to_builtins(added)
         recopy.save(look.store)
     dropped_tables.drop_references_to(look.copies, recopy.table)
     table.set_sequences()
-    replay = partial(_replay, look, recopy, flow, recopy.table, flow.resource)
+    edits = OwnEdits(look.store, recopy, _switch_of(look), flow, recopy.table, flow.resource)
     names = recopy.table, recopy.replaced, flow.resource, flow.first_resource
     tracker = look.copies.worker.context.tracker(flow.system)
-    with tracker.renaming(flow), tracker.without_looks():
+    with edits.journaled(), tracker.renaming(flow), tracker.without_looks():
         if model := load_model(look.store, flow.system, recopy.table):  # or the new table would continue the old
             store_models(look.store, flow.system, {recopy.table: model}, {})
-        _switch_of(look).exchange(Exchange(*names, recopy.statement, table.model, replay, complete))
+        steps = edits.before_lock, edits.under_lock, complete
+        _switch_of(look).exchange(Exchange(*names, recopy.statement, table.model, added, *steps))
         _note_final_name(look, flow)
     log.info("%s: replaced the table %s with its new copy", flow.system, recopy.table)
     _finish(look, recopy, flow)
 
 
-def _carry_over(look: Look, added: list[SchemaObject]) -> None:
+def _carry_over(look: Look, added: Sequence[SchemaObject]) -> None:
     """Give the new table the objects that a person had added to the old one."""
     for each in added:
         try:
@@ -113,14 +116,6 @@ def _carry_over(look: Look, added: list[SchemaObject]) -> None:
             if each.id.kind in HIDING_KINDS:
                 raise SchemaRefused(f"it would lack your {each.id}, since {error}") from None
             log.warning("%s: the new copy cannot have the %s: %s", look.copies.system, each.id, error)
-
-
-def _replay(look: Look, recopy: Recopy, flow: Flow, old: str, new: str) -> None:
-    names = {name: later for name, later in recopy.names.items() if name != recopy.local_id}
-    tables = Replayed(recopy.baseline, old, new, recopy.key, names)
-    if recopy.is_two_way and Replay(_switch_of(look), flow, tables).run():
-        recopy.losses = list(dict.fromkeys([*recopy.losses, EDITS_LEFT_OUT]))
-        recopy.save(look.store)
 
 
 def _note_final_name(look: Look, flow: Flow) -> None:
@@ -136,8 +131,9 @@ def _finish(look: Look, recopy: Recopy, flow: Flow | None) -> None:
     if not recopy.is_switched:
         if flow is not None and is_beside(flow):
             _note_final_name(look, flow)
-        if flow is not None and not _switch_of(look).is_transactional:
-            _replay(look, recopy, flow, recopy.replaced, flow.first_resource)
+        if flow is not None:
+            OwnEdits(look.store, recopy, _switch_of(look), flow, recopy.replaced, flow.first_resource).after_switch()
+            _switch_of(look).drop_index(recopy.index, flow.first_resource)
         recopy.is_switched = True
         recopy.save(look.store)
     _drop_old_table(look, recopy, recopy.replaced)
@@ -187,6 +183,8 @@ def _drop_old_table(look: Look, recopy: Recopy, name: str) -> None:
 def _end(look: Look, recopy: Recopy) -> None:
     """The rows that the former flows could not deliver have been copied, repeated or saved."""
     if recopy.is_two_way:
+        _switch_of(look).drop_triggers(recopy.journal)
+        look.copies.alterations.drop_table(recopy.journal)
         look.copies.alterations.drop_table(recopy.baseline)
     letters = look.store.rows.items(state.DEAD_LETTERS)
     ids = [id for id, letter in letters if letter["flow"] in recopy.flows and letter["kind"] == "delivery"]
