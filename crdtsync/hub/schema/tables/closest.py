@@ -133,6 +133,8 @@ class Rules:
                 is_there = name not in added and (_is_there(rule, table) or _is_among(rule, exact))
                 if is_there or self._put(catalogue, likeness, rule, now):
                     added[name] = digest
+                elif name in added and self._drop(catalogue, likeness, name, rule, now):
+                    del added[name]  # the old version could refuse the very changes that make the rows fit the new one
             now.known = msgspec.structs.replace(known, rules=added)
             now.known.save(self._store, flow)
         if now.retry_at is not None:
