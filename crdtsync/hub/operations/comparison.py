@@ -228,7 +228,7 @@ class Comparison:
         )
         if not takes_all or (model := load_model(self._store, flow.system, flow.resource)) is None:
             return {}
-        added = (each.name for each in model.table.columns if each.name in model.added_at and each.default)
+        added = (each.name for each in model.table.columns if each.name in model.added_at and each.has_default)
         return {column: flow.first_name(column) for column in added}
 
     def absent(self, *, with_former_keys: bool = False) -> Iterator[list[Mismatch]]:
