@@ -516,6 +516,8 @@ class RowKey(Struct, frozen=True):
     local_ids: dict[str, LocalIds] = {}  # by column
     mode: str = ""  # of a lake's table
     outlines: dict[str, Outline] = {}  # by entity: of its own, and of all that its references lead to
+    named_by: dict[str, str] = {}  # of a table without a key: by field, the columns whose values make a row's name
+    fields: dict[str, Field] = {}  # likewise, what else that name depends on
 
 
 class Ending(Struct):

@@ -288,8 +288,7 @@ def _erase(store: State, hub: Description, entity: str, key: str, *, unknown: bo
     histories = [{"place": name, "flow": "", "status": "manual", "detail": DERIVED} for name in derived]
     if (number := partition_of_record(hub, f"{entity}:{key}")) is not None:
         rows = in_partition(store, number, forget, entity, key, unknown=unknown, wait=wait)
-        others = [row for row in old_data.retained_by_partitions(store, hub, entity) if row not in rows]
-        return [*rows, *others, *histories]
+        return [*rows, *histories]
 
     def merged() -> Published:
         return load_published(store, entity, [key])[0]

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 
-from crdtsync.errors import BucketNotHeld
 from crdtsync.hub.config.added import stored_additions
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations.description import Description, describe
+from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.errors import NotFound
-from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.reading import Row, wait_until
 from crdtsync.hub.store.inventory import retained
 from crdtsync.hub.store.inventory import usage as usages
@@ -20,7 +17,7 @@ NAMED_MAX = 10  # tables in a note
 
 
 def listed(store: State) -> list[Row]:
-    """Return system, table and entity for each table of old data.  A partition has a list of its own."""
+    """Return system, table and entity for each table of old data."""
     return [{"system": system, "table": each.name, "entity": each.entity} for system, each in retained.load_all(store)]
 
 
@@ -34,9 +31,7 @@ def notes(tables: Sequence[Row]) -> Iterator[str]:
 
 def chosen(store: State, names: Sequence[str] = ()) -> list[Row]:
     """Return the tables that have one of these names or systems, or all.  Raises NotFound if a name fits none."""
-    tables = [row | {"partition": None} for row in listed(store)]
-    for number in range(describe(store).partition_count):
-        tables += [row | {"partition": number} for row in listed(partition_state(store, number))]
+    tables = listed(store)
     if unknown := set(names) - {row[key] for row in tables for key in ("system", "table")}:
         raise NotFound(f"The hub keeps no old data in {min(unknown)!r}.", hint="`crdtsync hub discard` lists it.")
     return [row for row in tables if not names or row["system"] in names or row["table"] in names]
@@ -44,13 +39,12 @@ def chosen(store: State, names: Sequence[str] = ()) -> list[Row]:
 
 def discard(store: State, tables: Sequence[Row], *, wait: float = 30) -> list[Row]:
     """Have the `chosen` tables dropped.  Returns each with a `status`, which is discarded, pending or failed."""
-    stores = [store if row["partition"] is None else partition_state(store, row["partition"]) for row in tables]
-    for each, row in zip(stores, tables, strict=True):
-        retained.request_discard(each, row["system"], row["table"])
+    for row in tables:
+        retained.request_discard(store, row["system"], row["table"])
     store.node.sync()
 
     def outcomes() -> list[Row]:
-        return list(map(_outcome_of_discard, stores, tables))
+        return [_outcome_of_discard(store, row) for row in tables]
 
     deadline = store.clock.monotonic() + wait
     wait_until(store.clock, lambda: all(row["status"] != "pending" for row in outcomes()), deadline)
@@ -76,13 +70,6 @@ def retained_tables(store: State, hub: Description, entity: str) -> Iterator[Row
             yield _row(system, "erased", about)
         else:
             yield _row(system, "failed" if table.error else "pending", f"{about} {table.error}".rstrip())
-
-
-def retained_by_partitions(store: State, hub: Description, entity: str) -> Iterator[Row]:
-    """Any partition may have saved the rows of all."""
-    for number in range(hub.partitions[entity]):
-        with suppress(BucketNotHeld):
-            yield from retained_tables(partition_state(store, number), hub, entity)
 
 
 def former_places(store: State, hub: Description, entity: str) -> Iterator[Row]:

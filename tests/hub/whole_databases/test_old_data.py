@@ -3,7 +3,6 @@
 import crdtsync.hub
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.reading import record_keys
-from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.removal import Removal, Request
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
@@ -108,26 +107,41 @@ def test_withdrawn_consent_and_forget_reach_kept_tables_through_their_references
 
 
 @long
-def test_the_status_names_a_kept_table_that_consent_cannot_reach(site):
+def test_withdrawn_consent_reaches_a_kept_table_without_a_key(site):
     statements = (
         "ALTER TABLE customer ADD agreed int DEFAULT 1",
         "CREATE TABLE visit (who int REFERENCES customer (id))",
     )
     source, target = site.prepare(SQLITE, [], *statements)
-    source.run("INSERT INTO visit SELECT id FROM customer")
+    source.run("INSERT INTO customer (name) VALUES ('bob')", "INSERT INTO visit SELECT id FROM customer")
     site.edit("[entities.customer]", '[entities.customer]\nconsent = "agreed"')
     site.edit('direction = "out"', 'direction = "out"\npurpose = "marketing"')
     site.start()
-    has(target, "SELECT count(*) FROM visit", [(1,)])
+    has(target, "SELECT count(*) FROM visit", [(2,)])
     source.run("DROP TABLE visit")
     answer(site, "hub")
+    source.run("UPDATE customer SET agreed = 0 WHERE name = 'bob'")
+    has(target, "SELECT who FROM visit", [(1,)])
+    site.becomes_healthy()
 
-    def is_named():
-        return "withheld record in the table visit" in str(status(site.running.pipeline.state))
 
-    until(is_named, 90)
-    target.run("ALTER TABLE visit RENAME TO old_visit")
-    until(lambda: not is_named(), 90)
+@pairs("postgres mariadb", "sqlite postgres")
+def test_forget_reaches_the_saved_rows_of_a_table_without_a_key(site, kinds):
+    site.follows_drops = True
+    columns = "who int REFERENCES customer (id), note text, day date, more json, is_paid boolean"
+    source, target = site.prepare(kinds, ["--two-way"], f"CREATE TABLE visit ({columns})")
+    site.start()
+    site.cross_ids()
+    for values in ("2, 'bob'", "2, 'bob'", "3, 'eve'", "NULL, 'guest'"):
+        source.run(f"INSERT INTO visit VALUES ({values}, '2026-03-01', '[1, 2]', true)")
+    has(target, "SELECT count(*) FROM visit", [(4,)])
+    source.run("ALTER TABLE visit DROP note")
+    until(lambda: saved_tables(target), 90)
+    site.becomes_healthy()
+    (saved,) = saved_tables(target)
+    for key in [each for each in record_keys(site.running.pipeline.state, "visit") if "eve" not in each]:
+        assert forget(site, "visit", key)[f"The old data in the table {saved}."] == "erased"
+    assert target.run(f"SELECT note FROM {saved}") == [("eve",)]
 
 
 @long

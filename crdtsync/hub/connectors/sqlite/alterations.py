@@ -152,12 +152,22 @@ class SQLiteAlterations(Alterations):
     def drop_table(self, table: str, saved_as: str = "", unless_digest: str = "") -> None:
         with self._changing() as db:
             if saved_as and db.has(table) and _digest(db, table) != unless_digest:
-                db.execute(f"CREATE TABLE {quote(saved_as)} AS SELECT * FROM {quote(table)}")
+                _copy_columns(db, table, list(layout_of(db, table).columns), saved_as)
             db.execute(f"DROP TABLE IF EXISTS {quote(table)}")
 
 
 def _save_columns(db: Transaction, table: str, columns: Sequence[str], saved_as: str) -> None:
-    db.execute(f"CREATE TABLE IF NOT EXISTS {quote(saved_as)} AS SELECT {quoted(columns)} FROM {quote(table)}")
+    if not db.has(saved_as):
+        _copy_columns(db, table, columns, saved_as)
+
+
+def _copy_columns(db: Transaction, table: str, columns: Sequence[str], copy: str) -> None:
+    """They keep their declared types, which say how values are read.  Outside a STRICT table, ANY converts values."""
+    types = {name.lower(): each.declared for name, each in layout_of(db, table).columns.items()}
+    types = {name: quote(declared) for name, declared in types.items() if declared.upper() not in ("", "ANY")}
+    lines = (f"{quote(name)} {types.get(name.lower(), '')}" for name in columns)
+    db.execute(f"CREATE TABLE {quote(copy)} ({', '.join(lines)})")
+    db.execute(f"INSERT INTO {quote(copy)} SELECT {quoted(columns)} FROM {quote(table)}")
 
 
 def _drop_column(db: Transaction, table: str, column: str) -> None:

@@ -9,10 +9,12 @@ If a table's own entity has ended, `withdrawals.py` finds its records from those
 
 from __future__ import annotations
 
+import json
 import logging
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import chain, islice
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -24,15 +26,18 @@ from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import Catalogue, SchemaRefused
 from crdtsync.hub.kit.spelling import split_key
+from crdtsync.hub.mapping.mapper import NULL_PART
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.stored import load_published, read_merged, read_published
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.rules.ids.keys import Spelling
 from crdtsync.hub.rules.ids.origins import origins_of
 from crdtsync.hub.rules.ids.pairs import SET_UP, Pairs, PairTable
+from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.rules.privacy.screen import Level, Screen
+from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.withdrawals import OldRecords, outlines_for
-from crdtsync.hub.spec import Flow, HubConfig, LocalIds, RowKey
+from crdtsync.hub.spec import ROW, Field, Flow, HubConfig, LocalIds, RowKey
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store import state
@@ -55,14 +60,15 @@ CANNOT_FIND_ROWS = (
 
 def row_key_of(config: HubConfig, store: State, flow: Flow) -> RowKey | None:
     """Return how a record's rows are found in a flow's present table, if that is possible without the flow."""
-    if config.whole.entities[flow.entity].is_partitioned:
-        return None
     outlines = outlines_for(config, store, flow)
     if not is_database(config, flow.system):  # a lake's rows have the hub's keys
         return RowKey([], mode=flow.options.mode, outlines=outlines)
-    columns, tables = [column_of(path) for path in flow.key_paths], id_columns(config, flow.system)
+    columns, tables = (
+        [path if path == ROW else column_of(path) for path in flow.key_paths],
+        id_columns(config, flow.system),
+    )
     own = tables.get(flow.resource)
-    if flow.is_keyless or (own and not own.typed.keys().isdisjoint(columns)):
+    if own and not own.typed.keys().isdisjoint(columns):
         return None
     entities = {**own.references, own.id: flow.entity} if own else {}
     local_ids = {
@@ -71,7 +77,21 @@ def row_key_of(config: HubConfig, store: State, flow: Flow) -> RowKey | None:
         for table in tables.values()
         if table.id and table.flow.entity == entities.get(column)
     }
-    return RowKey(columns, local_ids, outlines=outlines)
+    key = RowKey(columns, local_ids, outlines=outlines)
+    if not flow.is_keyless:
+        return key
+    fields = {name: Field(type=each.type, pii=each.pii) for name, each in flow.fields.items()}
+    return replace(key, named_by=flow.map or _naming_columns(config, store, flow), fields=fields)
+
+
+def _naming_columns(config: HubConfig, store: State, flow: Flow) -> dict[str, str]:
+    """Return them as a flow's `map`.  A saved table does not show which columns were computed, or a person's own."""
+    known, reader = Known.load(store, flow), config.model_of(flow)
+    names = {*known.copied, *(known.columns if flow.inbound else ())}
+    for each in filter(None, (flow, reader)):
+        if model := load_model(store, each.system, each.resource):
+            names -= {each.first_name(column.name) for column in model.table.columns if column.computed}
+    return {name: json.dumps(flow.column_for(name), ensure_ascii=False) for name in sorted(names)}
 
 
 class RetainedTables:
@@ -112,9 +132,9 @@ class RetainedTables:
 
     def warnings(self) -> list[str]:
         reasons = {name: table.error for name, table in self._tables.items() if table.error}
-        keyless = [name for name, table in self._tables.items() if table.key is None]
-        if keyless and any(flow.purpose for flow in self._pipeline.config.flows_of(self._system)):
-            reasons |= dict.fromkeys(keyless, CANNOT_FIND_ROWS)
+        unmatched = [name for name, table in self._tables.items() if table.key is None]
+        if unmatched and any(flow.purpose for flow in self._pipeline.config.flows_of(self._system)):
+            reasons |= dict.fromkeys(unmatched, CANNOT_FIND_ROWS)
         return [
             f"The hub cannot erase a forgotten or withheld record in the table {name} of {self._system}. {reason}"
             for name, reason in reasons.items()
@@ -252,7 +272,9 @@ class RetainedTables:
             "out",
             name=f"{self._system}.{table.name}",
             resource=table.name,
-            key=key.columns,
+            key=[name if name == ROW else json.dumps(name, ensure_ascii=False) for name in key.columns],
+            map=key.named_by,
+            fields=key.fields,
             options=options(**{"mode": key.mode} if key.mode else {}),
             pii=True,  # so that an error quotes no value
         )
@@ -274,14 +296,15 @@ class RetainedTables:
         records = load_published(self._store, entity, keys)
         return [each for each, record in zip(keys, records, strict=True) if not record.exists]
 
-    def _key_data(self, row_key: RowKey, keys: Sequence[str]) -> dict[str, dict[str, str]]:
+    def _key_data(self, row_key: RowKey, keys: Sequence[str]) -> dict[str, dict[str, Any]]:
         """Return the values of the key's columns, for those of the hub's keys that the table can have."""
         if not (columns := row_key.columns):
             return {key: {} for key in keys}
         parts = {key: split_key(key, len(columns)) for key in keys}
         rows = {key: dict(zip(columns, some, strict=True)) for key, some in parts.items() if len(some) == len(columns)}
         for column, local in row_key.local_ids.items():
-            ids = self._ids(local, {row[column] for row in rows.values()})
+            ids: dict[str, Any] = self._ids(local, {row[column] for row in rows.values()} - {NULL_PART})
+            ids[NULL_PART] = None  # only a row without a key can have it
             rows = {key: row | {column: ids[row[column]]} for key, row in rows.items() if row[column] in ids}
         return rows
 
