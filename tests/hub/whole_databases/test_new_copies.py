@@ -1,6 +1,7 @@
 """What no copy can follow in place is copied again beside the old table, without a question and without a loss."""
 
 import itertools
+import re
 import threading
 from contextlib import contextmanager
 from dataclasses import replace
@@ -427,3 +428,18 @@ def test_a_sale_before_the_baseline_and_a_return_after_it_cancel_out(site, monke
     around_the_baseline(monkeypatch, target, *(f"UPDATE item SET n = n {sign} 1 WHERE id = 2" for sign in "-+"))
     widen_key(source)
     ends_with(site, "SELECT n FROM item WHERE id = 2 AND place = 1", [(10,)])
+
+
+@long
+@pytest.mark.parametrize("options", [[], TWO_WAY], ids=["one-way", "two-way"])
+def test_rows_without_a_key_do_not_double_when_a_column_is_converted_in_place(site, options):
+    source, _ = site.prepare(
+        SQLITE, options, "CREATE TABLE item (sizes text)", "INSERT INTO item VALUES ('[1]'), ('[2]')"
+    )
+    site.file.write_text(re.sub(r"(?m)^(new_tables = true|known_tables = \[[^]]*\])", "", site.file.read_text()))
+    site.start()
+    site.becomes_healthy()
+    rebuild(source, "item", "sizes json", "replace(sizes, ']', ',0]')")
+    has(site.target, "SELECT lower(type) FROM pragma_table_info('item')", [("json",)])
+    ends_with(site, "SELECT json(sizes) FROM item ORDER BY 1", [("[1,0]",), ("[2,0]",)])
+    assert "item" in site.entities

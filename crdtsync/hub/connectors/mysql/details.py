@@ -13,7 +13,7 @@ from crdtsync.hub.connectors.mysql.database import quote
 from crdtsync.hub.connectors.mysql.guards import lexicon_of
 from crdtsync.hub.connectors.mysql.tables import JSON_CHECK, QUOTED, Relation
 from crdtsync.hub.connectors.mysql.tables import Column as TableColumn
-from crdtsync.hub.connectors.sql import ddl
+from crdtsync.hub.connectors.sql import ddl, enums
 from crdtsync.hub.connectors.sql.formula_reader import Spelling
 from crdtsync.hub.connectors.sql.tokens import find, listed, tokens
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
@@ -22,8 +22,6 @@ from crdtsync.hub.kit.rules import Formula, Rule
 INDEX = re.compile(rf"(?:(UNIQUE|FULLTEXT|SPATIAL|VECTOR) )?KEY ({QUOTED}) ")
 CONSTRAINT = re.compile(rf"CONSTRAINT ({QUOTED}) ")
 PART = re.compile(rf"(?P<text>{QUOTED}|\(.*\))(?P<prefix>\(\d+\))?(?P<descending> DESC)?", re.DOTALL)
-MEMBER = re.compile(r"'((?:[^']|'')*)'")
-ESCAPES = {"''": "'", "\\\\": "\\", "\\n": "\n", "\\r": "\r", "\\0": "\0"}
 
 
 def unquoted(name: str) -> str:
@@ -41,8 +39,7 @@ def column_line(table: Relation, name: str) -> str:
 
 
 def labels_of(column: TableColumn) -> tuple[str, ...]:
-    members = MEMBER.findall(column.declared) if column.type == "enum" else ()
-    return tuple(re.sub(r"''|\\[\\nr0]", lambda match: ESCAPES[match[0]], member) for member in members)
+    return enums.labels_in(column.declared)
 
 
 def detailed(relation: Relation, table: TableDefinition) -> TableDefinition:

@@ -13,6 +13,7 @@
 | `expectations`                                    | write: counters, and the edits that an update spares    |
 | `delivery_numbers`                                | write: the number that each two-way delivery commits    |
 | `multisets`, `row_names`                          | tables without a key                                    |
+| `enums`                                           | the values that a declared type lists                   |
 | `switching`, `replay`, `journal`, `tally`         | a new copy of a table, with the edits of the old one    |
 | `fences`, `hub_marks`, `own_tables`               | who may write, the hub's marks, and its own tables      |
 """

@@ -27,6 +27,7 @@ import msgspec
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sql import enums
 from crdtsync.hub.kit.alterations import PastValuesUnfit
 from crdtsync.hub.kit.catalogue import Column, ObjectId, SchemaRefused, TableDefinition
 from crdtsync.hub.kit.effects import Effect
@@ -36,7 +37,7 @@ from crdtsync.hub.rules.migrations.changes import holds_all_of
 from crdtsync.hub.rules.migrations.values import survives
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.schema.tables.copies import Copies
-from crdtsync.hub.schema.tables.earlier_changes import has_read_until
+from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges, has_read_until
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.questions import Case
@@ -80,6 +81,7 @@ class Conversions:
     def __init__(self, fitted: Callable[[Likeness], Likeness]) -> None:
         self._fitted = fitted
         self._noticed: dict[tuple[str, str, str], tuple[float, LogWait]] = {}  # by entity, field and new type
+        self._earlier: dict[str, EarlierChanges] = {}  # by model
 
     def follow(self, copies: Copies, likeness: Likeness, table: TableDefinition, *, is_exact: bool) -> None:
         entity = likeness.flow.entity
@@ -109,6 +111,8 @@ class Conversions:
                 continue
             if is_exact:  # the copier has created its type, and sees to its default
                 new = replace(new, dialect=new.dialect or copies.pipeline.config.systems[flow.system].type, default="")
+                if labels := enums.labels_in(declared):
+                    new = replace(new, labels=("", *labels))  # any enum of MySQL can hold the empty text
             is_left_to_others = not is_exact and (bool(new.labels) or (old.kind == new.kind and holds_all_of(new, old)))
             if old.declared == declared if is_exact else is_left_to_others and holds_all_of(old, new):
                 _note_type(copies, flow, name, declared)
@@ -123,6 +127,8 @@ class Conversions:
         since, is_logged = self._log_state(copies, change)
         misfits = _misfits(copies, change)
         if not (misfits.outdated or misfits.lost.rows):
+            if flow.is_keyless and not self._has_present_rows(copies, change):
+                return
             try:
                 _convert(copies, change, case)
             except PastValuesUnfit:
@@ -137,6 +143,12 @@ class Conversions:
                 _ask(copies, change, case, misfits.lost)
         else:
             self._make_way(copies, change, case, since)
+
+    def _has_present_rows(self, copies: Copies, change: _Change) -> bool:
+        """A row without a key is known by its values.  Once those are converted, its deletion would not find it."""
+        model = change.flow.table_like
+        earlier = self._earlier.setdefault(model, EarlierChanges(copies.worker.context, model))
+        return earlier.has_caught_up(change.flow, change.likeness.model_flow)
 
     def _log_state(self, copies: Copies, change: _Change) -> tuple[float, bool]:
         """Return when the hub noticed the change, and whether the model's log has been read up to then."""
@@ -228,7 +240,9 @@ def _is_in_a_key(change: _Change) -> bool:
 
 
 def _holding_both(old: Column, new: Column) -> Column | None:
-    """Return a type for the meantime, if the new one has fewer places after the point, but more digits before it."""
+    """Return a type for the meantime, if each of two enums or decimals has values that the other lacks."""
+    if (labels := enums.labels_in(old.declared)) and set(enums.labels_in(new.declared)) - set(labels):
+        return replace(old, declared=enums.union(old.declared, new.declared))
     if not (old.kind == new.kind == "decimal" and old.size and new.size):
         return None
     digits, places = new.size - (new.scale or 0), old.scale or 0

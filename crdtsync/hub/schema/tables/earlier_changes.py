@@ -1,7 +1,7 @@
 """Says how far a model's changes have come, for what may only follow them into the copy.
 
 A rule that is NOT VALID spares the rows that its table has.  The copy must get the changes from before it first, or
-the rule would refuse them there.  A table without a key needs them before it loses a column; see `dropped_columns.py`.
+the rule would refuse them there.  A table without a key needs them before a column is dropped or converted in place.
 """
 
 from __future__ import annotations
