@@ -129,7 +129,7 @@ class MySQLAlterations(Alterations):
             alter(self._db, self._dialect.set_default(definition, column))
 
     def save_columns(self, table: str, columns: Sequence[str], saved_as: str) -> None:
-        alter(self._db, [self._saving(table, ", ".join(map(quote, columns)), saved_as)])
+        alter(self._db, [self._saving(table, columns, saved_as)])
 
     def drop_column(self, table: str, column: str) -> None:
         self._drop_column(table, column, [])
@@ -158,19 +158,27 @@ class MySQLAlterations(Alterations):
             if self._exists(former) and not self._exists(table):
                 self.rename_table(former, table)
             if self._exists(table) and self.digest_rows(table) != unless_digest:
-                alter(self._db, [self._saving(table, "*", saved_as)])
+                alter(self._db, [self._saving(table, list(self._table(table).columns), saved_as)])
         alter(self._db, [f"DROP TABLE IF EXISTS {table_name(table)}"])
 
     def _exists(self, table: str) -> bool:
         with unavailable_on_error():
             return self._tables.get(table) is not None
 
-    def _saving(self, table: str, columns: str, saved_as: str) -> str:
+    def _saving(self, table: str, columns: Sequence[str], saved_as: str) -> str:
         """The rows are numbered where the server allows no table without a primary key, as on some hosted services."""
         with unavailable_on_error():
             needs_key = "ON" in dict(self._db.texts(KEY_SETTINGS)).values()
-        key = " (crdtsync_row BIGINT AUTO_INCREMENT PRIMARY KEY)" if needs_key else ""
-        return f"CREATE TABLE IF NOT EXISTS {table_name(saved_as)}{key} AS SELECT {columns} FROM {table_name(table)}"
+        found, lines = self._table(table), ["crdtsync_row BIGINT AUTO_INCREMENT PRIMARY KEY"] * needs_key
+        # MariaDB would make plain text of them.
+        lines += [
+            f"{quote(name)} JSON" for name, each in found.columns.items() if each.type == "json" and name in columns
+        ]
+        declared, rows = (
+            f"({', '.join(lines)})" if lines else "",
+            f"SELECT {found.quoted(columns)} FROM {table_name(table)}",
+        )
+        return f"CREATE TABLE IF NOT EXISTS {table_name(saved_as)} {declared} AS {rows}"
 
 
 def _dropping_index(table: Relation, name: str) -> Iterator[str]:
