@@ -186,6 +186,17 @@ def test_another_type_and_key_follow_if_nothing_is_lost(hub, written, shop, lake
 
 
 @long
+def test_a_table_without_a_key_is_copied_again(hub, written, shop, lake):
+    shop.run("CREATE TABLE visit (n TEXT, note TEXT)", "INSERT INTO visit VALUES ('1', 'a'), ('1', 'a'), ('2', 'b')")
+    running = hub(written(shop, lake))
+    has(lake, "visit", "n", [("1",), ("1",), ("2",)])
+    rebuild(shop, "visit", "n INTEGER", "100 * n")
+    has(lake, "visit", "n", [(100,), (100,), (200,)])
+    assert "visit_2" in running.config.entities and not rows(running, state.CLOSED_CONFLICTS)
+    assert lake.rows(saved_in(lake)[0], "note") == [("a",), ("a",), ("b",)]
+
+
+@long
 def test_a_type_that_past_versions_do_not_fit_is_a_question(hub, written, shop, lake):
     running = hub(written(shop, lake, "history").replace(FOLLOW_DROPS, ""))
     has(lake, "customer", "name", [("Ada",), ("Grace",)])

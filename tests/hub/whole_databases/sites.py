@@ -1,5 +1,7 @@
 """Two databases that a file of `hub init` connects, for the tests of migrations."""
 
+import re
+
 import pytest
 
 from crdtsync.hub.operations.description import describe
@@ -27,7 +29,7 @@ class Site:
     """Two databases with customers, and the hub between them."""
 
     def __init__(self, database, hub, folder, request):
-        self._request, self.follows_drops = request, True
+        self._request, self.follows_drops, self.follows_tables = request, True, True
         self._database, self._hub, self.file, self.running = database, hub, folder / "hub.toml", None
 
     def prepare(self, kinds=("sqlite", "sqlite"), options=TWO_WAY, *statements, both_migrate=False):
@@ -39,6 +41,10 @@ class Site:
         assert init(self.file.parent, self.source, self.target, options=options).code == 0
         if not self.follows_drops:
             self.edit(FOLLOW_DROPS, "")
+        if not self.follows_tables:
+            self.file.write_text(
+                re.sub(r"(?m)^(new_tables = true|known_tables = \[[^]]*\])", "", self.file.read_text())
+            )
         return self.source, self.target
 
     def _make(self, kind, name):

@@ -1,7 +1,6 @@
 """What no copy can follow in place is copied again beside the old table, without a question and without a loss."""
 
 import itertools
-import re
 import threading
 from contextlib import contextmanager
 from dataclasses import replace
@@ -362,8 +361,8 @@ def test_a_row_that_changes_again_during_the_comparison_is_not_taken_for_deleted
 
 
 @pairs("postgres postgres", "mariadb mariadb")
-def test_without_follow_drops_rows_without_a_key_are_saved_and_do_not_double(site, kinds):
-    site.follows_drops = False
+def test_without_new_tables_rows_without_a_key_are_saved_and_do_not_double(site, kinds):
+    site.follows_drops = site.follows_tables = False
     source, target = start_with(site, kinds, WORDS, TWO_WORDS, [])
     target.run("ALTER TABLE item ADD own varchar(9) DEFAULT 'mine'")
     source.run("ALTER TABLE item DROP mark")
@@ -377,7 +376,7 @@ def test_without_follow_drops_rows_without_a_key_are_saved_and_do_not_double(sit
 
 @long
 def test_the_answer_to_drop_a_column_also_drops_the_rows_that_were_saved_for_it(site):
-    site.follows_drops = False
+    site.follows_drops = site.follows_tables = False
     source, target = start_with(site, SQLITE, WORDS, TWO_WORDS)
     source.run("ALTER TABLE item DROP mark")
     until(lambda: saved_tables(target))
@@ -433,13 +432,22 @@ def test_a_sale_before_the_baseline_and_a_return_after_it_cancel_out(site, monke
 @long
 @pytest.mark.parametrize("options", [[], TWO_WAY], ids=["one-way", "two-way"])
 def test_rows_without_a_key_do_not_double_when_a_column_is_converted_in_place(site, options):
+    site.follows_tables = False
     source, _ = site.prepare(
         SQLITE, options, "CREATE TABLE item (sizes text)", "INSERT INTO item VALUES ('[1]'), ('[2]')"
     )
-    site.file.write_text(re.sub(r"(?m)^(new_tables = true|known_tables = \[[^]]*\])", "", site.file.read_text()))
     site.start()
     site.becomes_healthy()
     rebuild(source, "item", "sizes json", "replace(sizes, ']', ',0]')")
     has(site.target, "SELECT lower(type) FROM pragma_table_info('item')", [("json",)])
     ends_with(site, "SELECT json(sizes) FROM item ORDER BY 1", [("[1,0]",), ("[2,0]",)])
     assert "item" in site.entities
+
+
+@long
+def test_without_follow_drops_a_table_without_a_key_is_copied_again_too(site):
+    site.follows_drops = False
+    source, target = start_with(site, SQLITE, WORDS, TWO_WORDS)
+    source.run("ALTER TABLE item DROP mark")
+    ends_with(site, "SELECT * FROM item ORDER BY 1", [("kettle",), ("teapot",)])
+    assert target.run(f"SELECT word FROM {saved_tables(target)[0]} WHERE mark = 1") == [("kettle",)]

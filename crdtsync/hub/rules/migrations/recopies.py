@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import added
-from crdtsync.hub.config.ids import is_database, is_local
+from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.config.reach import is_far_copy
-from crdtsync.hub.config.renames import is_beside, naming_of
+from crdtsync.hub.config.renames import can_follow_migrations, is_beside, naming_of
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.migrations import outcomes
@@ -46,10 +46,7 @@ def needs_new_copy(
     if table.primary_key and any(each.kind is Kind.KEY_CHANGED for each in changes):
         cannot_add_key = config.systems[flow.system].type == "sqlite"
         return cannot_add_key or set(table.primary_key) != set(sql.key_columns(flow))
-    kinds = {each.kind for each in changes if flow.is_keyless and _changes_rows(each, table)}
-    if all(each.follow_drops for each in config.flows_about(flow.entity) if each.table_like):
-        return bool(kinds)
-    return not kinds <= {Kind.COLUMN_ADDED, Kind.COLUMN_DROPPED}  # a person decides what such a copy loses
+    return flow.is_keyless and any(_changes_rows(each, table) for each in changes)
 
 
 def may_get_hold(config: HubConfig, store: State, flow: Flow, table: TableDefinition) -> bool:
@@ -75,9 +72,9 @@ def _changes_rows(change: Change, table: TableDefinition) -> bool:
 
 
 def can_be_copied_again(config: HubConfig, store: State, flow: Flow) -> bool:
-    """Return whether only databases get the table, all in tables of the hub's, and nothing needs the entity's name."""
+    """Return whether all targets are tables of the hub's, and nothing needs the entity's name."""
     flows = config.flows_about(flow.entity)
-    copies = [each for each in flows if each.table_like == flow.system and is_database(config, each.system)]
+    copies = [each for each in flows if each.table_like == flow.system and _is_mirror(config, each)]
     if flow.system not in config.followed or not 0 < len(copies) == len(flows) - 1 or flow.table_like:
         return False
     copies = [each for each in copies if not is_yet_to_be_created(config, store, each)]
@@ -92,6 +89,11 @@ def can_be_copied_again(config: HubConfig, store: State, flow: Flow) -> bool:
     except ConfigError:
         return False
     return True
+
+
+def _is_mirror(config: HubConfig, flow: Flow) -> bool:
+    """A history has to stay in its table."""
+    return can_follow_migrations(config, flow.system) and getattr(flow.options, "mode", "") != "history"
 
 
 def policies_have_names(config: HubConfig, flow: Flow) -> bool:

@@ -395,7 +395,7 @@ class Tracker:
                 if has_new_names:
                     renames.store_namings(store, self._system, look.namings)
                 for flow in (each for each in self._flows if each.verify and each.name in look.gaps):
-                    verifications.note_gap(store, flow.name, "lost", look.gaps[flow.name])
+                    verifications.note_gap(store, flow.name, "lost", look.gaps[flow.name], is_only_of_table=True)
         self.is_outdated = has_new_names
         self._questions = [each for each in asked if questions.is_open(store, each)]
         self._remember(look)
