@@ -517,7 +517,8 @@ class RowKey(Struct, frozen=True):
     mode: str = ""  # of a lake's table
     outlines: dict[str, Outline] = {}  # by entity: of its own, and of all that its references lead to
     named_by: dict[str, str] = {}  # of a table without a key: by field, the columns whose values make a row's name
-    fields: dict[str, Field] = {}  # likewise, what else that name depends on
+    types: dict[str, str] = {}  # likewise, those of the entity's fields, on which that name depends too
+    personal: list[str] = []  # the fields of which the name shows nothing
 
 
 class Ending(Struct):

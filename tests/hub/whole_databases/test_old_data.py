@@ -128,12 +128,12 @@ def test_withdrawn_consent_reaches_a_kept_table_without_a_key(site):
 @pairs("postgres mariadb", "sqlite postgres")
 def test_forget_reaches_the_saved_rows_of_a_table_without_a_key(site, kinds):
     site.follows_drops = True
-    columns = "who int REFERENCES customer (id), note text, day date, more json, is_paid boolean"
+    columns = "who int REFERENCES customer (id), note text, day date, more json, is_paid boolean, fee decimal(5, 2)"
     source, target = site.prepare(kinds, ["--two-way"], f"CREATE TABLE visit ({columns})")
     site.start()
     site.cross_ids()
     for values in ("2, 'bob'", "2, 'bob'", "3, 'eve'", "NULL, 'guest'"):
-        source.run(f"INSERT INTO visit VALUES ({values}, '2026-03-01', '[1, 2]', true)")
+        source.run(f"INSERT INTO visit VALUES ({values}, '2026-03-01', '[1, 2]', true, 1.5)")
     has(target, "SELECT count(*) FROM visit", [(4,)])
     source.run("ALTER TABLE visit DROP note")
     until(lambda: saved_tables(target), 90)

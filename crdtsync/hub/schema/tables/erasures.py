@@ -80,8 +80,12 @@ def row_key_of(config: HubConfig, store: State, flow: Flow) -> RowKey | None:
     key = RowKey(columns, local_ids, outlines=outlines)
     if not flow.is_keyless:
         return key
-    fields = {name: Field(type=each.type, pii=each.pii) for name, each in flow.fields.items()}
-    return replace(key, named_by=flow.map or _naming_columns(config, store, flow), fields=fields)
+    return replace(
+        key,
+        named_by=flow.map or _naming_columns(config, store, flow),
+        types={name: each.type for name, each in flow.fields.items()},
+        personal=[name for name, each in flow.fields.items() if each.pii],
+    )
 
 
 def _naming_columns(config: HubConfig, store: State, flow: Flow) -> dict[str, str]:
@@ -274,7 +278,7 @@ class RetainedTables:
             resource=table.name,
             key=[name if name == ROW else json.dumps(name, ensure_ascii=False) for name in key.columns],
             map=key.named_by,
-            fields=key.fields,
+            fields={name: replace(Field(), type=type, pii=name in key.personal) for name, type in key.types.items()},
             options=options(**{"mode": key.mode} if key.mode else {}),
             pii=True,  # so that an error quotes no value
         )
