@@ -75,6 +75,7 @@ class Cause(Struct):
     movements: list[PostedMovement] = []
     levels: dict[str, int] = {}  # of the ledgers that a person has just counted, before that
     counts: dict[str, Source] = {}  # by ledger, where a count is from that this unit of work posts
+    forked: list[str] = []  # fields that the office and a branch have changed while both were merging
     steps: dict[str, list[Step]] = {}  # by field, in order
 
     @property

@@ -4,6 +4,7 @@ import pytest
 
 from tests.hub.branches.chain import COUNTER, OPENING
 from tests.hub.clock import clock
+from tests.hub.helpers import until
 
 pytestmark = pytest.mark.long
 
@@ -39,6 +40,16 @@ def test_the_nodes_switch_a_counter_one_after_the_other(chain, order, before, af
         shops.assert_right()
         sell(shops, "leeds", "office", "leeds")
     shops.assert_right()
+
+
+def test_updates_that_were_lost_while_both_sides_merged_are_reported(chain):
+    shops = chain("leeds", "york", stock="", is_mesh=True)
+    shops.cluster.partition(["office"])
+    until(lambda: shops.hubs["leeds"].pipeline.merging, 120)
+    sell(shops, "office", "york", "york")
+    shops.cluster.heal()
+    shops.agree()
+    assert ["amounts are unknown" in each["cause"] for each in shops.conflicts()] == [True]
 
 
 def test_a_row_that_a_branch_has_deleted_and_inserted_again_starts_from_its_new_number(chain):

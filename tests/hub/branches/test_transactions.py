@@ -7,6 +7,7 @@ import pytest
 from crdtsync.hub.kit import compiled
 from crdtsync.hub.records.work import EntityWork
 from crdtsync.hub.runtime import concurrency, link_follower
+from crdtsync.hub.stages.outbound.ordered import grouping
 from crdtsync.hub.store.logs.boundaries import OPEN_UNMERGED
 from tests.hub.branches.chain import OPENING
 from tests.hub.clock import clock
@@ -36,6 +37,7 @@ def test_sites_that_all_sell_the_same_products_never_show_half_a_checkout(chain,
 def test_a_backlog_that_takes_several_rounds_is_passed_on_whole(chain, monkeypatch, one_way):
     monkeypatch.setattr(link_follower, "BATCH_SIZE", 5)
     monkeypatch.setattr(link_follower, "ROUND_LINKS", 5)
+    monkeypatch.setattr(grouping, "BUSY_FILE_RECORDS", 5)
     shops, dice = chain("leeds", "york", one_way=one_way), random.Random(1)
     shops.cluster.partition(["leeds"])
     trade(shops, dice, ["leeds", "office"], 30)
@@ -104,6 +106,29 @@ def test_branches_that_reach_each_other_go_on_without_the_office(chain, monkeypa
     trade(shops, dice, shops.sites, 100)
     shops.assert_right()
     assert [site for site, each in shops.hubs.items() if each.pipeline.merging] == ["office"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_mesh", [False, True], ids=["star", "mesh"])
+@pytest.mark.parametrize("seed", range(4))
+def test_kills_and_outages_lose_no_sale_and_divide_no_checkout(chain, seed, is_mesh):
+    shops, dice = chain("leeds", "york", is_mesh=is_mesh), random.Random(seed)
+    for _ in range(5):
+        trade(shops, dice, shops.sites, 10)
+        site, is_killed = dice.choice(shops.sites), dice.random() < 0.6
+        if is_killed:
+            shops.cluster.kill(site)
+        else:
+            shops.cluster.partition([site])
+        for _ in range(2):
+            trade(shops, dice, shops.sites, 5)
+            clock.sleep(dice.choice((0, 1, 8)))
+        if is_killed:
+            shops.cluster.start(site)
+            shops.start(site)
+        shops.cluster.heal()
+        clock.sleep(dice.choice((0, 1)))
+    shops.assert_right()
 
 
 @pytest.mark.skipif(not compiled.AVAILABLE, reason="It needs the compiled routines.")

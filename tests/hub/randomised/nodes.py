@@ -58,7 +58,9 @@ class Nodes:
             document = tomllib.loads(self.file.read_text())
             for site, system in zip(self.of, document["systems"].values(), strict=True):
                 system["nodes"] = [site.name]
-                if "path" in system:
+                if node is not self.of[site]:
+                    system |= dict.fromkeys(system.keys() & {"dsn", "url", "path"}, "${ONLY_SET_AT_ITS_SITE}")
+                elif "path" in system:
                     system["path"] = str(self.file.parent / system["path"])
             node.file.write_text(tomlkit.dumps(document))
 

@@ -20,7 +20,7 @@ ANSWERS = {
     YES: "Add up the changes of all systems from now on, and give the lost amounts back.",
     NO: "Let the latest edit win, and never ask about this column again.",
 }
-INCOMPLETE = " Some were read by a node that does not merge, so their amounts are unknown and cannot be given back."
+INCOMPLETE = " Some were read or merged by another node, so their amounts are unknown and cannot be given back."
 
 
 def question_id(entity: str, name: str) -> str:

@@ -83,7 +83,7 @@ class LostUpdates:
         if (
             len(candidates) < 2
             or not is_dated(candidates[-2].time)
-            or (amount is None and not _overlap(*candidates[-2:]))
+            or (amount is None and not (name in record.cause.forked or _overlap(*candidates[-2:])))
         ):
             return
         if not record.merged.held(name):

@@ -27,7 +27,7 @@ class RemoteEdits:
 def take_remote_edits(work: Work, record: Record, routes: Sequence[Route]) -> RemoteEdits:
     """Have all fields merged if another node has edited one of the routes' links, which have to be loaded."""
     merged, branches, found = record.merged, work.entity(record.entity).layout.branches, RemoteEdits()
-    before, taken = merged.taken, {}
+    before, taken, found.lack_steps = merged.taken, {}, bool(record.cause.forked)
     for route in routes:
         link, name = record.links[route.link_prefix], route.flow.link
         is_news = link.unmerged not in ("", merged.inputs.get(name))
@@ -36,7 +36,7 @@ def take_remote_edits(work: Work, record: Record, routes: Sequence[Route]) -> Re
             record.cause.traces = [*link.traces, *record.cause.traces]
         if route.link_prefix in branches and link.edits:
             taken[name] = as_taken(link.edits)
-        if route.link_prefix in branches and before is not None and route.link_prefix not in record.dirty:
+        if route.link_prefix in branches and before is not None and (is_news or route.link_prefix not in record.dirty):
             if taken.get(name) != before.get(name):
                 _note_missed_events(record, route, before.get(name, {}), found)
                 is_news = True
@@ -61,4 +61,5 @@ def _note_missed_events(record: Record, route: Route, taken: Mapping[str, TakenE
         elif merged.exists:
             old, is_certain = number_in(edit.old), is_dated(edit.time) and link.basis(name, edit.time) is Basis.REPORTED
             new = None if old is None else moved(old, earlier.share, edit.share)
-            record.cause.steps.setdefault(name, []).append(Step(route.flow.link, old, new, is_certain))
+            others = [step for step in record.cause.steps.get(name, ()) if step.link != route.flow.link]
+            record.cause.steps[name] = [*others, Step(route.flow.link, old, new, is_certain)]

@@ -67,12 +67,26 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival])
     values = as_none(record.merged.values)
     cleaned = {name: value for name, value in present.items() if name not in stale}
     records.assumed_maps[record.key] = cleaned | {name: values[name] for name in stale & values.keys()}
+    record.cause.forked = _changed_apart(records, copied)
     record.touch(None)
     merger.merge(work, record)
     record.to_merge = False
     _restore_map(record, present, stale, has_ledgers=bool(merger.fields.ledgers))
     if record.merged.version == latest.merged.version:
         _publish_again(records, record, shown.merged)
+
+
+def _changed_apart(records: EntityWork, copied: Sequence[_Side]) -> list[str]:
+    """Return the fields that one side has from a branch and another from the office.
+
+    The last edits would not show that they are concurrent, if a system has made several.
+    """
+    branches = {records.layout.links[prefix].system for prefix in records.layout.branches}
+    winners = [
+        (name, winner) for side in copied for name, winner in side.merged.winners.items() if name in side.rival.fields
+    ]
+    of_office = {name for name, winner in winners if winner.system not in branches}
+    return [name for name, winner in winners if winner.system in branches and name in of_office]
 
 
 def _side_of(records: EntityWork, rival: Rival) -> _Side:

@@ -28,6 +28,7 @@ from crdtsync.hub.stages.outbound.subsets import Subset
 from crdtsync.hub.store import state
 
 BUSY_FILE_RECORDS = 1_000  # in one transaction.  SQLite has one lock, for which most applications wait only 5 s
+BUSY_SITE_RECORDS = 20_000  # are not split.  All that a site has missed arrives at once, with no place to divide it
 CATALOGUE_SECONDS = 60.0  # after which a write has the catalogue read again
 DOUBTED_SECONDS = 2.0  # the same for a write that is refused
 
@@ -162,7 +163,9 @@ class Grouping(Batches):
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         system = self._worker.system
         kind = connector_class(self._pipeline.config.systems[system].type)
-        if kind.has_one_write_lock and self._pipeline.applications.is_active(system) and not self._moves_members:
+        records = sum(len(due.keys) for due in dues.values())
+        stays_whole = self._moves_members or (self._pipeline.layouts.is_spread and records <= BUSY_SITE_RECORDS)
+        if kind.has_one_write_lock and self._pipeline.applications.is_active(system) and not stays_whole:
             pieces = pieces_of(self._rows, dues, BUSY_FILE_RECORDS)
         else:
             pieces = pieces_of(self._rows, dues)
