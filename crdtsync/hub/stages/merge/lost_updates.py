@@ -89,7 +89,8 @@ class LostUpdates:
         if not record.merged.held(name):
             self._conflicts.log(record, name, spec, candidates, candidates[-1])
         route = next((self._two_way[one.link] for one in candidates[-2:] if one.link in self._two_way), None)
-        if route and (amount or name in record.contested) and may_be_counter(self._config, record.entity, name):
+        is_lost = amount or name in record.contested or name in record.cause.forked
+        if route and is_lost and may_be_counter(self._config, record.entity, name):
             self._keep(work, record, route, name, amount)
 
     def _lost_amount(self, record: Record, name: str, before: Any) -> Any:
