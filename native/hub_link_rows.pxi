@@ -207,6 +207,8 @@ cdef class BranchEdits:
         elif may_be_number(field.value) and (total := self.total_with(field, link, edit)) is not None:
             if total != self.number_in(row.decoded(value)):  # an update was lost
                 return False
+        elif field.winner != link and TICK < latest < edit.after.seconds:  # an earlier edit may have been concurrent
+            return False
         if row.same(value, field.value):
             return False
         field.cells[link].edit = edit[0]

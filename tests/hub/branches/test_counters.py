@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.stages.merge.lost_updates import COUNTS
 from tests.hub.branches.chain import COUNTER, OPENING
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -50,6 +51,17 @@ def test_updates_that_were_lost_while_both_sides_merged_are_reported(chain):
     shops.cluster.heal()
     shops.agree()
     assert ["amounts are unknown" in each["cause"] for each in shops.conflicts()] == [True]
+
+
+def test_a_second_offline_edit_does_not_hide_the_conflict_of_the_first(chain):
+    shops = chain("leeds")
+    shops.cluster.partition(["leeds"])
+    for site, name in ("office", "Green tea"), ("leeds", "Cofee"), ("leeds", "Coffee"):
+        shops.run(site, f"update products set name = '{name}' where id = 0")
+        clock.sleep(1)
+    shops.cluster.heal()
+    shops.assert_right()
+    assert shops.hubs["office"].pipeline.state.rows.get(COUNTS + "products") == {"name": 1}
 
 
 def test_a_row_that_a_branch_has_deleted_and_inserted_again_starts_from_its_new_number(chain):

@@ -13,7 +13,8 @@ from crdtsync.hub.records.merged import TakenEdit
 from crdtsync.hub.records.record import Record, Step
 from crdtsync.hub.records.unmerged import as_taken, new_edits
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.store.links.edit import EXISTS, NEVER, Time, is_dated, moved, number_in
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, NEVER, Time, is_dated, moved, number_in
+from crdtsync.hub.store.links.link import Written
 from crdtsync.hub.store.links.marks import Basis
 
 
@@ -59,6 +60,10 @@ def _note_missed_events(record: Record, route: Route, taken: Mapping[str, TakenE
             if has_returned and edit.after > max(earlier.time, merged.deleted_at, merged.time_of(EXISTS)):
                 found.deleted_at = max(found.deleted_at, edit.after)
         elif merged.exists:
+            seen = max(earlier.time, link.written.get(name, Written()).seen)
+            competes = route.rules.policies.get(name) not in ACCUMULATING
+            if competes and is_dated(rival := merged.time_of(name)) and seen < rival < edit.after:
+                edit.after = seen  # it stands for the branch's earlier edits too, which had not seen the rival
             old, is_certain = number_in(edit.old), is_dated(edit.time) and link.basis(name, edit.time) is Basis.REPORTED
             new = None if old is None else moved(old, earlier.share, edit.share)
             others = [step for step in record.cause.steps.get(name, ()) if step.link != route.flow.link]
