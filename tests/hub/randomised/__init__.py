@@ -32,6 +32,9 @@ truncate.  The hub may ask only about the rows that go with a TRUNCATE or a part
 Seeds from 400,000 to 499,999 have a node at each site.  Nodes are killed, and their lines are delayed and cut.  Every
 fourth seed migrates.  The others have contention, and no read may see a part of a transfer.
 
+Seeds from 500,000 to 599,999 have two branches with `subsets`, under one hub or with a node at each site.  Rows move
+while their branches are cut off and edit them, and no read may see a sale without all its items.
+
 In all other tables, no two sites touch the same field, key or parent between two agreements; see `claims`.  So there is
 always one right result, and the comparison exempts no row.
 
@@ -53,6 +56,7 @@ always one right result, and the comparison exempts no row.
 | `application`  | runs each statement in the oracle, and then in one of the `sites`       |
 | `claims`       | keeps the writers apart                                                 |
 | `contention`   | the tables that all sites write at once, and their transactions         |
+| `subsets`      | the tables of which a branch has only some rows, and their transactions |
 | `nodes`        | a node at each site, in place of one hub                                |
 | `readers`      | look for half a transaction all the time                                |
 | `trial`        | runs a plan, and checks `rows`, `ids`, `catalogues` and the status      |

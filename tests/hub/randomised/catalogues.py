@@ -58,6 +58,13 @@ def exact_differences(expected, site):
     yield from (f"the schema should not have {each}" for each in sorted(found - expected))
 
 
+def outline(site):
+    """Return the columns, foreign keys and cascades, in words that are the same for all kinds of database."""
+    columns = {f"{table} with the columns {names}" for table, names in columns_of(site.database).items()}
+    references = {f"a foreign key on {table}.{column}" for table, column in references_of(site.database)}
+    return columns | references | {f"a cascade of {child} from {to}" for child, to in site.run(CASCADES[site.kind])}
+
+
 def outline_differences(schema, site):
     """Yield a sentence for each table, column and foreign key that is wrong in a copy of another kind."""
     columns, references = columns_of(site.database), references_of(site.database)

@@ -68,6 +68,8 @@ class Plan(NamedTuple):
         setup = Setup.of(seed)
         if setup.migrates:
             events = _migrating_events(setup, Dice(seed, "migrations"))
+        elif setup.has_subsets:
+            events = _subset_events(setup, Dice(seed, "subsets"))
         elif setup.has_nodes:
             events = _site_events(setup, Dice(seed, "sites"))
         elif setup.has_incidents:
@@ -211,6 +213,22 @@ def _site_events(setup, dice):
     yield from ["create_tables_for_migrations"] * dice.chance(0.3)
     yield from ["create_contended_tables", "start_hub", "agree", "start_readers", "delay_lines", *rounds[0]]
     yield from ["agree", "delay_lines", *rounds[1]]
+
+
+def _subset_events(setup, dice):
+    """Yield a plan in which rows move during outages and migrations.  With one hub, an incident may follow."""
+    outages = OUTAGES if set(setup.kinds) == {SQLITE} else OUTAGES | SERVER_OUTAGES
+    yield from ["create_divided_tables", "start_hub", "agree", "watch_sales", *["delay_lines"] * setup.has_nodes]
+    for migration in dice.sample(["rename_dividing_column", "add_divided_table", "trade", "trade"], DISTURBED_ROUNDS):
+        first, *rest = dice.weighted(NODE_OUTAGES | NODE_LINE_OUTAGES if setup.has_nodes else outages)
+        yield from ["trade", first, "trade", migration, "move_clients"]
+        for step in rest:
+            yield from [step, "trade"]
+        yield from ["trade", "agree"]
+    if not setup.has_nodes:
+        restore = ["back_up_hub", "move_clients", "agree", "restore_hub"]
+        lost_log = ["move_clients", "kill_hub", "move_clients", "lose_logs"]
+        yield from ["stop_watching", *dice.choice((restore, lost_log)), "agree", "move_clients"]
 
 
 def _outage(steps, dice):

@@ -1,4 +1,4 @@
-"""Reads the databases all the time, to see whether any of them ever shows a part of a transfer."""
+"""Reads the databases all the time, to see whether any of them ever shows a part of a transaction."""
 
 import threading
 from collections import Counter
@@ -26,9 +26,9 @@ class Readers:
         self._trial, self._stopping, self._pool = trial, threading.Event(), ThreadPoolExecutor(1)
         self._job, self._reads, self._torn = None, Counter(), Counter()
 
-    def start(self):
-        """Call it once all sites have their first copies."""
-        self._job = self._pool.submit(self._read, _differences(self._trial.oracle))
+    def start(self, look=_differences):
+        """Call it once all sites have their first copies.  `look(site)` must always return the same."""
+        self._job = self._pool.submit(self._read, look, look(self._trial.oracle))
 
     def stop(self):
         self._stopping.set()
@@ -39,15 +39,15 @@ class Readers:
         if self._job is not None:
             self._job.result()
             assert len(self._reads) == len(self._trial.sites), f"Some sites were never read: {self._reads}"
-            assert not self._torn, f"Reads have seen half a transfer: {dict(self._torn)} of {dict(self._reads)}"
+            assert not self._torn, f"Reads have seen half a transaction: {dict(self._torn)} of {dict(self._reads)}"
 
-    def _read(self, expected):
+    def _read(self, look, expected):
         sites = [Site(site.name, site.kind, site.database) for site in self._trial.sites]
         last = dict.fromkeys(sites, expected)
         while not self._stopping.wait(PAUSE_SECONDS):
             for site in sites:
                 try:
-                    found = _differences(site)
+                    found = look(site)
                 except ERRORS:  # its server is restarting
                     site.disconnect()
                     continue

@@ -18,6 +18,7 @@ INCIDENT_SEEDS = range(200_000, 300_000)  # they lose logs, and restore a databa
 RESHAPING_SEEDS = range(300_000, 400_000)  # they migrate enums, partitions and tables without a key, and truncate
 RESHAPING_PAIRS = [*PAIRS[: len(KINDS) ** 2], (POSTGRES, POSTGRES), (POSTGRES, POSTGRES)]
 SITE_SEEDS = range(400_000, 500_000)  # each site has a node.  Every fourth migrates, and the others contend
+SUBSET_SEEDS = range(500_000, 600_000)  # two branches hold only their own rows.  The odd ones have a node at each site
 ID_STEP = 10
 
 
@@ -38,6 +39,7 @@ class Setup(NamedTuple):
     has_incidents: bool = False
     has_nodes: bool = False  # one at each site
     is_mesh: bool = False  # the branches' nodes reach each other
+    has_subsets: bool = False
 
     @classmethod
     def of(cls, seed):
@@ -50,6 +52,9 @@ class Setup(NamedTuple):
             return cls._contended(seed, [pair for pair in PAIRS if set(pair) != {SQLITE}])._replace(is_distant=True)
         if seed in SITE_SEEDS:
             return cls._with_nodes(seed)
+        if seed in SUBSET_SEEDS:
+            kinds, is_two_way = (*PAIRS[seed % len(KINDS) ** 2], Dice(seed, "setup").choice(KINDS)), seed % 7 != 3
+            return cls(kinds, is_two_way, is_two_way, is_contended=True, has_nodes=seed % 2 == 1, has_subsets=True)
         if seed in INCIDENT_SEEDS:
             dice, is_two_way = Dice(seed, "setup"), seed % 7 != 2
             kinds = (*PAIRS[seed % len(KINDS) ** 2], *[dice.choice(KINDS)] * dice.chance(0.2))
@@ -89,7 +94,7 @@ class Setup(NamedTuple):
     def __str__(self):
         targets = (" and later " if self.adds_database else ", ").join(self.kinds[1:])
         text = f"{self.source} {'<->' if self.starts_two_way else '->'} {targets}"
-        text += f", nodes in a {'mesh' if self.is_mesh else 'star'}" * self.has_nodes
+        text += f", nodes in a {'mesh' if self.is_mesh else 'star'}" * self.has_nodes + ", subsets" * self.has_subsets
         return (text.replace(MARIADB, "mysql") if self.uses_mysql else text) + ", interleaved" * self.is_interleaved
 
     @property

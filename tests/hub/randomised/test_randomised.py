@@ -19,6 +19,8 @@ STEADY_FILE, CHANGING_FILE, MIGRATING = range(60), range(100, 130), range(200, 2
 INTERLEAVED, CONTENDED, DISTANT = range(300, 330), range(10_000, 10_030), range(100_000, 100_030)
 INCIDENTS, RESHAPING, SITES = range(200_000, 200_030), range(300_000, 300_030), range(400_000, 400_030)
 SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING, *INTERLEAVED, *CONTENDED, *DISTANT, *INCIDENTS, *RESHAPING, *SITES]
+SUBSETS = range(500_000, 500_030)
+SEEDS += SUBSETS
 QUICK = (7, 33)
 HAVE_FAILED = (257, 329, 1002, 200_010, 300_001, 300_017)  # and have no test of their own
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
@@ -36,6 +38,7 @@ def seeds():
     later = [*long_share(CHANGING_FILE, at_least=6), *long_share(MIGRATING), *long_share(INTERLEAVED, at_least=2)]
     later += [*long_share(CONTENDED, at_least=9), *long_share(DISTANT, at_least=4)]
     later += [*long_share(INCIDENTS, at_least=4), *long_share(RESHAPING, at_least=3), *long_share(SITES, at_least=4)]
+    later += long_share(SUBSETS, at_least=4)
     share = sorted({*QUICK, *STEADY_FILE, *later, *HAVE_FAILED})
     return chosen or [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
 

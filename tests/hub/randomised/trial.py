@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 
 from crdtsync.devtools.demo.line import Line
 from tests.hub.careless.hub import Hub
-from tests.hub.randomised import catalogues, dialects, rows
+from tests.hub.randomised import catalogues, commands, dialects, rows, subsets
 from tests.hub.randomised.application import Application
 from tests.hub.randomised.claims import Claim
 from tests.hub.randomised.column_types import AMOUNT, PRELUDES, TAG
@@ -91,6 +91,7 @@ class Trial:
         self.schema = self.application.schema
         self.plan, self.questions = plan, Questions(self)
         self.contention, self.incidents = Contention(self), Incidents(self)
+        self.subsets = subsets.Subsets(self)
         self.backups = {}  # by site, and under `hub` whether there is one of its directory
         self.reports = []  # the connections of long transactions, which end before an agreement
         self._folder, self._patience = folder, patience
@@ -151,11 +152,20 @@ class Trial:
         """Start the hub unless it runs.  Before its first start, `hub init` writes its file."""
         if not self.hub.file.exists():
             options = ["--two-way"] * self.setup.starts_two_way + ["--counters", COUNTERS] * ("accounts" in self.schema)
+            options += ["--counters", subsets.COUNTERS] * bool(self.subsets.tables and self.setup.is_two_way)
             done = init(self._folder, *map(self._database_for_hub, self.sites), options=options)
             assert done.code == 0, f"`hub init` has failed:\n{done.out}{done.err}"
             if self.setup.migrates:  # these seeds test the questions that the hub asks without this option
                 self.hub.file.write_text(self.hub.file.read_text().replace(FOLLOW_DROPS, ""))
+            if self.subsets.tables:
+                self._add_subsets()
         self.hub.start()
+
+    def _add_subsets(self):
+        document = commands.read_file(self)
+        for number, system in enumerate(list(document["systems"].values())[1:], 1):
+            system["subset"] = f"{subsets.FIRST_NAME} = {number}"
+        commands.write_file(self, document)
 
     def _database_for_hub(self, site):
         if not self.setup.has_nodes and (line := self.lines.get(site)):
@@ -185,6 +195,7 @@ class Trial:
         self._write_markers()
         self._await_nothing_wrong(remedy=self.questions.attend)
         self.application.claims.release()
+        self.subsets.release()
         self.questions.note_agreement()
         self._agreed_at = time.monotonic()
 
@@ -284,6 +295,7 @@ class Trial:
         for site in self.sites:
             try:
                 found = rows.read(site, schema)
+                yield from (f"{site.name}: {each}" for each in self.subsets.wrong_rows(site))
             except ERRORS as error:  # a table or a column is still missing
                 yield f"{site.name}: {str(error).splitlines()[0]}"
                 continue
@@ -303,6 +315,8 @@ class Trial:
             if site.kind == self.oracle.kind:
                 self._definitions = self._definitions or catalogues.definitions(self.oracle)
                 wrong = list(catalogues.exact_differences(self._definitions, site))
+            elif self.subsets.tables:  # which are not in `schema`
+                wrong = sorted(catalogues.outline(self.oracle) ^ catalogues.outline(site))
             else:
                 wrong = list(catalogues.outline_differences(self.schema, site))
             if self.setup.reshapes and site is not self.source:  # a copy keeps what its source has dropped

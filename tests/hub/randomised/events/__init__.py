@@ -15,11 +15,12 @@ from tests.hub.randomised.events import (
     renames,
     restores,
     rules,
+    subsets,
     traffic,
     truncations,
 )
 
 __all__ = [
     "contention", "distance", "drops", "enums", "failures", "file_changes", "keyless", "migrations", "new_types",
-    "nodes", "partitions", "renames", "restores", "rules", "traffic", "truncations",
+    "nodes", "partitions", "renames", "restores", "rules", "subsets", "traffic", "truncations",
 ]  # fmt: skip

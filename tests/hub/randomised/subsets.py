@@ -1,0 +1,196 @@
+"""Tables of which each branch holds only its own rows, and the transactions that move those.
+
+The oracle has all rows, and plain queries select a branch's there.  A site runs a transaction first, and takes it back
+unless it has all the rows.  Only then does the oracle run it.  Between two agreements, all sites may add to a counter
+and to a sale, but only one sets a field or deletes a row.
+"""
+
+from collections import Counter, defaultdict
+
+from tests.hub.randomised.sites import is_refusal, is_transient
+from tests.hub.whole_databases.databases import ERRORS
+from tests.hub.whole_databases.sites import numbered
+
+COUNTERS = "client.points,sale.size,article.stock"
+FIRST_NAME, LATER_NAME = "shop_id", "outlet"  # of the column in `client`
+SHOPS = (1, 1, 2, 2, 3)  # no branch has the last
+TABLES = {
+    "shop": "town int",
+    "article": "stock int",
+    "client": "shop_id int REFERENCES shop (id), points int, note int",
+    "sale": "client_id int NOT NULL REFERENCES client (id) {action}, size int",
+    "item": "sale_id int NOT NULL REFERENCES sale (id) {action}, article_id int REFERENCES article (id)",
+    "visit": "shop_id int REFERENCES shop (id), client_id int REFERENCES client (id)",
+    "coupon": "client_id int REFERENCES client (id)",  # a migration adds it
+}
+CLIENT = "LEFT JOIN client c ON c.id = client_id"
+QUERIES = {  # by table: its rows without ids, and the condition for those of the shop {n}
+    "shop": ("tag FROM shop", "1 = 1"),
+    "article": ("tag, stock FROM article", "1 = 1"),
+    "client": (
+        "c.tag, s.tag, points, note FROM client c LEFT JOIN shop s ON s.id = c.{shop}",
+        "c.{shop} = {n} OR c.id IN (SELECT client_id FROM visit WHERE shop_id = {n})",
+    ),
+    "sale": (f"sale.tag, c.tag, size FROM sale {CLIENT}", "c.{shop} = {n}"),
+    "item": (f"item.tag, sale.tag FROM item LEFT JOIN sale ON sale.id = sale_id {CLIENT}", "c.{shop} = {n}"),
+    "visit": (f"v.tag, c.tag, s.tag FROM visit v LEFT JOIN shop s ON s.id = v.shop_id {CLIENT}", "v.shop_id = {n}"),
+    "coupon": (f"coupon.tag, c.tag FROM coupon {CLIENT}", "c.{shop} = {n}"),
+}
+HALF_SALES = """
+    SELECT tag FROM sale WHERE size <> (SELECT count(*) FROM item WHERE sale_id = sale.id)
+    UNION SELECT tag FROM item WHERE sale_id NOT IN (SELECT id FROM sale)"""
+
+
+def half_sales(site):
+    return sorted(site.run(HALF_SALES))
+
+
+def _id(table, tag):
+    return f"(SELECT id FROM {table} WHERE tag = '{tag}')"
+
+
+def _shop(dice):
+    return _id("shop", dice.choice(SHOPS))
+
+
+def _set(table, tag, change):
+    return f"UPDATE {table} SET {change} WHERE tag = '{tag}'"
+
+
+class Subsets:
+    def __init__(self, trial):
+        self._trial, self.tables, self._column = trial, [], FIRST_NAME
+        self._users, self._owners = defaultdict(set), {}  # by thing, the sites since the last agreement
+
+    # -- migrations
+
+    def create_tables(self, dice):
+        for name in list(TABLES)[:-1]:
+            self._create(name, dice)
+        office = self._trial.source
+        self._run(office, "INSERT INTO shop (tag) VALUES ('1'), ('2'), ('3')")
+        self._run(office, "INSERT INTO article (tag, stock) VALUES ('tea', 1000)")
+        for write in [self._add_client] * 7 + [self._sell] * 10 + [self._add_visit] * 2:
+            write(office, dice)
+
+    def _create(self, name, dice):
+        columns = TABLES[name].format(action=dice.choice(("", "ON DELETE CASCADE")))
+        key = numbered(self._trial.source.database)
+        self._trial.migrate([f"CREATE TABLE {name} ({key}, tag varchar(20), {columns})"])
+        self.tables.append(name)
+
+    def add_coupons(self, dice):
+        self._create("coupon", dice)
+        for client in dice.some(self._tags(self._trial.source, "client"), 5):
+            row = f"'{dice.name('k')}', {_id('client', client)}"
+            self._run(self._trial.source, f"INSERT INTO coupon (tag, client_id) VALUES ({row})")
+
+    def rename_column(self):
+        self._trial.migrate([f"ALTER TABLE client RENAME COLUMN {FIRST_NAME} TO {LATER_NAME}"])
+        self._column = LATER_NAME
+
+    # -- transactions
+
+    def write(self, dice):
+        writes = {self.move: 4, self._earn: 4, self._sell: 3, self._extend_sale: 4, self._note: 2, self._add_client: 1}
+        writes |= {self._hand_sale_over: 1, self._cancel_sale: 1, self._add_visit: 1, self._cancel_visit: 1}
+        dice.weighted(writes)(dice.choice(self._trial.writers), dice)
+
+    def move(self, site, dice):
+        if self._claim(site, ("shop", client := self._pick(site, "client", dice))):
+            self._run(site, _set("client", client, "{shop} = " + _shop(dice)))
+
+    def _earn(self, site, dice):
+        self._run(site, _set("client", self._pick(site, "client", dice), f"points = points + {dice.randint(1, 99)}"))
+
+    def _note(self, site, dice):
+        if self._claim(site, ("note", client := self._pick(site, "client", dice))):
+            self._run(site, _set("client", client, f"note = {dice.number()}"))
+
+    def _add_client(self, site, dice):
+        self._run(site, f"INSERT INTO client (tag, {{shop}}, points) VALUES ('{dice.name('c')}', {_shop(dice)}, 5)")
+
+    def _sell(self, site, dice):
+        sale, client = dice.name("s"), self._pick(site, "client", dice)
+        insert = f"INSERT INTO sale (tag, client_id, size) VALUES ('{sale}', {_id('client', client)}, 0)"
+        self._run(site, insert, *(each for _ in range(dice.randint(1, 3)) for each in self._item(sale, dice)))
+
+    def _item(self, sale, dice):
+        row = f"'{dice.name('i')}', {_id('sale', sale)}, {_id('article', 'tea')}"
+        yield _set("sale", sale, "size = size + 1")
+        yield f"INSERT INTO item (tag, sale_id, article_id) VALUES ({row})"
+        yield _set("article", "tea", "stock = stock - 1")
+
+    def _extend_sale(self, site, dice):
+        if self._claim(site, sale := self._pick(site, "sale", dice), is_shared=True):
+            self._run(site, *self._item(sale, dice))
+
+    def _hand_sale_over(self, site, dice):
+        sale, client = self._pick(site, "sale", dice), self._pick(site, "client", dice)
+        if self._claim(site, sale, is_shared=True) and self._claim(site, ("client", sale)):
+            self._run(site, _set("sale", sale, f"client_id = {_id('client', client)}"))
+
+    def _cancel_sale(self, site, dice):
+        if self._claim(site, sale := self._pick(site, "sale", dice)):
+            items = f"DELETE FROM item WHERE sale_id = {_id('sale', sale)}"
+            self._run(site, items, f"DELETE FROM sale WHERE tag = '{sale}'")
+
+    def _add_visit(self, site, dice):
+        row = f"'{dice.name('v')}', {_shop(dice)}, id FROM client WHERE tag = '{self._pick(site, 'client', dice)}'"
+        self._run(site, f"INSERT INTO visit (tag, shop_id, client_id) SELECT {row}")
+
+    def _cancel_visit(self, site, dice):
+        self._run(site, f"DELETE FROM visit WHERE tag = '{self._pick(site, 'visit', dice)}'")
+
+    def _tags(self, site, table):
+        return [tag for (tag,) in site.run(f"SELECT tag FROM {table}")]
+
+    def _pick(self, site, table, dice):
+        return dice.one(self._tags(site, table))
+
+    def _claim(self, site, thing, *, is_shared=False):
+        if self._owners.get(thing, site) is not site or (not is_shared and self._users[thing] - {site}):
+            return False
+        self._users[thing].add(site)
+        self._owners |= {} if is_shared else {thing: site}
+        return True
+
+    def release(self):
+        self._users.clear()
+        self._owners.clear()
+
+    def _run(self, site, *statements):
+        """A branch may not have got the column's new name yet."""
+        for name in dict.fromkeys([self._column, FIRST_NAME]):
+            if self._commits(site, [each.format(shop=name) for each in statements]):
+                for each in statements:
+                    self._trial.oracle.run(each.format(shop=self._column))
+                return
+
+    def _commits(self, site, statements):
+        site.begin()
+        try:
+            has_rows = all(map(site.changes_rows, statements))
+        except ERRORS as error:
+            is_about_name = self._column == LATER_NAME and any(each in str(error) for each in (FIRST_NAME, LATER_NAME))
+            if not (is_refusal(error) or is_transient(error) or is_about_name):
+                raise
+            has_rows = False
+        site.run("COMMIT" if has_rows else "ROLLBACK")
+        self._trial.journal.note(site.name, *(statements if has_rows else ()))
+        return has_rows
+
+    # -- the comparison
+
+    def wrong_rows(self, site):
+        """Yield a sentence for each table that has other rows than the oracle selects for the site."""
+        number = self._trial.sites.index(site)
+        for table in self.tables:
+            rows, condition = (each.format(shop=self._column, n=number) for each in QUERIES[table])
+            expected = _read(self._trial.oracle, f"SELECT {rows}" + f" WHERE {condition}" * bool(number))
+            if (found := _read(site, f"SELECT {rows}")) != expected:
+                yield f"{table} lacks {sorted(expected - found)}, and should not have {sorted(found - expected)}"
+
+
+def _read(site, query):
+    return Counter(tuple(map(str, row)) for row in site.run(query))
