@@ -23,7 +23,10 @@ class TableRule(Struct, array_like=True):
     condition: str
     fields: dict[str, str]  # by the names in the condition.  Empty unless the table has them all
     followed: list[tuple[tuple[str, ...], str]]  # the references that its rows follow: their fields, and the parent
-    is_divided: bool = False
+
+    @property
+    def is_divided(self) -> bool:
+        return bool(self.fields or self.followed)
 
 
 _decode_rule = codec.decoder(TableRule)

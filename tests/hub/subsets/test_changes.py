@@ -74,7 +74,9 @@ def test_the_condition_follows_a_renamed_column_and_applies_to_new_tables(chain,
 @long
 def test_a_new_column_divides_its_table_only_once_it_is_filled(chain):
     tills = "CREATE TABLE till (name varchar(9) PRIMARY KEY, cash int)", "INSERT INTO till VALUES ('t1', 0), ('t2', 0)"
-    office, leeds, _ = chain.open(["sqlite"] * 3, *tills)
+    office, leeds, _ = chain.open(
+        ["sqlite"] * 3, *tills, "ALTER TABLE product ADD till varchar(9) REFERENCES till (name)"
+    )
     office.run(
         "ALTER TABLE till ADD branch_id int REFERENCES branch (id)", "UPDATE till SET branch_id = 2 WHERE name = 't2'"
     )
@@ -86,7 +88,8 @@ def test_a_new_column_divides_its_table_only_once_it_is_filled(chain):
     assert "branch_id of till does not count" in " ".join(status_of(chain.running)["notes"])
     office.run("UPDATE till SET branch_id = 1 WHERE name = 't1'")
     holds(leeds, "t1", tables=["till"])
-    holds(leeds, ANN)
+    office.run("INSERT INTO product (name, stock) VALUES ('milk', 1)")  # it has no till, and still goes everywhere
+    holds(leeds, ANN, "milk")
     assert chain.is_in_step()
 
 

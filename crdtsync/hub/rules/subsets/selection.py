@@ -6,7 +6,9 @@ start, a failover, a migration and a new condition are one case: the graph diffe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import chain
 
 from crdtsync.hub.config.subsets import condition_of
 from crdtsync.hub.kit.batching import chunks, grouped
@@ -40,7 +42,6 @@ class Selection:
         self._ignoring_case = {entity for entity, kind in kinds.items() if kind in IGNORING_CASE}
         self.members, self.graph, self.shape = Members(store, system), Graph(), Shape({}, {})
         self._cursors: list[Cursor] = []
-        self.notes: list[str] = []  # about the new columns that do not count yet
         self._unfilled: dict[tuple[str, ...], str] = {}  # by an entity and its new fields, a key that lacks a value
 
     # -- the tables
@@ -49,20 +50,36 @@ class Selection:
         """Return how the condition applies to these tables.  Raises Unusable."""
         rules = ((entity, self.members.rule(entity)) for entity in self._config.entities)
         before = {entity: rule for entity, rule in rules if rule and rule.condition == self._condition}
-        self.notes = []
-        return Shaper(self._config, self._store, tables, self._condition).shape(before, self._is_filled)
+        is_filled, self._unfilled = partial(self._is_filled, self._unfilled), {}
+        return Shaper(self._config, self._store, tables, self._condition).shape(before, is_filled)
 
-    def _is_filled(self, entity: str, fields: Sequence[str]) -> bool:
-        """The search goes on from the key at which it has stopped last."""
-        prefix, start = state.merged_prefix(entity), self._unfilled.pop((entity, *fields), "")
-        for item in self._store.bucket.items(prefix, start=prefix + start):
-            row = self._row(entity, key := item.key.removeprefix(prefix), item.value)
-            if row is not None and texts(row, fields) is None:
+    def _is_filled(self, earlier: Mapping[Texts, str], entity: str, fields: Sequence[str]) -> bool:
+        """The search begins at the key at which the `earlier` one has stopped."""
+        prefix = state.merged_prefix(entity)
+        items, start = partial(self._store.bucket.items, prefix), prefix + earlier.get((entity, *fields), "")
+        for item in chain(items(start=start), items(stop=start)):
+            if self._lacks_value(entity, key := item.key.removeprefix(prefix), item.value, fields):
                 self._unfilled[entity, *fields] = key
-                subject = f"The new {', '.join(fields)} of {entity}"
-                self.notes.append(f"{subject} does not count for the subset of {self._system} until no row has null.")
                 return False
-        return not start or self._is_filled(entity, fields)
+        return True
+
+    def _lacks_value(self, entity: str, key: str, packed: bytes | None, fields: Sequence[str]) -> bool:
+        return (row := self._row(entity, key, packed)) is not None and texts(row, fields) is None
+
+    def may_be_filled(self) -> bool:
+        """Return whether a column that has not counted for the last shape may count now."""
+        return not all(
+            self._lacks_value(entity, key, self._store.rows.packed(state.merged_prefix(entity), [key])[0], fields)
+            for (entity, *fields), key in self._unfilled.items()
+        )
+
+    @property
+    def notes(self) -> list[str]:
+        """Sentences about the columns that do not count yet."""
+        return [
+            f"{', '.join(fields)} of {entity} does not count for the subset of {self._system} until no row has null."
+            for entity, *fields in self._unfilled
+        ]
 
     # -- the graph
 

@@ -3,7 +3,7 @@
 A migration must neither empty a branch nor send it the others' rows.  So the rules that a system has had count too:
 
 - A column keeps its part in the condition when it is renamed.
-- A column or a reference that a table gains counts only once every row has a value in it.
+- A column or a reference that would newly select a table's rows counts only once every row has a value in it.
 - A table that was divided never goes whole.  The system waits for a person instead.
 """
 
@@ -14,7 +14,6 @@ from dataclasses import dataclass
 
 from crdtsync.hub.config.described import sources_of
 from crdtsync.hub.config.ids import holds_rows
-from crdtsync.hub.config.lineage import closure
 from crdtsync.hub.config.subsets import condition_of
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import TableDefinition
@@ -101,20 +100,34 @@ class Shaper:
 
     def shape(self, before: Mapping[str, TableRule], is_filled: IsFilled) -> Shape:
         """`before` has the rules that the system has had under the same condition.  Raises Unusable."""
-        entities, names = self._config.entities, self._spellings(before)
-        joins = grouped((each for each in self._references.joins if each.parent in entities), lambda each: each.child)
-        rules = {}
-        for entity in entities:
+        names, rules = self._spellings(before), {}
+        for entity in self._config.entities:
             fields, had = self._fields(entity, names, before.get(entity)), before.get(entity)
             if fields and had and not had.fields and not is_filled(entity, list(fields.values())):
                 fields = {}
-            followed = [] if fields else [(join.fields, join.parent) for join in joins.get(entity, ())]
-            if had and not had.fields:
-                followed = [each for each in followed if each in had.followed or is_filled(entity, each[0])]
-            rules[entity] = TableRule(self._condition, fields, followed)
-        shape = _completed(rules, joins)
+            rules[entity] = TableRule(self._condition, fields, [])
+        shape = self._with_children(rules, before, is_filled)
         for obstacle in self._obstacles(shape, before):
             raise Unusable(obstacle)
+        return shape
+
+    def _with_children(
+        self, rules: dict[str, TableRule], before: Mapping[str, TableRule], is_filled: IsFilled
+    ) -> Shape:
+        """Let the tables without the condition's columns follow those that are divided."""
+        divided = [entity for entity, rule in rules.items() if rule.fields]
+        shape = Shape(rules, {entity: [] for entity in divided})
+        referring = grouped(self._references.joins, lambda join: join.parent)
+        for parent in divided:  # which grows
+            for join in referring.get(parent, ()):
+                shape.joins.setdefault(join.child, []).append(join)
+                rule, had, reference = rules[join.child], before.get(join.child), (join.fields, parent)
+                is_new = had is not None and not had.fields and reference not in had.followed
+                if rule.fields or (is_new and not is_filled(join.child, join.fields)):
+                    continue
+                if not rule.is_divided:
+                    divided.append(join.child)
+                rule.followed.append(reference)
         return shape
 
     def _spellings(self, before: Mapping[str, TableRule]) -> dict[str, list[str]]:
@@ -152,12 +165,3 @@ class Shaper:
                 )
         if not shape.joins:
             yield _no_table(self._condition)
-
-
-def _completed(rules: dict[str, TableRule], joins: Mapping[str, list[Join]]) -> Shape:
-    """Fill in what follows from the rules of the other tables."""
-    for entity, rule in rules.items():
-        deciding = closure(entity, lambda name: (parent for _, parent in rules[name].followed))
-        rule.is_divided = any(rules[name].fields for name in deciding)
-    needed = {name: [each for each in joins.get(name, ()) if rules[each.parent].is_divided] for name in rules}
-    return Shape(rules, {name: some for name, some in needed.items() if some or rules[name].is_divided})

@@ -87,7 +87,7 @@ class Subset:
         """Begin to build the graph again if the condition now applies in another way."""
         systems = sorted({flow.system for flow in self._origins.values()})
         models = state.digest([each.value for name in systems for each in self._store.bucket.items(f"{MODELS}{name}/")])
-        if models != self._models or self._reason or self._selection.notes:
+        if models != self._models or self._reason or self._selection.may_be_filled():
             self._reason, self._models = self._lack_of_names(systems) or self._take_shape(), models
             self._notes = self._selection.notes
         if self._shape and not self._building and not self._selection.members.rule(next(iter(self._flows))):
