@@ -23,6 +23,7 @@ SUBSETS = range(500_000, 500_030)
 SEEDS += SUBSETS
 QUICK = (7, 33)
 HAVE_FAILED = (257, 329, 1002, 200_010, 300_001, 300_017)  # and have no test of their own
+HAVE_FAILED += (300_106, 300_110, 300_115, 300_117)
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
 SHRINK_SECONDS = float(os.environ.get("RANDOMISED_SHRINK", "0"))
 
