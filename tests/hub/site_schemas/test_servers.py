@@ -54,6 +54,12 @@ def test_sites_that_get_a_table_together_count_in_different_ranges(open_sites):
     sites.come_to_rest()
 
 
+def test_a_tills_row_gets_one_id_in_the_databases_with_ranges(open_sites):
+    sites, (office, leeds, till) = open_sites("postgres", "postgres", "sqlite")
+    till.run("INSERT INTO customers (name) VALUES ('Bob')")
+    sites.have([office, leeds], "SELECT id FROM customers WHERE name = 'Bob'", [(1_400_000_001,)])
+
+
 def test_the_sequences_of_a_one_way_copy_follow(open_sites):
     sites, (office, copy) = open_sites("postgres", "postgres", options=())
     office.run("SELECT setval('orders_id_seq', 500)", "UPDATE orders SET item = 'jam'")

@@ -8,8 +8,8 @@ when another row has the id, costs nothing but the equality.
 | in one of these databases           | is the one that its key spells, which is from that database's range     |
 | anywhere else, as in a SQLite file  | is drawn once, from one of their ranges, and stored in the hub's state  |
 
-A table that only the hub writes gets these ids too, in any kind of database.  Two nodes may each draw an id for
-one row before they hear of the other's, since neither waits.
+A table that only the hub writes gets these ids too, in any kind of database.  With several nodes, `assigned_ids.py`
+stores the id of another database's row before any of them needs it.
 """
 
 from __future__ import annotations
@@ -35,6 +35,10 @@ from crdtsync.hub.store.state import State
 _drawing: dict[str, threading.Lock] = defaultdict(threading.Lock)  # by entity
 
 
+def drawn_prefix(entity: str) -> str:
+    return f"{state.IDS}{entity}/drawn/"
+
+
 def gets_equal_ids(config: HubConfig, table: IdColumns) -> bool:
     ranged = {flow.system for flow in ranged_tables(config, table.flow.entity)}
     return table.flow.system in ranged or (bool(ranged) and not table.is_read)
@@ -49,7 +53,7 @@ class EqualIds:
         self._ranged = {flow.system: flow for flow in ranged_tables(config, pairs.flow.entity)}
         self._reached = [flow for name, flow in self._ranged.items() if reaches(config, name, store)]
         self._spellings = [Spelling(system, system == first_system) for system in self._ranged]
-        self._prefix = f"{state.IDS}{pairs.flow.entity}/drawn/"
+        self._prefix = drawn_prefix(pairs.flow.entity)
 
     @property
     def has_range(self) -> bool:

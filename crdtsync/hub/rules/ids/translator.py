@@ -18,10 +18,12 @@ from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.rules.extension import RowMatcher, extension_of
 from crdtsync.hub.rules.ids import origins, restores
+from crdtsync.hub.rules.ids.assigned_ids import assign_ids
 from crdtsync.hub.rules.ids.at_once.translation import DrawnIds, Translation
 from crdtsync.hub.rules.ids.locating import locate
 from crdtsync.hub.rules.ids.loose import LooseReferences
 from crdtsync.hub.rules.ids.pairs import Keys, Pairs
+from crdtsync.hub.rules.ids.ranges.allotter import assigns_ids
 from crdtsync.hub.rules.ids.reading import Reader
 from crdtsync.hub.rules.ids.tables import Tables
 from crdtsync.hub.rules.ids.writing import Writer
@@ -50,6 +52,7 @@ class Translator(Connector):
         self._reader = Reader(self._tables)
         self._loose = LooseReferences(config, store, self._tables, self._pairs, inner.has_record)
         self._matchers = extension_of(config).row_matchers(config, store) if matches_rows else {}
+        self._assigns_ids = matches_rows and assigns_ids(config.whole, inner.system.name)
         self._in_transaction = self._is_locked = self._defers = False
         self._unusable: dict[str, Unavailable] = {}  # by entity, why its table is not ready for this transaction
         self._unused_ids: DrawnIds = {}  # of the last request that met a lock, so that its next attempt draws no more
@@ -117,6 +120,8 @@ class Translator(Connector):
             if (matcher := self._matcher(entity)) is not None:
                 matcher.meet(page.events, self._adding_pairs, is_log=True)
                 events = self._reader.logged(page.events).events
+            if self._assigns_ids:
+                assign_ids(self._config, self._store, table, events)
         return events
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
@@ -135,7 +140,10 @@ class Translator(Connector):
             return events
         if flow.inbound and (matcher := self._matcher(flow.entity)) is not None:
             matcher.meet(events, self._adding_pairs, is_log=False)
-        return self._reader.present(events)
+        events = self._reader.present(events)
+        if self._assigns_ids and flow.inbound and flow.entity in self._tables.local:
+            assign_ids(self._config, self._store, self._tables.local[flow.entity], events)
+        return events
 
     # -- whole rows, whose `content` has the database's own ids
 

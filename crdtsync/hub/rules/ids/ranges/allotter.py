@@ -23,11 +23,24 @@ def spare_name(system: str) -> str:
     return f"{system}/spare"
 
 
+def rows_name(system: str) -> str:
+    """Return the name of the claim for the ids that a system's rows get in the databases with ranges."""
+    return f"{system}/rows"
+
+
+def assigns_ids(config: HubConfig, system: str) -> bool:
+    """Return whether the system needs that claim; see `rules/ids/assigned_ids.py`."""
+    places = {frozenset(each.nodes) for each in config.systems.values() if each.ids == "ranges"}
+    is_spread = len(places) > 1 and not config.systems[system].ids
+    return is_spread and any(flow.inbound for flow in table_flows(config, system))
+
+
 def sites_of(config: HubConfig, source: str) -> list[str]:
-    """Return the systems that get their ranges from the source's node."""
+    """Return the names of the claims that the source's node allots."""
     far = (name for name in config.systems if not always_reaches(config, name, source))
     with_sequences = (name for name in far if config.systems[name].type not in ("mysql", "sqlite"))
-    return [name for name in with_sequences if any(has_ranges(config, flow) for flow in table_flows(config, name))]
+    ranged = [name for name in with_sequences if any(has_ranges(config, flow) for flow in table_flows(config, name))]
+    return ranged + [rows_name(name) for name in config.systems if assigns_ids(config, name)]
 
 
 def allot(config: HubConfig, stored: Claims, source: str, sites: list[str], counters: Iterable[Counter]) -> None:

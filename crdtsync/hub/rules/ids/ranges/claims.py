@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from crdtsync.hub.rules.ids.ranges.counters import has_ranges, label_of
+from crdtsync.hub.rules.ids.ranges.counters import has_ranges, is_local_id, label_of
 from crdtsync.hub.rules.ids.ranges.division import MOVE_AT, Claim, Division
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
@@ -53,7 +53,7 @@ class Claims:
 def own_ids(config: HubConfig, store: State, flow: Flow, column: str) -> range | None:
     """Those of the system's range, without its end, where an id such as 999999999 is set by hand."""
     claims = Claims(store).of([label_of(flow.entity, column)]) if has_ranges(config, flow) else {}
-    if flow.system not in claims:
+    if flow.system not in claims or is_local_id(config, flow, column):
         return None
     span = Division(0, claims, config.whole.systems).span(claims[flow.system])
     return range(span.base + 1, span.at(MOVE_AT) + 1)

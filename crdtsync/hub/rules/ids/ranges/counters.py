@@ -68,7 +68,7 @@ def counters_of(config: HubConfig, flows: Iterable[Flow], catalogue: Catalogue, 
     found = []
     for sequence in described:
         filled = [(by_table[place.table], place.column) for place in sequence.fills if place.table in by_table]
-        labels = [label_of(flow.entity, column) for flow, column in filled if not _is_local_id(config, flow, column)]
+        labels = [label_of(flow.entity, column) for flow, column in filled if not is_local_id(config, flow, column)]
         if not sequence.fills and sequence.namespace in namespaces:
             labels = [sequence.name]
         if labels:
@@ -97,7 +97,7 @@ def _name_of(flow: Flow, tables: Mapping[str, TableDefinition]) -> str:
     return short if flow.resource not in tables and short in tables else flow.resource
 
 
-def _is_local_id(config: HubConfig, flow: Flow, column: str) -> bool:
+def is_local_id(config: HubConfig, flow: Flow, column: str) -> bool:
     """Whether the column has ids that the database generates without regard to the others."""
     is_free = is_local(config, flow.entity) and config.systems[flow.system].ids != "ranges"
     return is_free and column == column_of(flow.key_paths[0])
