@@ -161,12 +161,19 @@ class Tables(Scenario):
         elif kind == "lost log":
             self.databases[system].lose_log()
         elif kind == "database failover":
-            self.databases[system].fail_over(arguments["lost"])
+            self._fail_over(system, arguments["lost"])
         elif kind == "database restore":
             self._restore_later(self.databases[system], arguments.get("age", 2 + arguments["seconds"]))
         else:
             with self.databases[system].transaction() as transaction:
                 Write(self.layout, transaction, arguments).perform(kind)
+
+    def _fail_over(self, system: str, lost: int) -> None:
+        """The standby needs the table of ids too, for the reason in `perform`."""
+        if self.layout.local_ids:
+            with self.databases[system].as_on_standby(lost):
+                lost = lost if self._tables_with_ids(system) >= set(self.layout.tables) else 0
+        self.databases[system].fail_over(lost)
 
     def _restore_later(self, database: Database, seconds: float) -> None:
         backup = database.back_up()
