@@ -143,6 +143,27 @@ def test_a_restored_hub_asks_about_a_sale_that_only_the_echo_of_its_delivery_sho
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("late", [0, 1])
+def test_a_restored_hub_counts_a_new_row_once_whichever_log_it_reads_first(site, pair, late):
+    erp, branch = pair
+    backup, slots = site.cluster.backup("a"), [dict(each.lineage.slots) for each in pair]
+    execute(erp, "INSERT INTO items VALUES ('0', 'Rug', 100)")
+    execute(erp, "UPDATE items SET quantity = 99 WHERE id = '0'")
+    site.wait(5)
+    site.kill("a")
+    execute(branch, "UPDATE items SET quantity = 90 WHERE id = '0'")
+    for database, earlier in zip(pair, slots, strict=True):
+        database.lineage.slots |= earlier
+    site.cluster.restore("a", backup)
+    pair[late].is_up = False
+    site.start(FLOWS, entities=ENTITIES)
+    assert site.record("0")
+    pair[late].is_up = True
+    site.wait(10)
+    until_quantity(site, pair, 90)
+
+
+@pytest.mark.long
 def test_a_sale_in_a_restored_database_does_not_spread_its_older_total(site, pair):
     erp, branch = pair
     backup = erp.back_up()

@@ -19,6 +19,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.echoes import still_awaiting
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.marks import Basis, Mark
 
 
 class Counters:
@@ -40,6 +41,20 @@ class Counters:
             self._forget_deleted_rows(work, record, link)
         if snapshot[EXISTS] and link.known and (arrival.event.type == "insert" or not link.known.get(EXISTS)):
             self._take_kept_row(work, record, link, snapshot, arrival)
+        if arrival.event.type == "insert" and record.merged.exists and not (link.known or arrival.event.own):
+            self._discount_copied(work, record, link, snapshot)
+
+    def mark_copied(self, link: Link, edited: Sequence[str]) -> None:
+        """Note the totals in the echo of a forgotten insert.  They count, since the original may never be read."""
+        for name in self._names.intersection(edited) if EXISTS in edited and link.exists else ():
+            link.marks[name] = Mark(Basis.ECHOED, link.edits[name].time, link.known[name])
+
+    def _discount_copied(self, work: Work, record: Record, link: Link, row: Snapshot) -> None:
+        """Let a logged insert add only what the echo of its copy in another database has not added already."""
+        for copy in (work.link(record, other.link_prefix) for other in self._others):
+            for name in self._names & copy.marks.keys() & copy.edits.keys() & row.keys():
+                if copy.marks[name].basis is Basis.ECHOED and copy.marks[name].share is not None:
+                    link.assume(name, copy.marks[name].share)
 
     def follow_skipped(self, work: Work, records: Sequence[Record], arrival: Arrival) -> None:
         """Take the hub's increments from an event that is quarantined or filtered, or they would count as edits later.

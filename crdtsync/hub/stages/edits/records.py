@@ -290,6 +290,7 @@ class RecordReader:
         if edited and (event.own or arrival.follows_move):
             echoes.backdate(route, link, self._unknown_writes(record, link, arrival, edited))
         self._counters.date_edits(record, link, edited or [])
+        self._counters.mark_copied(link, edited if edited and is_forgotten else [])
         self._reinsertions.keep_totals(work, record, snapshot)
         if edited and before is not None:
             echoes.note_echoed_edits(record, route.link_prefix, before)

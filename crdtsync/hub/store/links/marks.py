@@ -27,7 +27,7 @@ class Basis(IntEnum):
 class Mark(Struct, array_like=True, frozen=True):
     basis: Basis
     time: Time  # of the edit.  The mark says nothing about an edit with another time
-    share: Any = None  # of a counter: the total of the system's changes, up to and including the one that was found
+    share: Any = None  # of a counter: the total of the system's changes, up to and including the marked one
     setback: Any = None  # of a counter: the change that was found, if a restore of the system may have made it
 
 
