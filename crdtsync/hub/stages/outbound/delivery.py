@@ -133,6 +133,7 @@ class Delivery:
         self.takes_whole_pages = is_plain and flow.creates and self.first_copy.is_new
         self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
         self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
+        self._requested = Due()  # what an earlier turn has taken from the queue, and left to the next
 
     def _note_delivered(self, until: float) -> None:
         """Every change that was stored before this time is delivered or a dead letter."""
@@ -168,7 +169,7 @@ class Delivery:
     def close(self) -> None:
         if self._numbers is not None:
             self._numbers.note_unanswered(self.flow)
-        self._postponed = None
+        self._postponed, self._requested = None, Due()
         self.worker.context.backpressure.note_idle([self.flow.name])
         self.dues.close()
 
@@ -182,9 +183,17 @@ class Delivery:
         self.news.clear()
         if self._old_files is not None:
             self._old_files.begin_turn()
-        self.dues.take_requests(due := Due(self._pipeline.clock.time()))
+        due, self._requested = self._requested, Due()
+        due.began = self._pipeline.clock.time()
+        self.dues.take_requests(due)
         self.failures.replayed = due.replayed
         return due
+
+    def postpone_requests(self, due: Due) -> None:
+        """Leave the records that `begin_turn` has found to the next turn.  Their requests stay in the queue."""
+        if due.keys or due.forced:
+            self._requested = Due(keys=due.keys, forced=due.forced, replayed=due.replayed)
+            due.keys, due.forced, due.is_partial = [], [], True
 
     def end_turn(self, due: Due, asked: float) -> None:
         """All of `due`, which was taken after the time `asked`, is delivered."""

@@ -4,6 +4,7 @@
 |------------------|-----------------------------------------------------------------------|
 | `grouping`       | which flows take part in a turn of the loop                           |
 | `dependencies`   | which flows wait for another, and under which condition               |
+| `absent_flows`   | awaits a flow that has a part of a transaction, and cannot write yet  |
 | `finder`         | what is due in a turn, and how much of it fits into a transaction     |
 | `window`         | the next whole transactions in the change log                         |
 | `whole_pages`    | a first copy's pages of new records, which need no window             |

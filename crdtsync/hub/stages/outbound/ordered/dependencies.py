@@ -27,6 +27,22 @@ def _waits_for_person(delivery: Delivery) -> bool:
     return reason.condition in (conditions.KEY, conditions.RENAME)
 
 
+def waiting_briefly(waiting: Reasons, paused: Set[Delivery]) -> list[Delivery]:
+    """Return the flows that wait for no person, neither themselves nor through a relative."""
+    by_name = {each.flow.name: each for each in waiting}
+    causes = {
+        each: by_name[reason.subject] if reason.condition is conditions.RELATIVE else each
+        for each, reason in waiting.items()
+        if each not in paused
+    }
+    lasting = {
+        each
+        for each in set(causes.values())
+        if waiting[each].condition.awaits is conditions.Awaited.PERSON or _waits_for_person(each)
+    }
+    return [each for each, cause in causes.items() if cause not in lasting]
+
+
 class Dependencies:
     """Serves one delivery loop."""
 

@@ -15,10 +15,12 @@ from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Batches, Dues, Piece, Reasons
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Due
+from crdtsync.hub.stages.outbound.ordered.absent_flows import AbsentFlows
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
-from crdtsync.hub.stages.outbound.ordered.dependencies import Dependencies
+from crdtsync.hub.stages.outbound.ordered.dependencies import Dependencies, waiting_briefly
 from crdtsync.hub.stages.outbound.ordered.finder import Finder, pieces_of
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
+from crdtsync.hub.stages.outbound.ordered.log_places import LogPlaces
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.overtaking import Overtaking
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
@@ -56,9 +58,12 @@ class Grouping(Batches):
         self._tables: Tables | None = None
         self._tables_read_at, self._schema_changes = 0.0, 0
         self._dependencies = Dependencies(system, compounds, self._read_tables)
-        # A partition sees only its part of a transaction.
-        overtakes = pipeline.config.systems[worker.system].overtake and pipeline.config.partition is None
-        self._overtaking = Overtaking(pipeline, worker, self._read_tables) if overtakes else None
+        self._places = LogPlaces(pipeline.state, pipeline.change_log)
+        self._absent = AbsentFlows(worker.system, pipeline.change_log, self._places, self._clock)
+        is_whole = pipeline.config.partition is None  # a partition sees only its part of a transaction
+        overtakes = is_whole and pipeline.config.systems[worker.system].overtake
+        self._overtaking = Overtaking(pipeline, worker, self._read_tables, self._places) if overtakes else None
+        self._finds_ties = overtakes or (is_whole and sum(each.route.two_way for each in system) > 1)
 
     def _read_tables(self) -> Tables:
         changes = self._worker.context.schema_changes[self._worker.system]
@@ -75,7 +80,10 @@ class Grouping(Batches):
     def reasons_to_wait(self, flows: Sequence[Delivery], own: Reasons, paused: Set[Delivery]) -> Reasons:
         if self._overtaking is not None:
             self._overtaking.keep_only({each.flow.name for each in flows if each not in paused})
-        return self._dependencies.reasons_to_wait(flows, own, paused)
+        waiting = self._dependencies.reasons_to_wait(flows, own, paused)
+        if self._finds_ties and len(waiting) < len(flows):
+            self._absent.note(waiting_briefly(waiting, paused))
+        return waiting
 
     def taking_part(self, active: Sequence[Delivery], with_news: Sequence[Delivery]) -> Sequence[Delivery]:
         """A transaction may need rows of the tables that it refers to, and has to mind those that it cascades to."""
@@ -108,16 +116,12 @@ class Grouping(Batches):
             self._overtaking.hide()
 
     def find(self, dues: Dues, *, takes_changes: bool) -> tuple[list[Delivery], list[Piece] | None]:
-        if self._subset is not None:
-            takes_changes &= self._subset.begin_turn(_by_flow(dues))
-        if takes_changes:
-            self.finder.find(dues)
-        else:
-            self.finder.stay(dues)
-        is_between = takes_changes and not any(map(self.finder.awaits_span, dues))
+        is_between = self._take_changes(dues, is_time=takes_changes)
         if self._subset is not None:
             copying = {each.flow.name for each in dues if not each.first_copy.is_done}
             self._moves_members = is_between and self._subset.add_moves(_by_flow(dues), copying)
+        if self._finds_ties:
+            self._places.begin_turn(dues)
         if self._overtaking is not None:
             self._overtaking.hold_back(dues, is_between_transactions=is_between, has_unknown_ties=self._moves_members)
         for each, due in dues.items():
@@ -129,6 +133,24 @@ class Grouping(Batches):
         if len(pieces) == 1:
             self._begin(dues, pieces[0])
         return [], pieces
+
+    def _take_changes(self, dues: Dues, *, is_time: bool) -> bool:
+        """Return whether all flows have taken theirs.
+
+        While changes have to wait, so do the requests of a flow without a window.  It would write a requested record
+        as that is now, and so without the rest of the record's last transaction.
+        """
+        has_members = self._subset is None or self._subset.begin_turn(_by_flow(dues))
+        if is_time and has_members and not self._absent.are_awaited(dues):
+            self.finder.find(dues)
+            waiting = list(filter(self.finder.awaits_span, dues))
+        else:
+            self.finder.stay(dues)
+            waiting = list(dues)
+        for each in waiting if is_time else ():
+            if each.route.two_way or each.flow.has_subset:
+                each.postpone_requests(dues[each])
+        return not waiting
 
     def _is_written_ahead(self, delivery: Delivery) -> bool:
         """Whether its rows may be written before their creations are due: as parents, in the first copy of a cycle."""
@@ -219,7 +241,8 @@ class Grouping(Batches):
     def advance(self, dues: Dues) -> None:
         """All cursors of a window move in one batch of the store."""
         if self._overtaking is not None:
-            self._overtaking.end_turn(dues)
+            self._overtaking.end_turn()
+        self._places.end_turn(dues)
         if self._subset is not None:
             self._subset.end_turn(_by_flow(dues))
         store = self._pipeline.state

@@ -37,14 +37,14 @@ QUEUE_SECONDS = 20.0  # between the attempts that queue.  They hold up the loop,
 class Overtaking:
     """Serves one delivery loop."""
 
-    def __init__(self, pipeline: Pipeline, worker: Worker, tables: Callable[[], Tables]) -> None:
+    def __init__(self, pipeline: Pipeline, worker: Worker, tables: Callable[[], Tables], places: LogPlaces) -> None:
         self._store, self._clock, self._worker, self._tables = pipeline.state, pipeline.clock, worker, tables
-        self._places, self._waiting = LogPlaces(pipeline.state, pipeline.change_log), Waiting()
+        self._places, self._waiting = places, Waiting()
         self._held: deque[HeldRow] = deque()  # in the order of their next probes
         self._probe_at = self._queue_at = 0.0
         # These describe the turn that is under way.
         self._released: list[Group] = []
-        self._has_all_changes = self._may_overtake = False
+        self._may_overtake = False
 
     # -- held rows
 
@@ -105,8 +105,6 @@ class Overtaking:
 
     def hold_back(self, dues: Dues, *, is_between_transactions: bool, has_unknown_ties: bool = False) -> None:
         """Take the records that wait out of the turn, and add those whose wait has ended.  Hold the pipeline's lock."""
-        self._places.begin_turn(dues)
-        self._has_all_changes = all(due.is_all for each, due in dues.items() if each.first_copy.is_done)
         self._may_overtake = not self._waiting.groups or (self._follow_log(dues) and self._can_wait(dues))
         self._may_overtake &= not has_unknown_ties
         if not self._may_overtake and is_between_transactions:
@@ -164,12 +162,10 @@ class Overtaking:
         for due in by_flow.values() if self._released else ():
             due.keys, due.forced = list(dict.fromkeys(due.keys)), list(dict.fromkeys(due.forced))
 
-    def end_turn(self, dues: Dues) -> None:
+    def end_turn(self) -> None:
         """All that the turn has not held back is delivered."""
         for group in self._released:
             self._waiting.remove(group)
-        if self._has_all_changes:
-            self._places.end_turn(dues)
 
     def unrelated(self, dues: Dues) -> Dues:
         """Return the flows whose dead letters can be tried again without writing a record that waits."""

@@ -39,6 +39,12 @@ def record_tie(record: RowName) -> Tie:
     return "record", *record
 
 
+def transaction_ties(page: LogPage, change: Change, target: str) -> list[Tie]:
+    """A change that names no transaction stays with the others of its span.  The target has its own already."""
+    sources = [(change.system, change.transaction or page.stamp.began), *change.other_transactions]
+    return [("transaction", *source) for source in sources if source[0] != target]
+
+
 def ties_of_lock(tables: Tables, lock: RowLocks) -> list[Tie]:
     """Return what the changes need that cannot be written without this lock."""
     ties, flow = list(map(record_tie, lock.names)), lock.flow.name
@@ -55,13 +61,11 @@ class FlowTies:
         self._table = tables[delivery.flow.name]
 
     def of_page(self, page: LogPage) -> Iterator[TiedChange]:
-        """A change that names no transaction stays with the others of its span.  The target's own are left out."""
+        """The target's own changes are left out."""
         changes = page.changes()
         records = load_published(self._store, self._flow.entity, [change.key for change in changes])
         for change, record in zip(changes, records, strict=True):
-            sources = [(change.system, change.transaction or page.stamp.began), *change.other_transactions]
-            ties: list[Tie] = [("transaction", *source) for source in sources if source[0] != self._flow.system]
-            if ties:
+            if ties := transaction_ties(page, change, self._flow.system):
                 ties.append(record_tie(name := (self._flow.name, change.key)))
                 tied = TiedChange(name, ties, list(ties))
                 with suppress(Invalid):  # its write becomes a dead letter
