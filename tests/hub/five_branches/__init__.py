@@ -1,0 +1,1 @@
+"""An office and five invited branches, as real processes, trade through outages, migrations and kills."""
