@@ -40,6 +40,14 @@ def _names_old_parents(config: HubConfig, likeness: Likeness, table: TableDefini
     return any(model and (flow.resource, flow.key_paths) != (model.resource, model.key_paths) for flow, model in pairs)
 
 
+def _parts_of(name: str, table: TableDefinition) -> list[ObjectId]:
+    """Return a table and its columns.  If the copier misses one, a migration may just have renamed it.
+
+    An empty one under the old name would pass for its replacement, and so erase the values in all other databases.
+    """
+    return [ObjectId.of_table(name), *(ObjectId("column", column.name, name) for column in table.columns)]
+
+
 @dataclass
 class Scope:
     """The flows of one system that have their models in one other.  A table has the name of its model."""
@@ -47,7 +55,7 @@ class Scope:
     likenesses: dict[str, Likeness] = field(default_factory=dict)
     exact: set[str] = field(default_factory=set)  # those that the hub has created exactly, or is about to
     foreign: set[str] = field(default_factory=set)  # those that were there, so somebody else migrates their schema
-    withheld: set[ObjectId] = field(default_factory=set)  # columns that wait for the hub file
+    withheld: set[ObjectId] = field(default_factory=set)  # not to be created now, as a column that awaits the file
     formerly_exact: dict[str, Likeness] = field(default_factory=dict)  # by their own names, which may differ now
     follows_new_tables: bool = False  # so the file stands for a database, and not for a few chosen tables
 
@@ -63,6 +71,7 @@ class Scope:
             self.exact.add(name)
             new = (column for column, _ in untranslated(config, likeness) if table and not table.column(column))
             self.withheld.update(ObjectId("column", column, name) for column in new)
+            self.withheld.update(_parts_of(name, table) if table else ())
         elif table is not None and known.is_exact:
             self.formerly_exact[table.name] = likeness
         elif table is not None and not known.is_ours:
