@@ -62,6 +62,7 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
     rows: int
     backup: Summary  # the last of the chain
     members: list[str]  # addresses of the cluster's members when the backup was made
+    spokes: list[str] = []  # names of the members that had no address, such as invited sites
 
 
 def restore(
@@ -202,6 +203,7 @@ def _build(
             rows=rows,
             backup=chain.last.summary(),
             members=[address for _, state, address in header.members if state == MEMBER and address],
+            spokes=[node for node, state, address in header.members if state == MEMBER and not address],
         )
     finally:
         store.close()

@@ -202,7 +202,8 @@ class Network:
             return JoinError(text, hint="Check the logs of both nodes. Restart this node to retry the join.")
         if not self._config.join:
             text = "This node has not finished joining its cluster, and has no address of a member."
-            return JoinError(text, hint="Set join= to the address of a member.")
+            hint = "Set join= to the address of a member. If all others only dial, as sites do, start one of those."
+            return JoinError(text, hint=hint)
         reasons = [f"{each['address']} says: {each['text']}" for each in self.refusals]
         reasons += [each["reason"] for each in self._transport.stats().get("unreachable", {}).values()]
         refused = "; ".join(reason.rstrip(".") for reason in reasons[:REASONS_SHOWN])

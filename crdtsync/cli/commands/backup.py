@@ -25,7 +25,7 @@ from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 
 if TYPE_CHECKING:
     from crdtsync import Node
-    from crdtsync.backup import Summary
+    from crdtsync.backup import Restored, Summary
     from crdtsync.backup.writer import Stream
     from crdtsync.client.admin import AdminClient
 
@@ -292,10 +292,21 @@ def restore(
         )
     lines = [f"{directory}: node {done.node} of cluster {done.cluster:016x}, {done.rows:,} rows."]
     if not new_cluster:
-        known = ", ".join(done.members) or "the address of a member"
-        lines.append(f"Start it with --join ({known}), or once with --new-cluster to start a new cluster.")
+        lines.append(_how_to_start(done))
     plain = {**msgspec.structs.asdict(done), "cluster": f"{done.cluster:016x}", "backup": done.backup.plain()}
     Printer(output).one(plain, map(safe, lines))
+
+
+def _how_to_start(done: Restored) -> str:
+    known = ", ".join(done.members) or "the address of a member"
+    if done.members and done.node in done.spokes:
+        return f"For an invited site, put its folder site/ back and start it as before. Otherwise add --join ({known})."
+    if len(done.members) == 1 and done.spokes:
+        return (
+            f"To replace the node at {known}, start it as before, with that name and address: the first site that "
+            "dials it admits it. With --new-cluster it would refuse all its sites."
+        )
+    return f"Start it with --join ({known}), or once with --new-cluster to start a new cluster."
 
 
 @command.command("merge")

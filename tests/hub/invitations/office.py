@@ -24,21 +24,23 @@ def succeed(*arguments):
 
 
 class Office(ExitStack):
-    def __init__(self, folder, database=None):
+    def __init__(self, folder, database=None, init=("--two-way", "--counters", "stock.quantity")):
         super().__init__()
         folder.mkdir(exist_ok=True)
         self.folder, self.file, self.certs = folder, folder / "hub.toml", folder / "certs"
         self.directory, self.database = folder / "office", database or SQLite(folder / "erp.db")
         if database is None:
             self.database.run(*STOCK)
-        succeed("hub", "init", self.file, "--from", self.database.url, "--two-way", "--counters", "stock.quantity")
+        succeed("hub", "init", self.file, "--from", self.database.url, *init)
+        self.address = "127.0.0.1:0"  # a restart keeps the port
         succeed("tls", "ca", self.certs)
         succeed("tls", "node", "office", "--ca", self.certs, "--host", "127.0.0.1")
 
     def start(self, *, has_tls=True, **settings):
         files = {"tls_ca": "ca.crt", "tls_cert": "office.crt", "tls_key": "office.key"} if has_tls else {}
         settings |= {key: str(self.certs / name) for key, name in files.items()}
-        self.node = self.enter_context(crdtsync.open(self.directory, name="office", listen="127.0.0.1:0", **settings))
+        self.node = self.enter_context(crdtsync.open(self.directory, name="office", listen=self.address, **settings))
+        self.address = self.node.address
         admin = f"unix:{self.directory}/admin.sock"
         self.server = self.enter_context(crdtsync.serve(self.node, serve="127.0.0.1:0", admin=admin))
         self.hub = self.enter_context(crdtsync.hub.run(self.node, self.file))
@@ -46,6 +48,12 @@ class Office(ExitStack):
         if has_tls:
             self.enter_context(receive_sites(self.hub))
         return self
+
+    def stop(self):
+        """Leave the sites running."""
+        self.hub.stop()
+        self.server.__exit__(None, None, None)
+        self.node.close()
 
     def command(self, *arguments):
         return call("hub", *map(str, arguments), "--node", str(self.directory))

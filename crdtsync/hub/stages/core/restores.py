@@ -10,6 +10,7 @@ import logging
 import math
 from collections.abc import Callable
 
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow, HubConfig
@@ -47,8 +48,14 @@ def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_
 
 
 def _is_merged_later(pipeline: Pipeline, flow: Flow, source: Flow) -> bool:
-    """A system that has been read again loses nothing by going on without a site that is away."""
-    return pipeline.config.two_way(flow) and is_away(pipeline.config, pipeline.state, source.system)
+    """A system that has been read again goes on without a site that is away, once any other site is in reach.
+
+    That one brings back the records which the restore has lost.  Without them, a write would undo the sites' edits.
+    """
+    config, store = pipeline.config, pipeline.state
+    if not (config.two_way(flow) and is_away(config, store, source.system)):
+        return False
+    return any(not (reaches(config, name, store) or is_away(config, store, name)) for name in config.systems)
 
 
 def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:
