@@ -30,13 +30,13 @@ class Application:
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         path, headers = scope["path"], Headers(scope=scope)
-        if path in probes.PATHS:
-            return await self._context.probes(scope, receive, send)
         origin = cors.allowed_origin(headers, self._context.settings.http_origins) if path.startswith("/api/") else ""
         added = sites.RESPONSE_HEADERS + (cors.response_headers(origin) if origin else [])
         app: App
         try:
             self._context.check_certificate(scope)
+            if path in probes.PATHS:
+                return await self._context.probes(scope, receive, send)
             if origin and cors.is_preflight(scope, headers):  # first, or the page could not read the errors below
                 app = cors.preflight_response(headers)
             elif path.startswith("/hooks/") or path == "/dapr/subscribe":

@@ -37,8 +37,8 @@ def answer(connection: ssl.SSLSocket, command: bytes) -> bytes:
     return connection.recv(4096)
 
 
-def http_status(connection: http.client.HTTPSConnection) -> int:
-    connection.request("GET", "/api/v1/members")
+def http_status(connection: http.client.HTTPSConnection, path: str = "/api/v1/members") -> int:
+    connection.request("GET", path)
     with connection.getresponse() as response:
         response.read()
         return response.status
@@ -73,7 +73,7 @@ def test_the_ports_for_clients_refuse_it_also_on_open_connections(tmp_path: Path
         for call in (lambda: client.lwwregister("k").set("x"), AdminClient(client).status, lambda: next(watcher)):
             with pytest.raises(Revoked, match="the node 'b' was removed"):
                 call()
-        assert http_status(browser) == 403
+        assert http_status(browser) == http_status(browser, "/metrics") == http_status(browser, "/livez") == 403
         assert b"was revoked" in answer(cache, b"SET k x") and b"was revoked" in subscriber.recv(4096)
         assert b"was revoked" in answer(keep(redis_socket(redis.address, old)), b"SET k x")
         with pytest.raises(Revoked):
