@@ -37,6 +37,12 @@ def unchecked(settings: type[Table]) -> type[Table]:
     return msgspec.defstruct(settings.__name__, [], bases=(settings,), namespace={"__post_init__": lambda _: None})  # type: ignore[return-value]
 
 
+def suits_no_node(config: HubConfig) -> bool:
+    """Return whether every node that runs a system would lack some settings, as in a cluster that only fails over."""
+    lacking = {node for name in config.without_settings for node in config.systems[name].nodes}
+    return all(system.nodes and lacking.issuperset(system.nodes) for system in config.systems.values())
+
+
 def require_settings(config: HubConfig, node: str) -> None:
     """Raise ConfigError if a node may have to run a system whose settings it lacks."""
     for name, reason in config.without_settings.items():

@@ -16,6 +16,7 @@ from crdtsync.hub.config.added import extended
 from crdtsync.hub.config.checks import connector_with_state, keys_of, without_listener
 from crdtsync.hub.config.columns import TYPE_NAMES
 from crdtsync.hub.config.derived import definition_of
+from crdtsync.hub.config.elsewhere import suits_no_node
 from crdtsync.hub.config.ids import holds_rows, is_database
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.config.reach import elsewhere, reaches
@@ -64,6 +65,8 @@ def check(
     """
     try:
         config = load(path, environment)
+        if config.without_settings and suits_no_node(config):
+            raise ConfigError("\n".join(config.without_settings.values()))
         yield from _test_messages(config) if notify else ()
         yield from _findings(config, connect, find_followed)
     except ConfigError as error:

@@ -87,7 +87,16 @@ class Description(msgspec.Struct, dict=True):
     def readers(self, entity: str) -> list[FlowInfo]:
         """The flows whose edits are merged, in the order of their systems in the file."""
         found = [flow for flow in self.flows_about(entity) if flow.inbound and not (flow.movements or flow.dry_run)]
-        return sorted(found, key=lambda flow: list(self.systems).index(flow.system))
+        return sorted(found, key=lambda flow: self._places[flow.system])
+
+    @cached_property
+    def _places(self) -> dict[str, int]:
+        return {system: place for place, system in enumerate(self.systems)}
+
+    @cached_property
+    def reader_by_links(self) -> dict[str, FlowInfo]:
+        """Return the first of the `readers` for each prefix of links."""
+        return {flow.links: flow for entity in self._flows_by_entity for flow in reversed(self.readers(entity))}
 
     def writers(self, entity: str) -> list[FlowInfo]:
         return [flow for flow in self.flows_about(entity) if flow.outbound and not flow.dry_run]

@@ -59,7 +59,7 @@ def add_questions(store: State, row: Row, flow: FlowInfo, conflicts: list[Row]) 
 
 def verified_flow(hub: Description, flow: FlowInfo) -> FlowInfo:
     """Of the two flows of a two-way link, the one that reads.  Any other flow is verified under its own name."""
-    return next((each for each in hub.readers(flow.entity) if flow.two_way and each.links == flow.links), flow)
+    return hub.reader_by_links.get(flow.links, flow) if flow.two_way else flow
 
 
 def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | None:

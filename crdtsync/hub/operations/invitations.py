@@ -21,6 +21,11 @@ from crdtsync.hub.store.sites import SharedFile, Site
 from crdtsync.hub.store.state import State
 
 STEM_MAX = 35  # characters of a system's name before its number
+ABOUT_IDS = {
+    "ranges": 'Its database must be PostgreSQL, since the file has ids = "ranges".',
+    "interleaved": 'The file has ids = "interleaved", which SQLite cannot keep to. Before the site\'s application '
+    "starts, give a MySQL or MariaDB server the settings that `crdtsync hub status` shows once it has joined.",
+}
 
 
 def entry_for(store: State, name: str, where: str | None, source: str | None, members: set[str]) -> Site:
@@ -76,6 +81,9 @@ def notes_about(store: State, site: Site) -> list[str]:
     flows = [flow for flow in shared.document["flows"] if flow["system"] == site.source]
     if all(flow["direction"] != "both" for flow in flows):
         notes.append(f'{site.name} only gets a copy, since no flow of {site.source} has direction = "both".')
+    else:
+        kinds = {entity.ids for entity in describe(store).entities.values()}
+        notes += [text for kind, text in ABOUT_IDS.items() if kind in kinds]
     named = {name for flow in flows for name in as_list(flow["entity"])}
     excepted = {name for flow in flows for name in flow.get("except", ())}
     read = {flow.entity for flow in describe(store).flows if flow.system == site.source and flow.inbound}

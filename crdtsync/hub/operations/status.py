@@ -7,6 +7,7 @@ import math
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from operator import attrgetter
 from typing import Any, cast
 
 from crdtsync import errors
@@ -72,10 +73,19 @@ def _is_from_earlier_process(store: State, beat: Row) -> bool:
     return bool(beat["time"] < store.clock.time() - store.node.status(count_lag=False)["up_seconds"])
 
 
+def runners(beats: dict[str, Row]) -> defaultdict[str, str]:
+    """Return `runner_of` for all roles at once."""
+    running = (node for node, beat in beats.items() if beat["state"] == "running")
+    found = defaultdict[str, str](str)
+    for node in sorted(running, key=lambda node: -beats[node]["time"]):
+        for role in beats[node]["roles"]:
+            found.setdefault(role, node)
+    return found
+
+
 def runner_of(beats: dict[str, Row], role: str) -> str:
     """The node that runs a system, or that merges; empty if there is none."""
-    nodes = [node for node, beat in beats.items() if beat["state"] == "running" and role in beat["roles"]]
-    return max(nodes, key=lambda node: beats[node]["time"], default="")
+    return runners(beats)[role]
 
 
 def backfill_progress(store: State, flow: str, direction: str) -> Row | None:
@@ -162,14 +172,14 @@ def status(store: State) -> Row:
             asked[row["flow"]].append(row)
         doubts += [row] if row["kind"] == "identity" else []
         of_counters += [row] if row["kind"] in contention.KINDS else []
-    lags = outbound_lags(store, hub.flows)
+    lags, nodes, flows_of = outbound_lags(store, hub.flows), runners(beats), grouped(hub.flows, attrgetter("system"))
     systems, flows = [], []
     for name, system in hub.systems.items():
-        node, (inbox, oldest) = runner_of(beats, name), backlog(store, queues.inbox(name))
+        node, (inbox, oldest) = nodes[name], backlog(store, queues.inbox(name))
         systems.append(
             {"name": name, "type": system["type"], "node": node, "inbox": inbox, "dead_letters": by_system[name]}
         )
-        for flow in (flow for flow in hub.flows if flow.system == name):
+        for flow in flows_of.get(name, ()):
             beat = beats.get(node, {"workers": {}})
             if flow.inbound:
                 flows.append(_inbound(store, flow, beat, inbox, oldest) | {"dead_letters": letters[flow.name, "event"]})
@@ -249,9 +259,9 @@ def _add_inventory(store: State, hub: Description, found: Row) -> None:
 
 def _first_copy(store: State, hub: Description, beats: dict[str, Row]) -> list[Row]:
     """The stages that are under way, those that read first; see `runtime/progress.py`."""
-    stages = []
+    stages, nodes = [], runners(beats)
     for system, row in store.rows.items(state.PROGRESS):
-        is_moving = runner_of(beats, system) and store.clock.time() - row["time"] < PROGRESS_SECONDS + CLOCK_SLACK
+        is_moving = nodes[system] and store.clock.time() - row["time"] < PROGRESS_SECONDS + CLOCK_SLACK
         pace = {} if is_moving else {"per_second": 0.0, "seconds_left": None}
         stages += [{"system": system, **stage, **pace} for stage in row["stages"] if system in hub.systems]
     return sorted(stages, key=lambda stage: stage["direction"])
@@ -287,7 +297,8 @@ def _life_cycles(
     store: State, hub: Description, beats: dict[str, Row], asked: dict[str, list[Row]], doubts: list[Row]
 ) -> LifeCycles:
     """`doubts` are the open conflicts about who a system is, which concern all its flows."""
-    tasks = {role: beats.get(runner_of(beats, role), {}).get("workers", {}) for role in (*hub.systems, MERGE)}
+    nodes = runners(beats)
+    tasks = {role: beats.get(nodes[role], {}).get("workers", {}) for role in (*hub.systems, MERGE)}
     in_doubt = {row["sides"][0]["system"] for row in doubts}
     return LifeCycles(store, hub, tasks, {*asked, *(flow.name for flow in hub.flows if flow.system in in_doubt)})
 
@@ -309,31 +320,32 @@ def _add_health(
     workers = {name for beat in beats.values() for name in beat["workers"]}
     polled = {name: each.get("poll_interval", 0) for name, each in hub.systems.items() if f"poll/{name}" in workers}
     polled |= {flow.system: math.inf for flow in hub.flows if flow.inbound and flow.schedule}
+    sources, nodes = grouped((flow for flow in hub.flows if flow.inbound), attrgetter("entity")), runners(beats)
+    slowest_poll = {entity: max(polled.get(each.system, 0) for each in some) for entity, some in sources.items()}
     for row in flows:
         flow = specs[row["name"]]
-        sources = [each.system for each in hub.flows_about(flow.entity) if each.inbound]
-        polled_every = max((polled.get(system, 0) for system in sources), default=0)
+        polled_every = slowest_poll.get(flow.entity, 0)
         row["verification"] = health.verification_of(store, hub, flow)
         schedules.add_schedule(store, row, flow)
-        up_seconds = store.clock.time() - beats.get(runner_of(beats, flow.system), {}).get("started", 0)
+        up_seconds = store.clock.time() - beats.get(nodes[flow.system], {}).get("started", 0)
         row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every, up_seconds)
         row["degraded"] += [alerts.SCHEDULE.alert(text, flow.system, flow.name) for text in schedules.degradations(row)]
         health.add_questions(store, row, flow, asked.get(flow.name, []))
         life_cycles.add_to(row, flow)
         if flow.deliver == "changes":
-            missed = _missed_changes(store, hub, beats, flow, losses)
+            missed = _missed_changes(store, hub, nodes, flow, losses)
             row["degraded"] += [alerts.MISSED_CHANGES.alert(text, flow.system, flow.name) for text in missed]
 
 
 def _missed_changes(
-    store: State, hub: Description, beats: dict[str, Row], flow: FlowInfo, losses: list[Row]
+    store: State, hub: Description, nodes: defaultdict[str, str], flow: FlowInfo, losses: list[Row]
 ) -> Iterator[str]:
     """Why a flow that is to deliver every change does not."""
     yield from (f"{loss['reason']} See dead letter {loss['id']}." for loss in losses if loss["flow"] == flow.name)
     if health.has_fallen_behind(store, flow):
         yield "The change log has lost changes that the flow has not sent. See [hub.retention]."
     for source in hub.readers(flow.entity):
-        if runner_of(beats, source.system) not in ("", runner_of(beats, MERGE)):
+        if nodes[source.system] not in ("", nodes[MERGE]):
             yield (
                 f"{source.system} is not read by the node that merges, so changes in quick succession may arrive "
                 "as one. Give the systems the same `nodes`."
@@ -411,9 +423,10 @@ def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> Iter
     if not running:
         yield alerts.NOT_RUN.alert("No hub is running.")
         return
-    for name in (name for name in hub.systems if not runner_of(beats, name)):
+    nodes = runners(beats)
+    for name in (name for name in hub.systems if not nodes[name]):
         yield alerts.NOT_RUN.alert(f"No node runs the system {name}.", name)
-    if not runner_of(beats, MERGE):
+    if not nodes[MERGE]:
         yield alerts.NOT_RUN.alert("No node merges.")
     for row in (row for row in flows if row["state"] in FAILING):
         yield alerts.FAILING.alert(

@@ -170,3 +170,17 @@ def test_a_second_invitation_changes_the_condition_at_once(office):
     office.invite("leeds", "--where", "name = 'Jam'")
     has(till, NAMES, [("Jam", 5)])
     assert office.database.rows(NAMES) == [("Jam", 5), ("Tea", 100)]
+
+
+def test_an_office_with_ranges_says_which_database_it_takes(database, tmp_path):
+    erp, copy, till = databases = [database("postgres", name) for name in ("erp", "copy", "till")]
+    erp.run(STOCK[0].replace("INTEGER", "serial", 1), STOCK[1])
+    with Office(tmp_path, erp, ("--to", copy.url, "--two-way")) as office:
+        invited = office.start().command("invite", "leeds", "--address", office.address)
+        assert "must be PostgreSQL" in invited.err
+        office.run_site(invited.out, url=till.url)
+        for each in databases:
+            has(each, "SELECT name FROM stock WHERE id = 1", [("Tea",)])
+            each.run("INSERT INTO stock (name) VALUES ('Jam')")
+        for each in databases:
+            has(each, "SELECT id FROM stock ORDER BY id", [(1,), (2,), (1_000_000_001,), (1_400_000_001,)])

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 import crdtsync
+from crdtsync.access import guard_of
 from crdtsync.config import Config
 from crdtsync.daemon.sites import directory
 from crdtsync.errors import ConfigError, CrdtsyncError, Denied, InvitationRefused, Unreachable
@@ -20,6 +21,7 @@ from tests.cli.running import call
 from tests.hub.helpers import until
 from tests.hub.invitations.office import Office, succeed
 from tests.hub.whole_databases.databases import SQLite, has
+from tests.web.hub_world import token_for
 
 
 def is_refused(office, token, words, name="leeds", url=""):
@@ -188,3 +190,27 @@ def test_the_site_gets_the_advertised_address_and_the_clusters_settings(tmp_path
         office.start(advertise="office.example:443", cluster={"value_bytes_max": 2_000_000})
         assert Token.decode(office.command("invite", "leeds").out).address == "office.example:443"
         assert office.join(office.invite())[0].config.cluster == office.node.config.cluster
+
+
+def test_an_invitation_is_audited_without_its_token(office):
+    token_for(office.node, "dana", "admin")
+    token = office.invite()
+    entries = guard_of(office.node).audit.tail(action="hub.")
+    assert [(each["action"], each["target"]) for each in entries] == [("hub.invite", "leeds")]
+    assert token not in str(entries)
+
+
+@pytest.mark.long
+def test_a_site_follows_its_office_to_a_new_authority(office):
+    site, till = office.run_site(office.invite()), SQLite(office.folder / "leeds.db")
+    has(till, "SELECT quantity FROM stock", [(100,)])
+    office.stop()
+    till.run("UPDATE stock SET quantity = quantity - 3")
+    office.certs = office.folder / "new"
+    succeed("tls", "ca", office.certs)
+    succeed("tls", "node", "office", "--ca", office.certs, "--host", "127.0.0.1")
+    token = office.start().invite()
+    site.stop()
+    site.node.close()
+    office.run_site(token, url=None)
+    has(office.database, "SELECT quantity FROM stock", [(97,)])

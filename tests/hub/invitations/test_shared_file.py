@@ -1,5 +1,7 @@
 """A site follows the office's file, and takes no code, path, variable or address from it."""
 
+import cProfile
+
 import msgspec
 import pytest
 
@@ -11,6 +13,7 @@ from crdtsync.hub.config.sites.office import FLOWS_MAX, shared_part, with_sites
 from crdtsync.hub.connectors import BUILT_IN, connector_class
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.description import describe
+from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.reconfiguration import publish
 from crdtsync.hub.spec import Addition
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -144,14 +147,38 @@ def test_a_file_loads_without_the_variables_of_another_nodes_system(kind):
         crdtsync.hub.parse(text, environment={})
 
 
-def test_the_node_of_a_system_needs_its_variables(virtual_cluster, hub, tmp_path):
+def test_the_node_of_a_system_needs_its_variables(virtual_cluster, hub):
     text = '[systems.far]\ntype = "sqlite"\npath = "${FAR}"\nnodes = ["node1"]'
     near, far = virtual_cluster(2)
     assert hub(text, node=near, environment={}).roles == []
     with pytest.raises(ConfigError, match=r"hub\.toml:3: The environment variable FAR"):
         hub(text, node=far, environment={})
-    (tmp_path / "hub.toml").write_text(text)
-    assert [row["level"] for row in check(tmp_path / "hub.toml", environment={}) if row["system"]] == ["warning"]
+
+
+@pytest.mark.parametrize(("nodes", "level"), [(["c"], "warning"), (["a", "b"], "error")])
+def test_an_unset_variable_fails_the_check_if_every_node_needs_it(tmp_path, nodes, level):
+    text = '[systems.far]\ntype = "sqlite"\npath = "${FAR}"\nnodes = ["a", "b"]\n'
+    (tmp_path / "hub.toml").write_text(f'{text}[systems.near]\ntype = "files"\npath = "."\nnodes = {nodes}')
+    assert [row["level"] for row in check(tmp_path / "hub.toml", environment={}) if "FAR" in row["message"]] == [level]
+
+
+def test_a_file_with_regions_has_no_sites():
+    text = FILE.replace("[hub]", f'[hub]\npii_key = "{"A" * 43}="')
+    with pytest.raises(ConfigError, match="would hold the data of all regions"):
+        at_office(text.replace('resource = "notes"', 'resource = "notes"\nfields.body.pii = true\nregions.eu = true'))
+
+
+def test_the_work_for_the_status_grows_with_the_number_of_sites():
+    def calls_with(count):
+        joined = [msgspec.structs.replace(LEEDS, name=f"s{n}", system=f"s{n}") for n in range(count)]
+        with crdtsync.open(None) as node:
+            publish(Pipeline(node, with_sites(at_office().as_loaded, joined, ["hq"])))
+            status(State(node))
+            with cProfile.Profile() as profile:
+                status(State(node))
+        return sum(each.callcount for each in profile.getstats())
+
+    assert calls_with(100) < 5.2 * calls_with(20)
 
 
 def test_the_description_holds_the_flows_of_many_sites(monkeypatch):

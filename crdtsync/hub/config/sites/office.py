@@ -61,6 +61,9 @@ def obstacle(config: HubConfig) -> str:
     if divided := [name for name, entity in config.entities.items() if entity.is_partitioned]:
         place = config.where("entities", divided[0], "partitions")
         return f"{place}: A hub with partitions cannot have invited sites. Connect the branch with `hub init --to`."
+    if regional := [name for name, entity in config.entities.items() if entity.regions]:
+        place = config.where("entities", regional[0], "regions")
+        return f"{place}: A site's node would hold the data of all regions. Connect the branch with `hub init --to`."
     return ""
 
 
