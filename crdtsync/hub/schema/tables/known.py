@@ -26,6 +26,7 @@ class Known(Struct):
     awaited_keys: list[str] = []  # the foreign keys that it gets after the first copy, by their columns
     awaited_unique_keys: list[str] = []  # likewise
     lacks_keys: bool = False  # from its creation until it has first had all its keys and indexes
+    lost: list[str] = []  # the former `columns` that `lost_columns.py` has yet to see to
 
     @classmethod
     def load(cls, store: State, flow: Flow) -> Known:

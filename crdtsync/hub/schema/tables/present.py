@@ -87,7 +87,8 @@ class PresentTables:
             actions.backfill(self._store, flow.name, "out")
         elif set(known.columns) - set(columns):
             self._redeliveries.retry([flow])
-        msgspec.structs.replace(known, columns=columns, is_incomplete=False).save(self._store, flow)
+        lost = sorted({*known.lost, *known.columns} - set(columns))
+        msgspec.structs.replace(known, columns=columns, lost=lost, is_incomplete=False).save(self._store, flow)
 
     def is_unnoted(self, flow: Flow, table: TableDefinition | None) -> bool:
         return self._pipeline.routes[flow.name].two_way and is_unnoted(self._store, flow, table)

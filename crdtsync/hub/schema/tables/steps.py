@@ -20,6 +20,7 @@ from crdtsync.hub.schema.tables.exact import ExactCopies
 from crdtsync.hub.schema.tables.keys import Keys
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.look import Look
+from crdtsync.hub.schema.tables.lost_columns import LostColumns
 from crdtsync.hub.schema.tables.models import Models
 from crdtsync.hub.schema.tables.present import PresentTables
 from crdtsync.hub.schema.tables.questions import Cases
@@ -48,6 +49,7 @@ class LookSteps:
         self.rules, self.awaited_keys = Rules(store), AwaitedKeys(pipeline.config, store, flows)
         self.retained = RetainedTables(pipeline, worker, system)
         self._settling = Settling(self.holds, system, self.exact.before_rename)
+        self._lost_columns = LostColumns()
         self._conversions = Conversions(self.models.fitted)
 
     def in_order(self) -> list[Callable[[Look], None]]:
@@ -61,6 +63,7 @@ class LookSteps:
             self._settling.find_settled,
             preparation.prepare,
             late_successors.follow,
+            self._lost_columns.prepare,
             self._make_room,
             self._loosen_keys,
             await_parents,

@@ -1,0 +1,42 @@
+"""Prepares the return of a column that a two-way copy has dropped, while its model still has it.
+
+The hub adds such a column again.  Its links have to forget the former values first, or the empty column would read as
+an edit of every row.  They do so once the log has no more rows from before the drop.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from msgspec.structs import replace
+
+from crdtsync.hub.schema.tables.earlier_changes import has_read_until
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.look import Look
+
+log = logging.getLogger("crdtsync.hub")
+
+
+class LostColumns:
+    def __init__(self) -> None:
+        self._noticed_at: dict[tuple[str, ...], float] = {}  # by a flow with its lost fields
+
+    def prepare(self, look: Look) -> None:
+        """Take the tables with such columns out of the look.  Call it before any column is added."""
+        earlier, self._noticed_at = self._noticed_at, {}
+        for each in look.present():
+            flow, known = each.flow, Known.load(look.store, each.flow)
+            if not (known.lost and known.is_ours and look.config.two_way(flow)) or flow.is_keyless:
+                continue
+            if fields := [field for field in known.lost if flow.column_for(field) in each.names().values()]:
+                look.likenesses.remove(each)
+                look.unsettled.add(flow.entity)
+                look.is_unfinished = True
+                key = flow.name, *fields
+                since = self._noticed_at[key] = earlier.get(key, look.store.clock.time())
+                if not has_read_until(look.copies.worker.context, flow.system, since):
+                    continue
+            for field in fields:
+                look.copies.note_altered(flow, field)
+                log.info("%s: fills the column %s of %s again", flow.system, flow.column_for(field), flow.resource)
+            replace(known, lost=[]).save(look.store, flow)
