@@ -18,6 +18,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import one_look
+from crdtsync.hub.records.members import Members
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store import state
@@ -135,6 +136,7 @@ class CopyMeter:
             if flow.name in written or not has_had_first_copy(self._store, flow)
         }
         self._uncounted = {name: written.get(name, 0) - self._delivered(name) for name in self._sources}
+        self._subset_sizes: dict[str, int] = {}  # by flow
         self._stages = {way: Stage(system, way, self._store.clock.monotonic()) for way in WORDS}
         self.is_needed = bool(self._read or self._sources or self._stored)
 
@@ -205,9 +207,18 @@ class CopyMeter:
     def _written(self, flow: Flow, sources: list[Flow], estimates: Mapping[str, int | None]) -> Rows:
         """Changes are delivered during the copy too, and rows that the system has already are not."""
         read = Rows.together(self._scanned(source, estimates) for source in sources)
+        if (size := self._size_of_subset(flow)) is not None:
+            read = Rows(size, size, True)
         if has_had_first_copy(self._store, flow):
             return Rows(read.done, read.done, True)
         return Rows(min(self._uncounted[flow.name] + self._delivered(flow.name), read.done), read.total, False)
+
+    def _size_of_subset(self, flow: Flow) -> int | None:
+        """Return None for a table that goes whole, and until its members are known."""
+        members = None if flow.name in self._subset_sizes else Members.of(self._store, flow)
+        if members and (rule := members.rule(flow.entity)) and rule.is_divided:
+            self._subset_sizes[flow.name] = sum(1 for _ in members.keys(flow.entity))
+        return self._subset_sizes.get(flow.name)
 
     def _delivered(self, flow: str) -> int:
         """Since this hub started."""

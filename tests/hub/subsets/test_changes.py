@@ -128,3 +128,28 @@ def test_a_changed_condition_adds_rows_at_once_and_asks_before_it_removes_many(c
     for each in office, leeds:
         holds(each, ANN, BOB, *many)
         has(each, "SELECT points FROM customer WHERE name = 'ann'", [(101,)])
+
+
+@long
+def test_the_first_copy_counts_only_the_rows_of_the_subset(chain, caplog):
+    caplog.set_level("INFO", "crdtsync.hub")
+    chain.open()
+    until(lambda: "all 8 rows written to leeds" in caplog.text)
+
+
+@long
+def test_a_database_with_all_rows_can_be_given_a_subset(chain):
+    office, leeds, _ = chain.prepare()
+    chain.replace('subset = "branch_id = 1"', '# subset = "branch_id = 1"')
+    chain.start()
+    holds(leeds, ANN, BOB)
+    chain.await_rest()
+    chain.stop()
+    leeds.run(edit("bob", "points = points + 1"))
+    chain.replace("# subset", "subset")
+    states = chain.states_of(leeds)
+    chain.start()
+    holds(leeds, ANN)
+    assert chain.is_in_step() and list(map(len, states)) == [8, 4]
+    holds(office, ANN, BOB)
+    has(office, "SELECT points FROM customer WHERE name = 'bob'", [(101,)])

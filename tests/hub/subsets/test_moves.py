@@ -163,3 +163,17 @@ def test_a_new_row_does_not_overwrite_one_with_its_key_that_the_branch_cannot_se
     assert databases[second].run("SELECT code FROM card") == [(8,)]
     databases[second].run("UPDATE card SET name = 'd'")
     has(office, "SELECT * FROM card ORDER BY name", [("c", 7, 3), ("d", 8, second)])
+
+
+@long
+def test_a_removed_row_that_somebody_puts_back_does_not_double_its_counter(chain):
+    office, leeds, _ = chain.prepare(["sqlite"] * 3, CARDS[0], "INSERT INTO card VALUES ('c', 7, 1)")
+    chain.replace("[entities.card]\n", '[entities.card]\nfields.code = { merge = "sum", start = "shared" }\n')
+    chain.replace('key_clash = "conflict"\n', "")
+    chain.start()
+    has(leeds, "SELECT code FROM card", [(7,)])
+    chain.await_rest()
+    office.run("UPDATE card SET branch_id = 3")
+    has(leeds, "SELECT code FROM card", [])
+    leeds.run("INSERT INTO card VALUES ('c', 7, 1)", "UPDATE card SET code = code + 1")
+    has(office, "SELECT * FROM card", [("c", 8, 1)])

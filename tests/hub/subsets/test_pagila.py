@@ -59,7 +59,6 @@ def test_a_store_has_its_rows_before_and_after_customers_move(chain, postgres_se
     await_rows(office, PAID, [("Tom", 2)])
     office.run("UPDATE customer SET store_id = 2 WHERE customer_id <= 100")
     after = await_selected(office, branch)
-    print(before, after)
     assert after["rental"] < before["rental"] < rentals
     assert chain.is_in_step() and "dead letter" not in caplog.text
     assert office.run("SELECT count(*) FROM rental") == [(rentals + 1,)]

@@ -19,6 +19,10 @@ from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 
 
+def _is_elsewhere(record: Record, link: Link) -> bool:
+    return link.is_removed and not link.known.get(EXISTS) and record.merged.exists
+
+
 class Removals:
     """Serves a flow that reads a table which the hub writes under a subset."""
 
@@ -28,7 +32,11 @@ class Removals:
     def take(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
         """Give the link a snapshot that is part of a removal, and so has no edit.  Returns whether it is one."""
         route, link = self._route, work.link(record, self._route.link_prefix)
-        if arrival.version < link.version or (snapshot[EXISTS] and not (arrival.event.own and link.is_removed)):
+        if arrival.version < link.version:
+            return False
+        if snapshot[EXISTS] and not (arrival.event.own and link.is_removed):
+            if _is_elsewhere(record, link):  # somebody has put the row back, whose counters have been counted
+                link.known |= {name: each for name, each in snapshot.items() if route.rules.policies.get(name) == "sum"}
             return False
         members = Members(work.state, self._flow.system)
         if not snapshot[EXISTS]:
@@ -52,8 +60,7 @@ class Removals:
 
     def check_key(self, work: Work, record: Record, link: Link) -> None:
         """Raise Invalid if the application has used a key again, whose row it had entered and cannot see any more."""
-        is_gone = link.is_removed and not link.known.get(EXISTS) and record.merged.exists
-        if is_gone and EXISTS in link.edits and keys_can_clash(work.state, self._route):
+        if _is_elsewhere(record, link) and EXISTS in link.edits and keys_can_clash(work.state, self._route):
             raise Invalid(
                 f"{record.name} has left the subset of {self._flow.system}, which now has a new row with its key. "
                 "Delete that row and enter it under another key. If it is the same one, replay this event."
