@@ -28,7 +28,7 @@ from crdtsync.hub.connectors.leases.settings import coordinator_for
 from crdtsync.hub.connectors.messengers import Message, Messenger
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.kit.catalogue import one_look
+from crdtsync.hub.kit.catalogue import TableDefinition, one_look
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.rules import uncopied
@@ -133,7 +133,8 @@ def _ranges(config: HubConfig) -> Iterator[Row]:
 
 def _subsets(config: HubConfig) -> Iterator[Row]:
     """A system that cannot be read has had its finding."""
-    conditions, tables = {name: each.subset for name, each in config.systems.items() if each.subset}, {}
+    conditions = {name: each.subset for name, each in config.systems.items() if each.subset}
+    tables: dict[str, TableDefinition] = {}
     for system, flows in grouped(origins(config).values(), lambda flow: flow.system).items() if conditions else ():
         if not reaches(config, system, None):
             return
