@@ -309,6 +309,12 @@ class Trial:
             yield from (f"{site.name}, which has left: {each}" for each in wrong)
 
     def _wrong_schemas(self):
+        try:
+            yield from self._differences_of_schemas()
+        except ERRORS as error:  # the hub has dropped a table since it was listed
+            yield f"the schemas cannot be compared: {str(error).splitlines()[0]}"
+
+    def _differences_of_schemas(self):
         for site in self.sites:
             if site in self._has_right_schema:
                 continue
