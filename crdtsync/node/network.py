@@ -367,7 +367,9 @@ class Network:
         except WaitTimeout as error:
             if not self._snapshot:
                 raise self._local.refused(error) from None
-            log.warning("%s: the engine is busy; reporting its previous status", self._store.node)
+            # Short waits are usual while a program holds replication.
+            level = logging.WARNING if timeout >= self._config.heartbeat_interval else logging.DEBUG
+            log.log(level, "%s: the engine is busy; reporting its previous status", self._store.node)
         age = self._clock.monotonic() - self._snapshot_at
         return {
             "engine": dict(self._snapshot), "engine_age": age, "queues": self._loop.queues(),
