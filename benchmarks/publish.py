@@ -11,6 +11,7 @@ import re
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from crdtsync.devtools.bench.overview import overview
 from crdtsync.devtools.bench.report import BEGIN, END, block, latest
@@ -21,33 +22,54 @@ from crdtsync.errors import ConfigError
 
 ROOT = Path(__file__).parent.parent
 RESULTS, PAGE, PLOT, README = "benchmarks/results", "docs/benchmarks.md", "docs/images/targets.svg", "README.md"
-HEADLINES = {  # the rows of the README's table. By a target's system and peer: the work, and what the peer is called
-    ("hub-shop-one-way", "pg-dump"): ("first copy, one way", "`pg_dump` into `psql`"),
-    ("hub-shop-two-way", "pg-dump"): ("first copy, two-way", "`pg_dump` into `psql`"),
-    ("hub-shop-from-mariadb", "pgloader"): ("first copy from MariaDB", "pgloader"),
-    ("hub-shop-one-way", "postgres-subscription"): ("changes, one way", "PostgreSQL's logical replication"),
-    ("hub-shop-two-way", "bucardo"): ("changes, two-way", "Bucardo"),
-    ("hub-postgres-redis", "debezium"): ("changes into Redis", "Debezium, which only reads them,"),
-}
 AS_FAST = 1.25  # a smaller factor is within the spread of the samples
+
+
+class Headline(NamedTuple):
+    """A row of the README's table.  It gives the range of the targets that have one of its ids and systems."""
+
+    work: str
+    peer: str
+    ids: tuple[str, ...]
+    systems: tuple[str, ...]
+
+
+DUMP, REPLICATION = "`pg_dump` into `psql`", "PostgreSQL's logical replication"
+HEADLINES = (
+    Headline("first copy, one way or two-way", DUMP, ("H12",), ("hub-shop-one-way", "hub-shop-two-way")),
+    Headline("first copy from MariaDB", "pgloader", ("H15",), ("hub-shop-from-mariadb",)),
+    Headline("changes, one way", REPLICATION, ("H5", "H13"), ("hub-one-way", "hub-shop-one-way")),
+    Headline("changes, two-way", "Bucardo", ("H15",), ("hub-shop-two-way",)),
+    Headline("changes into Redis", "Debezium, which only reads them,", ("H1",), ("hub-postgres-redis",)),
+    Headline("the store: reads and updates (YCSB A to C)", "SQLite", ("E2",), ("crdtsync-records",)),
+    Headline("the store: increments", "Loro", ("E4",), ("crdtsync-counters",)),
+    Headline("the store: rows into a new node", "a Redis replica", ("S8", "S12"), ("crdtsync-joined",)),
+    Headline("the store: Redis commands", "Redis", ("R1", "R2", "R3"), ("crdtsync-redis",)),
+)
 
 
 def headlines(runs: Sequence[Run]) -> str:
     """Render the README's figures between their markers."""
-    rates = [row for row in complete(runs) if row.judged and row.target.figure == "rate"]
-    by_systems = {(row.target.system, row.target.peer): row for row in rates}
-    lines = ["| work | rows a second | compared with a peer |", "|---|---|---|"]
-    for systems, (work, peer) in HEADLINES.items():
-        if (row := by_systems.get(systems)) and row.figure and row.ratio:
-            lines.append(f"| {work} | {_rounded(row.figure)} | {peer} is {comparison(row.ratio)} |")
+    judged = [row for row in complete(runs) if row.judged]
+    lines = ["| work | rows or operations a second | compared with a peer |", "|---|---|---|"]
+    for headline in HEADLINES:
+        rows = (row for row in judged if row.target.id in headline.ids and row.target.system in headline.systems)
+        if results := [(row.figure, row.ratio) for row in rows if row.figure and row.ratio]:
+            figures, ratios = zip(*results, strict=True)
+            lines.append(f"| {headline.work} | {_range(figures)} | {headline.peer} is {comparison(*ratios)} |")
     return "\n\n".join([BEGIN, "\n".join(lines), END])
 
 
-def comparison(ratio: float) -> str:
-    """Say how fast a peer is. `ratio` is crdtsync's rate over the peer's."""
-    if ratio * AS_FAST <= 1:
-        return f"**{_rounded(1 / ratio)} times as fast**"
-    return "about as fast" if ratio < AS_FAST else f"slower: crdtsync is {_rounded(ratio)} times as fast"
+def comparison(*ratios: float) -> str:
+    """Say how fast a peer is. Each of the `ratios` is crdtsync's rate over the peer's."""
+    if min(ratios) * AS_FAST <= 1:
+        return f"**{_range([1 / ratio for ratio in ratios])} times as fast**"
+    return "about as fast" if max(ratios) < AS_FAST else f"slower: crdtsync is {_range(ratios)} times as fast"
+
+
+def _range(values: Sequence[float]) -> str:
+    low, high = _rounded(min(values)), _rounded(max(values))
+    return low if low == high else f"{low} to {high}"
 
 
 def _rounded(value: float) -> str:

@@ -69,8 +69,9 @@ def test_the_readme_says_which_side_is_faster() -> None:
     said = [publish.comparison(ratio) for ratio in (0.0951, 0.352, 1.1, 2.26)]
     assert said[:3] == ["**11 times as fast**", "**2.8 times as fast**", "about as fast"]
     assert said[3] == "slower: crdtsync is 2.3 times as fast"
+    assert publish.comparison(0.25, 0.5) == "**2 to 4 times as fast**"
     table = (ROOT / "README.md").read_text().partition(publish.BEGIN)[2]
-    assert all(f"| {work} |" in table for work, _ in publish.HEADLINES.values())
+    assert all(f"| {headline.work} |" in table for headline in publish.HEADLINES)
 
 
 def test_exactly_the_missed_targets_have_a_bottleneck() -> None:

@@ -79,7 +79,7 @@ def run_workloads(
     """Run workloads and write a JSON result file for each.
 
     WORKLOAD is a workload name, a group such as everyday, or a TOML file. Without one, the suite runs: every
-    target beside its peer, in about 25 minutes. Each sample runs in its own process, and the systems take turns.
+    target beside its peer, in an hour or so. Each sample runs in its own process, and the systems take turns.
 
     Exit status 5 if a correctness check fails after a sample, and 1 if a system produces no result (the other systems
     still run). Results measured before ^C are kept.
