@@ -109,7 +109,7 @@ def test_a_table_without_a_key_loses_a_column_that_has_a_default(database, conne
     connect(source, target, options=["--two-way"], follows_drops=False)
     has(target, "SELECT tag FROM link", [(1,)])
     source.run("ALTER TABLE link DROP COLUMN rank", "INSERT INTO link VALUES (2)")
-    until(lambda: target.rows("SELECT * FROM link WHERE tag = 2") == [(2,)], 90)  # the table is copied again
+    has(target, "SELECT * FROM link WHERE tag = 2", [(2, None)])
     for db in (target, source):
         has(db, "SELECT tag FROM link ORDER BY tag", [(1,), (2,)])
 

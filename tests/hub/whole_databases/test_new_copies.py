@@ -445,9 +445,15 @@ def test_rows_without_a_key_do_not_double_when_a_column_is_converted_in_place(si
 
 
 @long
-def test_without_follow_drops_a_table_without_a_key_is_copied_again_too(site):
+@pytest.mark.parametrize("kinds", [SQLITE, POSTGRES, MARIADB], ids=["sqlite", "postgres", "mariadb"])
+def test_without_follow_drops_a_two_way_table_without_a_key_follows_in_place_and_does_not_double(site, kinds):
     site.follows_drops = False
-    source, target = start_with(site, SQLITE, WORDS, TWO_WORDS)
-    source.run("ALTER TABLE item DROP mark")
-    ends_with(site, "SELECT * FROM item ORDER BY 1", [("kettle",), ("teapot",)])
-    assert target.run(f"SELECT word FROM {saved_tables(target)[0]} WHERE mark = 1") == [("kettle",)]
+    source, target = start_with(site, kinds, WORDS, TWO_WORDS)
+    source.run("ALTER TABLE item DROP mark", "INSERT INTO item VALUES ('kettle')")
+    words = ["kettle", "kettle", "teapot"]
+    has(target, "SELECT mark, word FROM item ORDER BY word", [(None, word) for word in words])
+    answer(site, "source")
+    ends_with(site, "SELECT * FROM item ORDER BY 1", [(word,) for word in words])
+    source.run("ALTER TABLE item ADD size int NOT NULL DEFAULT 5")
+    ends_with(site, "SELECT * FROM item ORDER BY 1", [(word, 5) for word in words])
+    assert "item" in site.entities

@@ -46,7 +46,10 @@ def needs_new_copy(
     if table.primary_key and any(each.kind is Kind.KEY_CHANGED for each in changes):
         cannot_add_key = config.systems[flow.system].type == "sqlite"
         return cannot_add_key or set(table.primary_key) != set(sql.key_columns(flow))
-    return flow.is_keyless and any(_changes_rows(each, table) for each in changes)
+    kinds = {each.kind for each in changes if flow.is_keyless and _changes_rows(each, table)}
+    if all(each.follow_drops for each in config.flows_about(flow.entity) if each.table_like):
+        return bool(kinds)
+    return not kinds <= {Kind.COLUMN_ADDED, Kind.COLUMN_DROPPED}  # a person decides what such a copy loses
 
 
 def may_get_hold(config: HubConfig, store: State, flow: Flow, table: TableDefinition) -> bool:
