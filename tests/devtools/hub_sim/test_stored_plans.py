@@ -125,3 +125,8 @@ def test_the_advice_of_the_dead_letters_settles_opposite_merges_of_two_parents()
 @pytest.mark.long
 def test_a_question_about_an_address_lapses_although_another_node_has_asked_it():
     assert_passes(load("standby-meets-a-wrong-address"))
+
+
+@pytest.mark.long
+def test_a_move_to_an_earlier_parent_counts_although_its_page_has_a_truncation():
+    assert_passes(load("move-precedes-a-truncation"))

@@ -95,7 +95,11 @@ class Restores:
             return None
         if self._earlier is None:
             self._earlier = set(deque(self._earlier_values(work), EARLIER_VALUES_MAX))
-        return {name: value for name, value in snapshot.items() if not self._is_reverted(record, link, name, value)}
+        reverted = {name for name, value in snapshot.items() if self._is_reverted(record, link, name, value)}
+        if not (gap.is_replaced or gap.hides_edits):
+            # The log has every row since a truncation.  One that no insert has changed was updated before it.
+            reverted &= link.versions.keys() | link.pending.keys()
+        return {name: value for name, value in snapshot.items() if name not in reverted}
 
     def _unchanged_part(self, work: Work, record: Record, row: Snapshot, gap: OpenGap) -> Snapshot | None:
         """Return what may be taken of a row that is loaded.  That is all of it if the table has never had its key."""
