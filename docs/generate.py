@@ -34,12 +34,43 @@ CONNECTION = {"node", "timeout", "insecure", "tls_ca", "tls_cert", "tls_key", "t
 SHARED = CONNECTION | {"output"}
 SIGN_RANGE = re.compile(r" \[x>=?[01]\]$")  # click's note that a number is not negative
 DEFAULT = re.compile(r" \[(default: [^]]*)\]$")
+EXIT_SENTENCE = re.compile(r"(?:Exit status|The exit code) .*?\.(?= |$)")
+
+# These pages explain the commands, so the reference links to them instead of repeating the long help.
+EXPLAINED = {
+    "../guide/access-control.md": ["access", "access enable"],
+    "../guide/access-control.md#the-audit-log": ["audit", "audit verify"],
+    "../guide/backup.md": ["backup", "backup merge", "backup restore"],
+    "../guide/cluster.md": ["start", "evict", "leave", "rescue"],
+    "../guide/demo.md": ["demo", "demo shop"],
+    "../guide/deployment.md#reclaim-disk-space": ["compact"],
+    "../guide/end-users.md": ["access role allow", "access user block"],
+    "../guide/hub-changing.md": ["hub reload", "hub remove"],
+    "../guide/hub-databases.md": ["hub init"],
+    "../guide/hub-history.md": ["hub history", "hub undo"],
+    "../guide/hub-operations.md": ["hub", "hub why", "hub conflicts resolve", "hub forget"],
+    "../guide/hub-safety.md#plan-a-start": ["hub plan"],
+    "../guide/import-export.md": ["import", "export"],
+    "../guide/placement.md": ["buckets", "buckets drop"],
+    "../guide/queries.md": ["sql"],
+    "../guide/security.md": ["tls", "tls ca", "tls client", "tls edge", "tls node"],
+    "../guide/troubleshooting.md#run-the-doctor": ["doctor"],
+    "../benchmarks.md#running-them": ["bench", "bench compare", "bench run"],
+    "../design/testing.md": ["simulate"],
+    "hub/operations.md": ["hub status", "hub view"],
+    "hub/sites.md#invitations": ["hub invite"],
+    "hub/verification.md#reconcile": ["hub reconcile"],
+    "python-api.md#handles": ["delete", "discard"],
+    "settings.md": ["config"],
+    "types.md": ["count", "post", "expire"],
+}
+PAGE_OF_COMMAND = {f"crdtsync {name}": page for page, names in EXPLAINED.items() for name in names}
 
 CLI_INTRO = f"""\
 # Command line
 
-`crdtsync --help` lists the daily commands, and `crdtsync --help-all` all of them. `crdtsync COMMAND --help` prints the
-text of this page. [Settings](settings.md) and [exit codes](errors.md#exit-codes) have their own pages.
+`crdtsync --help` lists the daily commands, and `crdtsync --help-all` all of them. `crdtsync COMMAND --help` explains
+one in full. [Settings](settings.md) and [exit codes](errors.md#exit-codes) have their own pages.
 
 **Choosing a node.** Data commands (`get`, `set`, `watch` ...) connect to {SERVE} unless `--node` names another
 node. Admin commands (`status`, `join`, `stop`, `backup create` ...) need one node's directory or its `--admin` address,
@@ -206,8 +237,7 @@ def command_section(context: click.Context, common: list[Row], anchor: str) -> I
     if isinstance(command, click.Group):
         arguments = "COMMAND"
     yield f"### `{' '.join([context.command_path, arguments]).strip()}`\n"
-    if command.help is not None:
-        yield from (f"{paragraph}\n" for paragraph in paragraphs(command.help))
+    yield from (f"{paragraph}\n" for paragraph in description(context))
     rows = own_rows(context)
     if described := [row for row in rows if without_default(row) not in common]:
         yield from table(("option", "meaning"), described)
@@ -216,6 +246,16 @@ def command_section(context: click.Context, common: list[Row], anchor: str) -> I
         others.append("a flag for every [setting](settings.md)")
     if others:
         yield f"It takes {listing(others)}.\n"
+
+
+def description(context: click.Context) -> list[str]:
+    """Return a command's help, or its summary, its exit codes and a link if another page explains it."""
+    parts = list(paragraphs(context.command.help or ""))
+    page = PAGE_OF_COMMAND.get(context.command_path)
+    if page is None:
+        return parts
+    exit_codes = EXIT_SENTENCE.findall(" ".join(parts[1:]))
+    return [" ".join([parts[0], *exit_codes, f"See [the details]({page})."])]
 
 
 def mention(row: Row, anchor: str) -> str:
@@ -347,7 +387,7 @@ WAITS_INTRO = """\
 
 | field | meaning |
 |---|---|
-| `condition` | a name from the next table |
+| `condition` | a name from the tables below |
 | `subject` | the system, flow or entity that the wait is about |
 | `reason` | the condition's sentence, with the subject |
 | `since`, `age` | when the wait began, and its length in seconds. A restart of the hub begins it again |
@@ -364,14 +404,17 @@ def life_cycle_page() -> Iterator[str]:
     yield PHASES_INTRO
     yield from table(("phase", "applies while"), ((f"`{phase}`", meaning) for phase, meaning in MEANINGS.items()))
     yield WAITS_INTRO
-    yield from table(("condition", "reason", "awaits", "limit"), map(condition_row, CONDITIONS.values()))
+    for awaited in Awaited:
+        yield f"### Waiting for {awaited.value}\n"
+        conditions = (each for each in CONDITIONS.values() if each.awaits is awaited)
+        yield from table(("condition", "reason", "limit"), map(condition_row, conditions))
 
 
 def condition_row(condition: Condition) -> tuple[str, ...]:
     limit = "none" if condition.limit is None else f"{condition.limit / 60:g} min"
     if condition.limit is not None and condition.awaits in (Awaited.COPY, Awaited.FLOW):
         limit += " without progress"
-    return f"`{condition.name}`", condition.about("*subject*").sentence, condition.awaits.value, limit
+    return f"`{condition.name}`", condition.about("*subject*").sentence, limit
 
 
 PAGES = {
