@@ -40,7 +40,7 @@ EXIT_SENTENCE = re.compile(r"(?:Exit status|The exit code) .*?\.(?= |$)")
 EXPLAINED = {
     "../guide/access-control.md": ["access", "access enable"],
     "../guide/access-control.md#the-audit-log": ["audit", "audit verify"],
-    "../guide/backup.md": ["backup", "backup merge", "backup restore"],
+    "../guide/backup.md": ["backup", "backup create", "backup merge", "backup restore"],
     "../guide/cluster.md": ["start", "evict", "leave", "rescue"],
     "../guide/demo.md": ["demo", "demo shop"],
     "../guide/deployment.md#reclaim-disk-space": ["compact"],
@@ -57,11 +57,12 @@ EXPLAINED = {
     "../guide/troubleshooting.md#run-the-doctor": ["doctor"],
     "../benchmarks.md#running-them": ["bench", "bench compare", "bench run"],
     "../design/testing.md": ["simulate"],
+    "feed.md#lag": ["consumers list"],
     "hub/operations.md": ["hub status", "hub view"],
     "hub/sites.md#invitations": ["hub invite"],
     "hub/verification.md#reconcile": ["hub reconcile"],
-    "python-api.md#handles": ["delete", "discard"],
-    "settings.md": ["config"],
+    "python-api.md#handles": ["add", "delete", "disable", "discard", "enable"],
+    "settings.md": ["config", "config show"],
     "types.md": ["count", "post", "expire"],
 }
 PAGE_OF_COMMAND = {f"crdtsync {name}": page for page, names in EXPLAINED.items() for name in names}
