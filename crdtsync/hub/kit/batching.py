@@ -7,6 +7,7 @@ from itertools import islice
 from typing import TypeVar
 
 T = TypeVar("T")
+Name = TypeVar("Name")
 
 
 def chunks(items: Iterable[T], size: int = 200) -> Iterator[list[T]]:
@@ -15,8 +16,8 @@ def chunks(items: Iterable[T], size: int = 200) -> Iterator[list[T]]:
         yield some
 
 
-def grouped(items: Iterable[T], name_of: Callable[[T], str]) -> dict[str, list[T]]:
-    groups: dict[str, list[T]] = {}
+def grouped(items: Iterable[T], name_of: Callable[[T], Name]) -> dict[Name, list[T]]:
+    groups: dict[Name, list[T]] = {}
     for item in items:
         groups.setdefault(name_of(item), []).append(item)
     return groups

@@ -93,9 +93,12 @@ class HeartbeatWriter:
         """Return what the other nodes must learn at once.  Times count as far as somebody has asked for them."""
         asked = (self._store.rows.get(NEWS_WANTED + role, 0) for role in beat["roles"] if role and beat["rests"])
         wanted = max(asked, default=0)
-        workers = {
-            name: _without_figures(each)
-            | {"succeeded": bool(each["succeeded"]), "read_until": min(each.get("read_until", 0), wanted)}
+        workers: dict[str, dict[str, Any]] = {
+            name: {
+                **_without_figures(each),
+                "succeeded": bool(each["succeeded"]),
+                "read_until": min(each.get("read_until", 0), wanted),
+            }
             for name, each in beat["workers"].items()
         }
         return codec.pack(_without_figures(beat) | {"time": min(beat["time"], wanted), "workers": workers})

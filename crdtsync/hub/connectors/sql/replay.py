@@ -55,7 +55,7 @@ class Replay:
         """Give the new table an index for the old one's rows, or each edit would read all of it."""
         beginnings = (set(index.columns[: len(self._terms)]) for index in self._new.indexes)
         if self._terms and not (self._has_key and set(self._terms) in beginnings):
-            self._switch.create_index(self._tables.index, self._tables.new, list(self._terms.values()))
+            self._switch.create_index(self._tables.index_name, self._tables.new, list(self._terms.values()))
 
     def start(self) -> bool:
         """Begin the journal, and return whether triggers keep it.  `Switch.drop_triggers` ends that."""

@@ -31,7 +31,7 @@ class Replayed(NamedTuple):
 
     baseline: str
     journal: str
-    index: str
+    index_name: str
     old: str
     new: str
     key: Sequence[str]  # of the old table; empty if it has none

@@ -117,6 +117,7 @@ class Graph:
             return []
         node = node or Node(False, False, False, [], [])
         id = id or run("INSERT INTO node (entity, key) VALUES (?, ?)", (entity, key)).lastrowid
+        assert id is not None
         parents = run("SELECT end FROM needed WHERE start = ?", (id,)).fetchall() if was_member else []
         run("UPDATE node SET digest = ?, matches = ?, is_local = ?, is_whole = ? WHERE id = ?", (digest, *node[:3], id))
         run("INSERT OR IGNORE INTO doubt VALUES (?)", (id,))

@@ -122,7 +122,7 @@ class Repairs:
     def _latest_values(self, row: Mismatch, link: Link) -> Snapshot:
         """Return the stored form of a row's values, without those that have been logged or written since its read."""
         assert row.event is not None
-        version = link.version if row.event.version is None else row.event.version
+        version: Version = link.version if row.event.version is None else row.event.version
         values = self._side.route.mapper.fields.comparable(row.key, self._side.values(row.event) or {}, link.known)
         return {
             name: value
