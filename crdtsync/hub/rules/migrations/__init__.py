@@ -15,6 +15,7 @@ database: `schema/tables/` repeats the changes in the copies.
 | `refills`       | whether the missing rows of a table without a key have only changed          |
 | `values`        | what becomes of a value when its column gets another type                    |
 | `questions`     | asks a person whether a table or a column was renamed                        |
+| `losses`        | what else such a question covers                                             |
 | `holds`         | the tables that wait, and the copies that have yet to follow                 |
 | `lost_keys`     | the foreign keys that one database has given up, and another still has       |
 | `tracker`       | stores what a look has found, and screens the rows that are read             |

@@ -185,6 +185,15 @@ def changes_between(
         yield Change(Kind.LOOSENED)
 
 
+def possible_changes(
+    before: TableModel, now: TableModel, columns: Mapping[str, str], doubts: Collection[Doubt]
+) -> Iterator[Change]:
+    """Yield the changes of a table if its doubts are renames, and the drops if they are not."""
+    yield from changes_between(before, now, {**columns, **{each.column: each.name for each in doubts}}, {})
+    for each in doubts:
+        yield Change(Kind.COLUMN_DROPPED, each.column) if each.column else Change(Kind.TABLE_DROPPED, each.table)
+
+
 def _effect(key: ForeignKey, columns: tuple[str, ...], parent: str) -> tuple[object, ...]:
     return columns, parent, key.on_delete, key.on_update, key.deferrable
 

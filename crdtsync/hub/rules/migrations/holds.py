@@ -36,13 +36,29 @@ class Hold(Struct, frozen=True):
 
 
 class Question(Struct, frozen=True):
-    """A `Doubt`, with the id of its conflict."""
+    """A `Doubt`, with the id of its conflict.  That is empty until the migration has ended."""
 
     table: str
     column: str
     name: str
     id: str
     is_proposed: bool = True  # False if its conflict proposes the name for another table or column
+
+
+class Loss(Struct, frozen=True):
+    """It is a drop or a conversion about which a copy would ask.  The first fields are those of its `Case`."""
+
+    topic: str
+    entity: str
+    field: str
+    table: str
+    column: str
+    conflict: str = ""  # the question about renames that covers it
+    is_followed: bool | None = None  # the answer to that
+
+    @property
+    def subject(self) -> tuple[str, str, str]:
+        return self.topic, self.entity, self.field
 
 
 class LostKey(Struct, frozen=True):
@@ -63,6 +79,9 @@ class Holds(Struct):
     converted: dict[str, int] = {}  # the last revisions that have changed a type without widening it
     followed: dict[str, int] = {}  # the revisions of their models that this system's copies have followed
     questions: list[Question] = []  # also those that are answered, until their tables have no open one
+    losses: list[Loss] = []  # those of the latest migration, and those that a question covers
+    began_at: float = 0  # when the hub noticed the first change of the latest migration
+    changed_at: float = 0  # and the last one
     lost_keys: list[LostKey] = []
     looks: int = 0  # how many have found a change
     mark: Any = None  # see `Identities`

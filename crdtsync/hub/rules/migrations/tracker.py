@@ -22,9 +22,18 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.kit.migrations import Migrating
 from crdtsync.hub.rules.migrations import outcomes, questions, recopies
-from crdtsync.hub.rules.migrations.changes import Change, Doubt, Kind, changes_between, match_columns, match_tables
+from crdtsync.hub.rules.migrations.changes import (
+    Change,
+    Doubt,
+    Kind,
+    changes_between,
+    match_columns,
+    match_tables,
+    possible_changes,
+)
 from crdtsync.hub.rules.migrations.documents import as_kept
-from crdtsync.hub.rules.migrations.holds import Hold, HoldReader, Holds, Question, load_holds, store_holds
+from crdtsync.hub.rules.migrations.holds import Hold, HoldReader, Holds, Loss, Question, load_holds, store_holds
+from crdtsync.hub.rules.migrations.losses import losses_by
 from crdtsync.hub.rules.migrations.lost_keys import Migration, SystemKeys, lost_after
 from crdtsync.hub.rules.migrations.models import (
     TableModel,
@@ -59,6 +68,7 @@ class _Look:
     holds: Holds
     namings: list[Naming]
     doubts: dict[Doubt, Flow] = field(default_factory=dict)
+    possible_losses: list[Loss] = field(default_factory=list)  # of the tables with doubts
     held: dict[str, Hold] = field(default_factory=dict)  # by entity
     revised: set[str] = field(default_factory=set)  # entities
     converted: set[str] = field(default_factory=set)  # likewise
@@ -94,6 +104,7 @@ class Tracker:
         self.is_outdated = False  # the flows have other names than the store, so the hub is about to replace them
         self.held: dict[str, Hold] = {}  # by flow that reads
         self._questions: list[Question] = []  # those that were open at the last look
+        self._ask_at = math.inf  # when the doubts without a question get one
         self._columns: dict[str, frozenset[str]] = {}  # by resource
         self._dropped: dict[str, frozenset[str]] = {}  # likewise
         self._conversions = _conversions(config, self._flows)
@@ -115,9 +126,10 @@ class Tracker:
     def stops_stream(self) -> bool:
         return self.is_outdated or bool(self._changing)
 
-    def has_answers(self) -> bool:
-        """Whether a person has answered since the last look."""
-        return any(not questions.is_open(self._store, each) for each in self._questions)
+    def is_look_due(self) -> bool:
+        """Return whether a person has answered since the last look, or is to be asked now."""
+        has_answers = any(not questions.is_open(self._store, each) for each in self._questions)
+        return has_answers or self._store.clock.time() >= self._ask_at
 
     def screen(self, events: list[Event]) -> list[Event]:
         """Drop the events of held tables.  A column that existed only between two looks may be a renamed one."""
@@ -248,8 +260,8 @@ class Tracker:
             with self._lock:
                 holds = load_holds(self._store, self._system)
                 if holds.held or holds.questions:
-                    questions.ask(self._store, holds.questions, {})
-                    store_holds(self._store, self._system, replace(holds, held={}, questions=[]))
+                    questions.still_asked(self._store, holds.questions, {})
+                    store_holds(self._store, self._system, replace(holds, held={}, questions=[], losses=[]))
 
     def note_reviewed(self, tables: Collection[str]) -> None:
         """`schema/new_tables/` has looked at the new columns of these tables."""
@@ -286,14 +298,15 @@ class Tracker:
                 tables.names[doubt.table] = doubt.name
         doubts = {doubt.table: [doubt] for doubt in tables.doubts if doubt.table in look.flows and is_followed}
         for name, old in look.before.items():
-            flows, new = look.flows.get(name, []), present.get(tables.names.get(name, ""))
+            flows, unsettled = look.flows.get(name, []), doubts.get(name, [])
+            new = present.get(unsettled[0].name if unsettled else tables.names.get(name, ""))
             personal = {flow.column_for(each) for flow in flows for each, spec in flow.fields.items() if spec.pii}
             columns = match_columns(old, new, answers, personal) if new else None
-            unsettled = doubts.get(name) or [
-                each for each in (columns.doubts if columns else ()) if _reads(flows, old, each)
-            ]
-            if unsettled:
-                self._hold_for_answer(look, old, new.name if new else unsettled[0].name, unsettled)
+            unsettled += [each for each in (columns.doubts if columns else ()) if _reads(flows, old, each)]
+            if new and columns and unsettled:
+                self._hold_for_answer(look, old, new.name, unsettled)
+                possible = possible_changes(old, new, columns.names, unsettled)
+                look.possible_losses += losses_by(self._config, self._store, name, flows, possible)
             elif new and columns:
                 changes = list(changes_between(old, new, columns.names, tables.names))
                 look.now[new.name] = _continued(old, new, changes, time, has_flows=bool(flows))
@@ -381,10 +394,10 @@ class Tracker:
 
     def _store_result(self, look: _Look, mark: Any, *, has_new_names: bool) -> None:
         store, holds = self._store, look.holds
-        asked = questions.ask(store, holds.questions, look.doubts)
+        asked = questions.ask(store, holds, self._news(look))
         revisions = holds.revisions | {entity: holds.revisions.get(entity, 0) + 1 for entity in look.revised}
         looks = holds.looks + any(look.changes.values())
-        now = replace(holds, held=look.held, revisions=revisions, questions=asked, looks=looks, mark=mark)
+        now = replace(asked, held=look.held, revisions=revisions, looks=looks, mark=mark)
         migration = Migration(look.before, look.now, look.flows, look.changes)
         now.lost_keys = lost_after(holds.lost_keys, migration, self.keys.copies, store.clock.time())
         now.converted = holds.converted | {entity: revisions[entity] for entity in look.converted}
@@ -397,13 +410,24 @@ class Tracker:
                 for flow in (each for each in self._flows if each.verify and each.name in look.gaps):
                     verifications.note_gap(store, flow.name, "lost", look.gaps[flow.name], is_only_of_table=True)
         self.is_outdated = has_new_names
-        self._questions = [each for each in asked if questions.is_open(store, each)]
+        self._questions = [each for each in now.questions if questions.is_open(store, each)]
+        self._ask_at = math.inf if all(each.id for each in now.questions) else questions.end_of_migration(now)
         self._remember(look)
         self.has_looked = True
         for table, changes in look.changes.items():
             for change in (each for each in changes if each.former):
                 old = table if change.kind is Kind.TABLE_RENAMED else f"{table}.{change.former}"
                 log.info("%s: %s was renamed to %s", self._system, old, change.name)
+
+    def _news(self, look: _Look) -> questions.News:
+        losses = [
+            loss
+            for name, changes in look.changes.items()
+            for loss in losses_by(self._config, self._store, name, look.flows[name], changes)
+        ]
+        gone = (name for name, model in look.now.items() if model.is_missing)
+        missing = {flow.entity for name in gone for flow in look.flows.get(name, ())}
+        return questions.News(look.doubts, any(look.changes.values()), losses, look.possible_losses, missing)
 
     def _remember(self, look: _Look) -> None:
         held = {flow.name: look.held[flow.entity] for flow in self._flows if flow.entity in look.held}
@@ -419,7 +443,7 @@ class Tracker:
                     dropped = (each for each in model.dropped_columns if flow.column_for(flow.first_name(each)) == each)
                     screened[flow.resource] = frozenset([*model.columns, *dropped, *sql.KEYLESS_COLUMNS])
         if divided := [flow for flow in self._flows if self._config.entities[flow.entity].is_partitioned]:
-            holds = replace(load_holds(self._store, self._system), questions=[], mark=None)
+            holds = replace(load_holds(self._store, self._system), questions=[], losses=[], mark=None)
             self.findings = msgspec.to_builtins(Findings(holds, columns, screened))
             own = {flow.resource for flow in self._flows if flow not in divided}  # it decodes no other events
             screened = {resource: known for resource, known in screened.items() if resource in own}

@@ -1,6 +1,7 @@
 """Asks a person before a copy loses data by following a migration, and stores the answers.
 
 All that one migration would cost a copy is one question.  So the cases are gathered until the migration has ended.
+If it has a question about renames, that one covers them; see `rules/migrations/questions.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +16,9 @@ from msgspec.structs import replace
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.rules.migrations.holds import Holds, load_holds
 from crdtsync.hub.rules.migrations.models import load_model
+from crdtsync.hub.rules.migrations.questions import PATIENCE_SECONDS, QUIET_SECONDS, is_gathering
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.store import state
@@ -24,8 +27,6 @@ from crdtsync.hub.store.state import State
 
 CASES = state.ROOT + "copy-questions/"  # + system: a list of `Case`
 NAME_BYTES_MAX = 63
-QUIET_SECONDS = 3.0  # without a new case, after which a migration counts as ended
-PATIENCE_SECONDS = 60.0  # after which the hub asks although it has not
 
 Topic = Literal["column", "table", "type", "key"]  # the first two were dropped, and the others have changed
 OFFERS = {"column": Allowance("dropped-column"), "table": Allowance("dropped-table")}
@@ -135,10 +136,25 @@ class Cases:
     def open_questions(self, config: HubConfig) -> bool:
         """Ask about the cases that this look has gathered.  Returns whether there are any, so another look is due."""
         for model, parts in grouped(self._gathered, lambda each: each.case.model).items():
-            ages = [self._store.clock.time() - each.case.noticed for each in parts]
-            if max(ages) >= PATIENCE_SECONDS or (min(ages) >= QUIET_SECONDS and not self._misses_table(config, model)):
-                self._open(parts)
+            holds, now = load_holds(self._store, model), self._store.clock.time()
+            if not (uncovered := self._take_joint_answers(holds, parts)):
+                continue
+            ages = [now - each.case.noticed for each in uncovered]
+            is_under_way = min(ages) < QUIET_SECONDS or is_gathering(holds, now) or self._misses_table(config, model)
+            if max(ages) >= PATIENCE_SECONDS or not is_under_way:
+                self._open(uncovered)
         return bool(self._gathered)
+
+    def _take_joint_answers(self, holds: Holds, parts: list[_Part]) -> list[_Part]:
+        """Apply the answers to the model's questions about renames.  Return the parts that none of those covers."""
+        covered, others = {each.subject: each for each in holds.losses if each.conflict}, []
+        for part in parts:
+            case = part.case
+            if (loss := covered.get((case.topic, case.entity, case.field))) is None:
+                others.append(part)
+            elif loss.is_followed is not None:
+                self.put(replace(case, answer="save" if loss.is_followed and case.topic != "type" else "keep"))
+        return others
 
     def _misses_table(self, config: HubConfig, system: str) -> bool:
         """A table becomes a case only when it has been missing for a while."""

@@ -184,7 +184,7 @@ class PageReader:
         tracker = worker.context.tracker(self._system)
         if not tracker.is_used:
             return page
-        if tracker.has_answers() or self._may_show_rename(page):
+        if tracker.is_look_due() or self._may_show_rename(page):
             tracker.look(worker.connector.catalogue())
         if tracker.stops_stream:
             raise Migrating

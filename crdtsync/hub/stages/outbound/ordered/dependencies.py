@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Sequence, Set
 
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.rules.migrations.holds import load_holds
 from crdtsync.hub.stages.outbound.batches import Reasons
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.tables import Tables, first_copy_awaited_by
@@ -23,7 +24,9 @@ def _waits_for_person(delivery: Delivery) -> bool:
         return False
     if reason.condition in (conditions.COPY_SCHEMA, conditions.CONVERSION):
         questions = flow_conflicts.open_conflicts(context.store, flow_conflicts.LOSSY)
-        return any(row["entity"] == flow.entity for row in questions)
+        losses = load_holds(context.store, flow.table_like or flow.system).losses
+        joined = (each.entity for each in losses if each.topic == "type" and each.conflict and each.is_followed is None)
+        return flow.entity in joined or any(row["entity"] == flow.entity for row in questions)
     return reason.condition in (conditions.KEY, conditions.RENAME)
 
 
