@@ -92,6 +92,7 @@ def backfill(store: State, name: str, direction: str = "") -> list[Row]:
             before = backfill_progress(store, flow.name, "in")
             if before or f"scan/{flow.system}" in workers:
                 queues.put(store, queues.inbox(flow.system), {"backfill": flow.name})
+                store.rows.put(state.BACKFILL_REQUESTS + flow.name, store.clock.time())
                 started.append({"flow": flow.name, "direction": "in", "replaces": before and before["id"]})
             else:
                 unreadable = f"{flow.system} cannot list its records." if workers else f"No node runs {flow.system}."

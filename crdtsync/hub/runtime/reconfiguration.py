@@ -250,6 +250,7 @@ def drop_leftovers(pipeline: Pipeline) -> None:
         (store.rows, runs.key_of("", "in"), {flow.name for flow in scheduled if flow.inbound}),
         (store.rows, runs.key_of("", "out"), {flow.name for flow in scheduled if flow.outbound}),
         (store.rows, state.BACKFILLS, read),
+        (store.rows, state.BACKFILL_REQUESTS, read),
         (store.rows, state.BRAKES, set(routes)),
         (store.rows, state.GAPS, verified | divided),
         (store.rows, state.VERIFY_REQUESTS, verified),

@@ -49,6 +49,7 @@ NOTES = ROOT + "notes/"  # + system/digest of a name: what a connector remembers
 IDENTITIES = ROOT + "identities/"  # + system: who answers there; see `rules/identity/known.py`
 DELIVERIES = ROOT + "deliveries/"  # + system/: the numbers of its two-way deliveries; see `logs/delivery_numbers.py`
 BACKFILLS = ROOT + "backfills/"  # + flow
+BACKFILL_REQUESTS = ROOT + "backfill-requests/"  # + flow: when a person last asked to have it read again
 PROGRESS = ROOT + "progress/"  # + system: how far its first copy is, until that has ended
 PAUSED = ROOT + "paused/"  # + flow
 OPEN_CONFLICTS = ROOT + "open/"  # + id

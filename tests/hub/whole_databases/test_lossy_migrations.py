@@ -9,7 +9,7 @@ import pytest
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.operations import actions, remembered, views
 from crdtsync.hub.rules.migrations.values import converted, survives
-from crdtsync.hub.schema.tables.recopying import preparation
+from crdtsync.hub.schema.new_tables.forgotten import ForgottenRows
 from crdtsync.hub.store import state
 from tests.hub.helpers import rows, until
 from tests.hub.kinds.conftest import database
@@ -323,7 +323,8 @@ def test_another_primary_key_keeps_the_policies_and_delivers_an_edit_that_the_so
 def test_a_table_that_waits_for_a_person_holds_only_the_tables_that_could_harm_or_need_its_rows(
     site, rule, monkeypatch
 ):
-    monkeypatch.setattr(preparation, "_forgotten_rows", lambda *_: 1)
+    reasons = {"item": "It has forgotten records."}
+    monkeypatch.setattr(ForgottenRows, "reason_to_wait", lambda _, flow, table: reasons.get(table.name, ""))
     columns = f"id int PRIMARY KEY, owner int, {REFERENCE}"
     tables = {"item": f"{columns} ON DELETE {rule}", "stock": columns, "tag": "id int PRIMARY KEY, n int"}
     source, target = site.prepare(SQLITE, TWO_WAY, *(f"CREATE TABLE {name} ({text})" for name, text in tables.items()))
@@ -332,7 +333,7 @@ def test_a_table_that_waits_for_a_person_holds_only_the_tables_that_could_harm_o
     has(target, "SELECT id FROM item", [(1,)])
     widened = f"id int, place int, owner int, PRIMARY KEY (id, place), {REFERENCE} ON DELETE {rule}"
     rebuild(source, "item", widened, "id, 1, owner")
-    until(lambda: questions(site), 60)
+    site.warns("forgotten records")
     source.run("DELETE FROM item", "DELETE FROM customer WHERE id = 2")
     for each, id in ((source, 1), (target, 2)):
         each.run(f"INSERT INTO stock VALUES ({id}, 1)", f"INSERT INTO tag VALUES ({id}, 1)")
@@ -340,7 +341,7 @@ def test_a_table_that_waits_for_a_person_holds_only_the_tables_that_could_harm_o
         has(each, "SELECT count(*) FROM tag", [(2,)])
         has(each, "SELECT count(*) FROM stock", [(1 if rule == "CASCADE" else 2,)])
     assert ("relative" in waits_for(site)) == (rule == "CASCADE") and target.run("SELECT id FROM item") == [(1,)]
-    answer(site, "source")
+    reasons.clear()
     has(target, "SELECT name FROM customer", [("ann",)])
     for each in (source, target):
         has(each, "SELECT count(*) FROM stock", [(2,)])
@@ -348,9 +349,7 @@ def test_a_table_that_waits_for_a_person_holds_only_the_tables_that_could_harm_o
 
 
 @long
-def test_a_copy_stays_while_another_has_a_question_about_the_new_key_and_other_tables_go_on(
-    site, tmp_path, monkeypatch
-):
+def test_all_copies_stay_while_their_table_waits_with_its_new_key_and_other_tables_go_on(site, tmp_path, monkeypatch):
     source, target = site.prepare(SQLITE, [], *(f"CREATE TABLE {name} (id int PRIMARY KEY, n int)" for name in TABLES))
     source.run(*(f"INSERT INTO {name} VALUES (1, 7), (2, 2)" for name in TABLES))
     third = SQLite(tmp_path / "third.db")
@@ -358,15 +357,14 @@ def test_a_copy_stays_while_another_has_a_question_about_the_new_key_and_other_t
     site.start()
     has(third, "SELECT count(*) FROM item", [(2,)])
     third.run("ALTER TABLE item ADD own text DEFAULT 'mine'")
-    monkeypatch.setattr(
-        preparation, "_forgotten_rows", lambda copies, flow: (copies.system, flow.entity) == ("third", "item")
-    )
+    reasons = {"item": "It has forgotten records."}
+    monkeypatch.setattr(ForgottenRows, "reason_to_wait", lambda _, flow, table: reasons.get(table.name, ""))
     for name in TABLES:
         widen_key(source, name)
     for each in (target, third):
         has(each, "SELECT count(place) FROM stock", [(3,)])
         assert each.run("SELECT id, n FROM item") == [(1, 7), (2, 2)]
-    assert "Forgotten records" in answer(site, "source")["reason"]
+    reasons.clear()
     for each in (target, third):
         has(each, "SELECT count(place) FROM item", [(3,)])
     assert third.run(f"SELECT count(own) FROM {saved_tables(third)[0]}") == [(2,)] and not saved_tables(target)

@@ -175,7 +175,8 @@ def test_a_record_that_is_forgotten_while_its_table_waits_is_not_left_in_the_sav
     widen_key(source)
     until(lambda: "key" in waits_for(site))
     assert "pending" in forget(site, "item", "2", wait=1).values()
-    assert "Forgotten records" in answer(site, "source")["reason"]
+    site.warns("forgotten records")
+    source.run("DELETE FROM item WHERE id = 2")
     has(target, "SELECT n FROM item WHERE id = 1 AND place = 1", [("Lovelace",)])
     (saved,) = saved_tables(target)
     has(target, f"SELECT n FROM {saved}", [("Lovelace",)])

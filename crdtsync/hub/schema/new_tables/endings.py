@@ -26,6 +26,7 @@ from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.rules.migrations.holds import Hold, Holds
 from crdtsync.hub.rules.migrations.recopies import is_yet_to_be_created, policies_have_names
 from crdtsync.hub.rules.presence import is_away
+from crdtsync.hub.schema.new_tables.forgotten import ForgottenRows
 from crdtsync.hub.schema.new_tables.proposal import Tables
 from crdtsync.hub.schema.tables.copies import SUCCESSIONS, is_own_table, successions
 from crdtsync.hub.schema.tables.erasures import row_key_of
@@ -111,12 +112,16 @@ class Endings:
         return is_copy or any(each.inbound and each.table_like != self._system for each in self._others(flow.entity))
 
     def _reference_to(self, entity: str) -> str:
-        """Untranslated, a local id would name another row in each database."""
+        holder = self._holder_of_ids(entity)
+        return holder and f"The {holder} still holds its ids. Drop that too, or restore the table."
+
+    def _holder_of_ids(self, entity: str) -> str:
+        """Name a column with the entity's local ids.  Untranslated, those would name other rows in each database."""
         for name, flow in self._flows.items() if is_local(self._config, entity) else ():
             fields = (field for field, parent in flow.foreign_keys.items() if parent == entity != flow.entity)
             for column in map(flow.column_for, fields):
                 if name in self._tables and self._tables[name].column(column):
-                    return f"The column {column!r} of {name} still holds its ids. Drop that too, or restore the table."
+                    return f"column {column!r} of {name}"
         return ""
 
     def _mistake(self, additions: list[Addition]) -> str:
@@ -128,14 +133,23 @@ class Endings:
 
     # -- successors
 
-    def wanting_successors(self) -> dict[str, str]:
+    def wanting_successors(self, forgotten: ForgottenRows) -> dict[str, str]:
         """Return the entities, by their tables."""
         returned = {name: entity for name, entity in self.returned.items() if self._needs_successor(entity)}
         found = {name: entity for name, entity in returned.items() if self._age(name) >= QUIET_SECONDS}
         for entity, hold in self._held.items():
             name, is_announced = hold.table, entity in successions(self._store, self._system)  # before a restart
             if name in self._flows and name in self._tables and (is_announced or self._age(name) >= _patience(hold)):
-                found |= {name: entity} if self._can_take_new_key(name) else {}
+                if holder := self._holder_of_ids(entity):
+                    self.warnings.append(
+                        f"The hub cannot copy the table {name} again, since the {holder} holds its local ids. Give "
+                        f"{name} its numbered primary key back, and make the new key a unique one."
+                    )
+                elif self._can_take_new_key(name):
+                    if reason := forgotten.reason_to_wait(self._flows[name], self._tables[name]):
+                        self.warnings.append(reason)
+                    else:
+                        found[name] = entity
         return found
 
     def _needs_successor(self, entity: str) -> bool:
@@ -154,7 +168,7 @@ class Endings:
         flow, others = self._flows[name], self._others(self._flows[name].entity)
         created = (each for each in others if not is_yet_to_be_created(self._config, self._store, each))
         is_copied = all(map(self._is_own, created)) and len(self._config.flows_about(flow.entity)) == len(others) + 1
-        is_free = not (flow.table_like or self._reference_to(flow.entity)) and policies_have_names(self._config, flow)
+        is_free = not flow.table_like and policies_have_names(self._config, flow)
         gap = verifications.open_gap(self._store, flow.name)
         awaits_key = gap and "restored" in gap.kinds and not (flow.is_keyless or self._tables[name].keys)  # of a dump
         return is_copied and is_free and not awaits_key

@@ -20,6 +20,7 @@ from crdtsync.hub.rules.migrations.holds import Holds, load_holds
 from crdtsync.hub.rules.migrations.models import load_models
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.schema.new_tables.endings import QUIET_SECONDS, Endings
+from crdtsync.hub.schema.new_tables.forgotten import ForgottenRows
 from crdtsync.hub.schema.new_tables.placing import IsQuiet
 from crdtsync.hub.schema.new_tables.proposal import LaterTables, Proposal, Replaced, Tables
 from crdtsync.hub.spec import Addition, HubConfig
@@ -89,10 +90,11 @@ class Review:
 
     def _successors(self, endings: Endings) -> tuple[Proposal, bool]:
         """Return the additions with the successors that can begin now, and whether there are any."""
-        proposal, possible = self._propose_successors(endings, endings.wanting_successors())
+        forgotten = ForgottenRows(self._config, self._store, self._connect)
+        proposal, possible = self._propose_successors(endings, endings.wanting_successors(forgotten))
         gone = endings.announce(sorted(possible.values()))
         ready = {name: entity for name, entity in possible.items() if entity in gone}
-        if ready and ready != possible:  # a question about one table holds up no other
+        if ready and ready != possible:  # a table whose copies are not ready holds up no other
             proposal, ready = self._propose_successors(endings, ready)
         return proposal, bool(ready)
 

@@ -10,14 +10,10 @@ from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql.switching import CanSwitch
-from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import TableDefinition
-from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.mapping.pages import Invalid
-from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.records.stored import load_published
-from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.values import survives
 from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.copies import Copies, successions
@@ -30,15 +26,14 @@ from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import verifications
 
-KEYS_AT_ONCE = 1000
 GAP_SECONDS = 30.0  # for which it waits until a verification has found the edits that the copy's log lacks
 
 
 def prepare(look: Look) -> None:
     copies, store = look.copies, look.store
     due = {name for model in look.models.systems for name in successions(store, model)}
-    for case in (each for each in copies.cases.about("key") if each.entity not in due):
-        copies.cases.close(case, "The table has changed again.")
+    for case in copies.cases.about("key"):  # an earlier release has asked about it
+        copies.cases.close(case, "The hub saves what the copy would lose.")
     unswitched = (each for each in load_recopies(store, copies.system) if not each.is_switched)
     running = {flow.entity: each for each in unswitched if (flow := each.flow_in(look.config))}
     for flow in (each for each in [*look.wanted, *look.beside] if each.entity in due):
@@ -46,8 +41,6 @@ def prepare(look: Look) -> None:
         if (recopy and recopy.ready_for == flow.entity) or not (likeness := look.models.likeness(flow)):
             continue
         with copies.attempt(f"copy the table {flow.first_resource} again"):
-            if _awaits_answer(copies, likeness):
-                continue
             recopy = recopy or _begin(look, flow)
             if is_beside(flow):  # the model has changed again, so another successor starts from the same baseline
                 recopy.columns = {likeness.model_flow.column_for(name): own for name, own in recopy.columns.items()}
@@ -141,36 +134,6 @@ def _unfit_columns(look: Look, likeness: Likeness, table: TableDefinition) -> se
 def _has_refused_edits(look: Look, flow: Flow) -> bool:
     letters = (letter for _, letter in look.store.rows.items(state.DEAD_LETTERS))
     return any(letter["flow"] == flow.name and letter["kind"] != "delivery" for letter in letters)
-
-
-def _awaits_answer(copies: Copies, likeness: Likeness) -> bool:
-    """Only a person can let forgotten records return, since a new entity does not block their keys."""
-    flow, cases = likeness.flow, copies.cases
-    case = cases.find("key", flow.entity) or cases.new("key", flow.entity, "", flow.table_like)
-    if case.answer or not (count := _forgotten_rows(copies, likeness.model_flow)):
-        cases.lapse(case, "The hub saves what the copy would lose.")  # an earlier release has asked about that
-        return False
-    if not case.conflict:
-        cases.ask(
-            case,
-            f"After a migration, the hub has to copy the table {likeness.model.name} to {flow.system} again. Forgotten "
-            f"records, which return unless you first delete them in {flow.table_like}: {count:,}. The table waits.",
-            [Effect(flow.system, flow.resource, "change", count)],
-            follow=f"Copy all rows that {flow.table_like} has now.",
-            reader=likeness.model_flow,
-        )
-    return True
-
-
-def _forgotten_rows(copies: Copies, reader: Flow) -> int:
-    """Count the erased records that the model may still have."""
-    store, prefix, count = copies.pipeline.state, copies.pipeline.routes[reader.name].link_prefix, 0
-    has_erasures = store.rows.get(state.ERASED + reader.entity) is not None
-    for keys in chunks(record_keys(store, reader.entity), KEYS_AT_ONCE) if has_erasures else ():
-        work = Work(store)
-        erased = (record for record in work.records(reader.entity, keys) if record.merged.erased)
-        count += sum(work.link(record, prefix).exists for record in erased)
-    return count
 
 
 def _own_rows(copies: Copies, flow: Flow) -> int:
