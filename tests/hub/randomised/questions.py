@@ -4,6 +4,7 @@ The operator answers only those, and each once.  Any other stays open, so that t
 Until the answer, the copy must still have the values that are at stake.
 """
 
+import json
 import re
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -65,6 +66,7 @@ class Questions:
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
         self._rekeyed = []  # the tables that have got another key since then
+        self._has_saved_whole = False  # before then; see `_is_saved_whole`
         self._always = set()  # (site, topic)
         self._numbers = dict(IS_COUNTER) if trial.setup.is_contended else {}  # that the hub may still ask about
 
@@ -113,6 +115,7 @@ class Questions:
     # -- for an agreement
 
     def note_agreement(self):
+        self._has_saved_whole |= any(map(self._is_saved_whole, self._expected))
         self._rekeyed = []
         self._expected, self._replaced, self._unexplained = [], [], []
         self._copied = {(table.name, name) for table in self._trial.schema.values() for name in table.columns}
@@ -136,6 +139,14 @@ class Questions:
         """A table that is copied again is saved without a question.  That covers its columns."""
         is_copied_again = not question.table.rules or any(each is question.table for each in self._rekeyed)
         return question.column is not None and is_copied_again
+
+    def discard_saved(self):
+        """Discard the tables that the hub lists as saved, if it has had a reason to save any without a question."""
+        if self._trial.setup.reshapes or self._has_saved_whole or any(map(self._is_saved_whole, self._expected)):
+            hub = self._trial.hub
+            names = {row["table"] for row in json.loads(hub.command("discard").out)}
+            if saved := sorted(filter(SAVED.search, names)):
+                hub.command("discard", *saved, "--yes")
 
     def attend(self):
         """Answer the open questions, and clear away what earlier answers have left in the copies."""

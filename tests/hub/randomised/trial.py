@@ -325,8 +325,8 @@ class Trial:
                 wrong = sorted(catalogues.outline(self.oracle) ^ catalogues.outline(site))
             else:
                 wrong = list(catalogues.outline_differences(self.schema, site))
-            if self.setup.reshapes and site is not self.source:  # a copy keeps what its source has dropped
-                wrong = [each for each in wrong if not SAVED.search(each)]
+            if any(map(SAVED.search, wrong)):
+                self.questions.discard_saved()
             yield from (f"{site.name}: {each}" for each in wrong)
             if not wrong:
                 self._has_right_schema.add(site)
