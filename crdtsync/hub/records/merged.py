@@ -86,6 +86,14 @@ class TakenEdit(Struct, array_like=True, gc=False):
     share: Any  # see `Edit.share`
 
 
+class StandIn(Struct, array_like=True, frozen=True):
+    """Replaces a branch's link until the branch has followed a rename; see `store/logs/site_renames.py`."""
+
+    system: str
+    notice: int  # its number
+    link: bytes | None = None
+
+
 class Published(Struct, array_like=True):
     """What flows deliver.  The rows of both forms of a record start with these fields."""
 
@@ -113,6 +121,7 @@ class Provenance(Struct, array_like=True):
     withdrawn: bool = False
     former: Former | None = None
     taken: dict[str, dict[str, TakenEdit]] | None = None
+    stand_ins: dict[str, StandIn] = {}
 
 
 _provenance_of = attrgetter(*Provenance.__struct_fields__)
@@ -139,6 +148,8 @@ class Merged(Published):
     former: Former | None = None
     # RULE: `values` include exactly these edits of the branches, by link and field.  None: that is not known.
     taken: dict[str, dict[str, TakenEdit]] | None = None
+    # RULE: the stored link under such a prefix may be another record's, so nothing reads it.
+    stand_ins: dict[str, StandIn] = {}
 
     @property
     def dropped_fields(self) -> list[str]:
@@ -178,8 +189,8 @@ class Merged(Published):
 
     def pack(self) -> bytes:
         """The row of an expanded record: the fields of `Published`, the packed `Provenance`, and any traces."""
-        provenance = _provenance_of(self)
-        if self.taken is None:  # a hub of format 1 refuses the last four fields
+        provenance = _provenance_of(self) if self.stand_ins else _provenance_of(self)[:-1]
+        if self.taken is None and not self.stand_ins:  # a hub of format 1 refuses the last five fields
             provenance = provenance[:-1] if self.moved or self.withdrawn or self.former else provenance[:-4]
         packed = codec.pack(provenance)
         is_shown = self.exists and not self.withdrawn

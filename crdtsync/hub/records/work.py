@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.records import stored
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import PostedMovement, Record
 from crdtsync.hub.records.settled import MARK, SETTLED_BYTES_MAX
 from crdtsync.hub.records.shared_links import SharedLinks
@@ -19,6 +21,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.links import edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.change_log import Change, PackedChange
+from crdtsync.hub.store.logs.site_renames import position
 from crdtsync.hub.store.state import LinkInfo, State
 
 if TYPE_CHECKING:
@@ -46,6 +49,14 @@ class Layout(Struct, frozen=True):
     elsewhere: frozenset[str] = frozenset()  # those of these that this node does not write, and reads only on demand
     own_link: str = ""  # at a branch, the prefix of the link that the compiled routines change
     local_writers: frozenset[str] = frozenset()  # the `writers` that are not `elsewhere`
+    shares_renames: bool = False  # it has branches, which can all follow a rename; see `logs/site_renames.py`
+    answers_requests: bool = False  # it is the office, and writes all rows that a rename changes but the branches'
+    own_systems: frozenset[str] = frozenset()  # that this node runs, if the hub has ever had branches
+
+    @property
+    def moves_records(self) -> bool:
+        """Whether this node renames a record when it reads a change of key."""
+        return self.renames or (self.shares_renames and self.answers_requests)
 
     @property
     def withdraws(self) -> bool:
@@ -77,6 +88,7 @@ class EntityWork:
         `convert` gets each record as it is loaded, and keeps the compiled shortcuts away; see `merge/switches.py`.
         """
         self._convert = convert
+        self.takes_notices = False  # the unit moves this node's links after renames at the office
         self.entity, self.layout, self.prefix = entity, layout, state.merged_prefix(entity)
         self.clock = store.clock
         self.expanded: dict[str, Record] = {}
@@ -197,6 +209,8 @@ class EntityWork:
         if record is None:
             merged, links = stored.read_record(self.with_shared_links(self.row(key)))
             inherited = {state.link_prefix(self.entity, name): link for name, link in links.items()}
+            if merged.stand_ins:
+                self.review_stand_ins(merged)
             record = self.expanded[key] = Record(self.entity, key, merged, self.clock, inherited)
             if inherited and key in self._link_rows:
                 record.outdated = self._outdated_links(record)
@@ -209,6 +223,17 @@ class EntityWork:
             if self._convert is not None:
                 self._convert(record)
         return record
+
+    def review_stand_ins(self, merged: Merged) -> None:
+        """Drop those that have ended.  Raises Unavailable if a link of this node has yet to follow a rename."""
+        waiting = {
+            prefix: each
+            for prefix, each in merged.stand_ins.items()
+            if each.notice > position(self._store, each.system)
+        }
+        merged.stand_ins = waiting
+        if not self.takes_notices and any(each.system in self.layout.own_systems for each in waiting.values()):
+            raise Unavailable(f"A change of key in {self.entity} is arriving from the office.")
 
     def _take_over_changes(self, record: Record, updates: dict[str, Any] | bytes) -> None:
         """Have the expanded record store what the compiled shortcuts have changed."""
@@ -239,6 +264,10 @@ class EntityWork:
 
     def link(self, record: Record, prefix: str) -> Link:
         link = record.links.get(prefix)
+        stand_in = record.merged.stand_ins.get(prefix)
+        if link is None and stand_in is not None and not self.takes_notices:
+            link = record.links[prefix] = Link() if stand_in.link is None else Link.unpack(stand_in.link)
+            record.apart.add(prefix)
         if link is None:
             if prefix in record.outdated:
                 row = None

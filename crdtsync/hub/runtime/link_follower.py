@@ -19,9 +19,11 @@ from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.edits.settled import SettledEdits
+from crdtsync.hub.stages.merge.rename_requests import RenameRequests
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes, refresh_seconds
 from crdtsync.hub.store.logs.boundaries import OPEN, OPEN_UNMERGED
+from crdtsync.hub.store.logs.site_renames import FOR_OFFICE
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 if TYPE_CHECKING:
@@ -72,6 +74,7 @@ class LinkFollower:
     def __init__(self, pipeline: Pipeline, merge_singly: Callable[[str, list[str]], None]) -> None:
         """`merge_singly` merges records of an entity, and leaves out those that the store refuses."""
         self._pipeline, self._store, self._merge_singly = pipeline, pipeline.state, merge_singly
+        self._renames, self._are_renames_due = RenameRequests(pipeline.routes), True
         self._shortcuts = {
             route.link_prefix: SettledEdits(route, Validator(route.mapper.fields.entity, pipeline.config.folder))
             for route in pipeline.routes.values()
@@ -83,14 +86,18 @@ class LinkFollower:
         with ExitStack() as stack:
             feeds = [self._open(entity, news, stack) for entity in pipeline.config.entities]
             spans = [stack.enter_context(closing(Changes(self._store, each, news))) for each in (OPEN, OPEN_UNMERGED)]
+            renames = stack.enter_context(closing(Changes(self._store, FOR_OFFICE, news)))
             while not worker.stopping:
                 if pipeline.clock.monotonic() >= refresh_at:
                     refresh_at = pipeline.clock.monotonic() + refresh_seconds(pipeline.config)
                     for feed in feeds:
                         feed.changed.set()
                 with pipeline.atomic_lock:
+                    self._are_renames_due |= bool(renames.take())
                     has_more = pipeline.merging and self._take_round(feeds, worker)
                     news.clear()
+                    if renames.take():
+                        self._are_renames_due = has_more = True
                     for each in spans:
                         each.take()
                 worker.succeeded()
@@ -115,6 +122,11 @@ class LinkFollower:
         """Return whether more links can be merged at once."""
         pipeline, room = self._pipeline, ROUND_LINKS
         began, unfinished = pipeline.clock.monotonic(), pipeline.boundaries.unfinished_elsewhere()
+        if self._are_renames_due:
+            with pipeline.work() as work:
+                self._are_renames_due = self._renames.take(work, unfinished)
+            if self._renames.has_more:
+                return True
         due: Due = {}
         for feed in feeds:
             read = feed.read(room)

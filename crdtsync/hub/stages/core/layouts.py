@@ -58,9 +58,8 @@ class Layouts(dict[str, Layout]):
 
     def stop_merging(self) -> None:
         """It takes no lock, since a thread that was abandoned may hold it."""
-        self.update(
-            {entity: replace(each, settles=False, renames=False, converts=False) for entity, each in self.items()}
-        )
+        ended = dict.fromkeys(("settles", "renames", "converts", "answers_requests"), False)
+        self.update({entity: replace(each, **ended) for entity, each in self.items()})
         self.standing = replace(self.standing, merging=False)
 
     @property
@@ -76,6 +75,8 @@ class Layouts(dict[str, Layout]):
         # Other nodes read or write some of the systems, so that transactions have to stay whole between the nodes.
         self.is_spread = not (standing.alone or (standing.merging and standing.systems >= self._config.systems.keys()))
         self._had_branches = bool(self._branches or self._store.rows.get(HAD_BRANCHES))
+        here = frozenset(system for system, node in self._branches.items() if node == self._store.writer)
+        self.own_systems = here | standing.systems if self._had_branches else here
         self.update({entity: self._layout_of(entity) for entity in self._config.entities})
         self.has_copies = any(layout.copies for layout in self.values())
 
@@ -102,6 +103,7 @@ class Layouts(dict[str, Layout]):
         of_office = {prefix: link for prefix, link in links.items() if prefix not in branches}
         owns_records = standing.format >= 2 and standing.merging
         fields = self._config.entities[entity].fields
+        runs_office = owns_records and self._runs_all(entity, but=nodes.keys())
         return Layout(
             links,
             settles=fits and standing.merging and not own and self._writes_all(of_office),
@@ -113,7 +115,7 @@ class Layouts(dict[str, Layout]):
             links_ever=len(self.links[entity]),
             creators=frozenset(f.link for f in writers if f.creates and not (f.dry_run or f.has_subset)) & merged,
             counters=counters,
-            converts=owns_records and self._runs_all(entity, but=nodes.keys()),
+            converts=runs_office,
             special=frozenset(
                 name
                 for name, each in fields.items()
@@ -123,6 +125,21 @@ class Layouts(dict[str, Layout]):
             elsewhere=elsewhere,
             own_link=own[0] if fits and len(own) == 1 and not standing.merging else "",
             local_writers=frozenset(flow.link for flow in writers) - {links[prefix].name for prefix in elsewhere},
+            shares_renames=bool(branches) and self._can_share_renames(entity),
+            answers_requests=runs_office and self._store.writer not in nodes.values(),
+            own_systems=self.own_systems,
+        )
+
+    def _can_share_renames(self, entity: str) -> bool:
+        """Return whether the branches change keys in place, and all other systems run at the office."""
+        systems = self._config.systems
+        office = next(iter(systems.values())).nodes
+        return all(
+            route.two_way and route.exact and route.moves_rows and not route.flow.is_keyless
+            if route.flow.system in self._branches
+            else systems[route.flow.system].nodes == office
+            for route in self._routes[entity]
+            if (route.flow.inbound or route.moves_rows) and not route.flow.movements
         )
 
     def _runs_all(self, entity: str, but: Set[str] = frozenset()) -> bool:

@@ -46,6 +46,7 @@ from crdtsync.hub.stages.core.lock import AtomicLock, FairLock
 from crdtsync.hub.stages.core.signals import WritesInFlight
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.merger import Merger
+from crdtsync.hub.stages.merge.rename_notices import RenameNotices
 from crdtsync.hub.stages.merge.switches import Switch
 from crdtsync.hub.store.logs.boundaries import Boundaries
 from crdtsync.hub.store.logs.change_log import ChangeLog
@@ -90,6 +91,7 @@ class Pipeline:
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
         self.switches = {entity: Switch(self.state, merger) for entity, merger in self.mergers.items()}
         self._forks = Forks(self.state, self.committer.copies, self.mergers)
+        self._notices = RenameNotices(self.state, self.routes)
         self.in_flight = WritesInFlight()
         self.applications = Applications(config.flows, self.clock)
 
@@ -119,11 +121,20 @@ class Pipeline:
         Raises Unavailable, and commits nothing more, if another node's rows for its records arrive meanwhile.
         """
         with self.lock:
+            self.follow_renames()
             heads = self.committer.copies.other_heads() if self.layouts.has_copies else None
             if heads is not None:
                 self._forks.join(heads, partial(self._unit, heads))
             with self._unit(heads) as work:
                 yield work
+
+    def follow_renames(self) -> None:
+        """Move the links of this node's systems after the records that the office has renamed."""
+        if self.layouts.own_systems:
+            with self.lock:
+                for system, notice in self._notices.due(sorted(self.layouts.own_systems)):
+                    with self._unit(None) as work:
+                        self._notices.take(work, system, notice)
 
     @contextmanager
     def _unit(self, heads: dict[str, Head] | None) -> Iterator[Work]:

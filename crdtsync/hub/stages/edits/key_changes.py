@@ -14,13 +14,17 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
+from crdtsync.hub.records.key_requests import request_rename, withdraw_request
 from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.overlaps import note_survivor
 from crdtsync.hub.stages.merge.renaming import Renamer
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import dead_letters
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -64,6 +68,30 @@ class KeyChanges:
             work.record(self._entity, key).touch(None)  # with what other systems have edited meanwhile
         self._return_parked(work, location, arrival)
         return located
+
+    def request(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
+        """Ask the office for the rename.  Until it answers, the row's events go to the record under its old key."""
+        places = Places(work, self._route)
+        self._merge_first(work, arrival, record_key, key)
+        is_shared = key != record_key and places.records_at(key) == [key] and self._link(work, key).exists
+        self._note_new_location(work, arrival, record_key, key)
+        if is_shared:  # as while one statement shifts keys
+            places.put(key, replace(places.get(key), records=(key, record_key)))
+        request_rename(work, self._route.link_prefix, record_key, key, arrival)
+        work.flush(atomic=True)
+        return Located([record_key], is_renamed=True)
+
+    def report_replacement(self, work: Work, record_key: str, key: str) -> None:
+        """Report a change of key that is no rename, if another site may have unsent edits of the row."""
+        flow, layout = self._route.flow, work.entity(self._entity).layout
+        has_other_sites = bool(layout.branches) and len(layout.links) > 1
+        if has_other_sites and work.record(self._entity, record_key).merged.exists and not flow.is_keyless:
+            reason = (
+                f"{flow.system} has changed the key {record_key!r} to {key!r}, which the other sites get as a deletion "
+                "and a creation. Repeat the edits of this row that they had not sent by then, and drop this letter."
+            )
+            letter = dead_letters.report(work.clock.time(), flow, key, reason)
+            work.early[state.DEAD_LETTERS + letter["id"]] = letter
 
     def _merge_first(self, work: Work, arrival: Arrival, record_key: str, key: str) -> None:
         """Commit the page so far, services' edits of both keys, and the deletion of a row that was overwritten."""
@@ -147,6 +175,7 @@ class KeyChanges:
                 continue
             if location is not None and not self._link(work, key).known.get(EXISTS):
                 places.release(key)
+                withdraw_request(work, self._route.link_prefix, key)
                 self.note_departure(work, location, reading.arrival)
                 if places.get(location).records or self._link(work, location).exists:
                     note_survivor(self._route, work.record(self._entity, location), reading.arrival)
@@ -166,8 +195,13 @@ class KeyChanges:
 
     def _discard_if_ours(self, work: Work, key: str) -> None:
         parked = work.record(self._entity, key)
-        if parked.merged.moved is not None and parked.merged.moved.link == self._route.link_prefix:
+        if self._has_parked(parked):
             self._renamer.discard(work, parked)
+
+    def _has_parked(self, record: Record) -> bool:
+        """Return whether this flow has parked the record.  For a branch, the office does that and ends it."""
+        moved = record.merged.moved
+        return moved is not None and moved.link == self._route.link_prefix and not self._route.rules.at_branch
 
     def note_departure(self, work: Work, location: str, arrival: Arrival) -> None:
         """Earlier events under a key that a row has left must not reach another record when they are read again."""
@@ -208,7 +242,7 @@ class KeyChanges:
             return
         work.flush()
         parked = work.record(self._entity, records[-1])
-        if parked.merged.moved is not None and parked.merged.moved.link == self._route.link_prefix:
+        if self._has_parked(parked):
             self._renamer.move(work, parked, location, arrival)
             work.flush(atomic=True)
             work.record(self._entity, location).touch(None)

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
-from crdtsync.hub.records.merged import WHOLE_RECORD
+from crdtsync.hub.records.key_requests import open_request, withdraw_request
+from crdtsync.hub.records.merged import WHOLE_RECORD, is_parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
@@ -188,6 +189,11 @@ class KeyReader:
             places.relocate(key, key)
             work.flush(atomic=True)
             return Located([key])
+        if open_request(work, self._route.link_prefix, key) is not None:
+            raise Invalid(
+                f"{self._route.flow.system} has used the key {key!r} again, before the office had taken its change to "
+                f"{place.location!r}. Replay this letter once the office has that change, if the row still exists."
+            )
         raise Invalid(
             f"{self._route.flow.system} has a row of its own under the key {key!r}, which is the new key of its row "
             f"{place.location or place.awaits!r}. Delete the new row or give it another key, and drop this letter."
@@ -248,12 +254,19 @@ class KeyReader:
         rest = self._overlaps.rest(work, work.record(self._entity, record_key), reading)
         is_placed = Places(work, route).is_moving(record_key)
         is_disputed = work.record(self._entity, record_key).merged.open_conflict(WHOLE_RECORD)  # only this row leaves
-        can_rename = work.entity(self._entity).layout.renames and not (route.flow.dry_run or is_disputed)
+        layout, is_local = work.entity(self._entity).layout, route.flow.dry_run or is_disputed
+        if rest is None and not is_local and self._needs_request(work, arrival, record_key, key):
+            is_outdated = self._changes.is_outdated(work, arrival, record_key, key)
+            return (self._changes.overrule if is_outdated else self._changes.request)(work, arrival, record_key, key)
+        is_own_move = arrival.event.own and route.moves_rows
+        can_rename = (layout.moves_records or (layout.shares_renames and is_own_move)) and not is_local
         if is_placed and (record_key == key or arrival.event.own or not can_rename):
             return self._changes.relocate(work, arrival, record_key, key)
         if not can_rename or (rest is not None and not rest.is_newcomer) or self._is_overtaken(work, key, arrival):
+            if not is_local:
+                self._changes.report_replacement(work, record_key, key)
             return self._replace(work, reading, record_key, key)
-        if arrival.event.own and route.moves_rows:  # the hub's move has met another row than it was meant for
+        if is_own_move:  # the hub's move has met another row than it was meant for
             return self._changes.relocate(work, arrival, record_key, key)
         if rest is None and self._changes.is_outdated(work, arrival, record_key, key):
             return self._changes.overrule(work, arrival, record_key, key)
@@ -264,6 +277,17 @@ class KeyReader:
         if rest is not None and (located is None or not located.is_renamed):
             self._overlaps.drop_newcomer(work, old_key)
         return self._replace(work, reading, record_key, key) if located is None else located
+
+    def _needs_request(self, work: Work, arrival: Arrival, record_key: str, key: str) -> bool:
+        """Return whether the application's change of key is one that this node has to ask the office for."""
+        route, layout = self._route, work.entity(self._entity).layout
+        if not layout.shares_renames or arrival.event.own:
+            return False
+        if open_request(work, route.link_prefix, record_key) is not None:
+            return True
+        if layout.moves_records or record_key == key or self._is_overtaken(work, key, arrival):
+            return False
+        return work.record(self._entity, record_key).merged.exists or is_parking_key(record_key)
 
     def _is_overtaken(self, work: Work, key: str, arrival: Arrival) -> bool:
         """Whether a scan has found the row under its new key before the log reported the change."""
@@ -277,6 +301,7 @@ class KeyReader:
         if Places(work, self._route).is_moving(record_key):
             work.flush()
             Places(work, self._route).release(record_key)
+            withdraw_request(work, self._route.link_prefix, record_key)
             work.flush(atomic=True)
         located = self._at(work, reading, key)
         return replace(located, replaced=[record_key], is_placed=False)

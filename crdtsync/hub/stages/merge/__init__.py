@@ -22,6 +22,8 @@ One node at a time merges, so nodes never fight over a field.
 | `posts`             | writes a unit's movements to their ledgers, before the merge        |
 | `moved_rows`        | merges records that have only got movements, without expanding them |
 | `renaming`          | moves a record to another key                                       |
+| `rename_requests`   | renames the records whose keys the sites have changed               |
+| `rename_notices`    | moves a branch's links after the office's renames                   |
 | `reunion`           | joins what two nodes have written for a record, around a failover   |
 | `publishing`        | gives a changed record a version, and its entries in the change log |
 | `totals`            | a stock with locations, and their total                             |

@@ -2,6 +2,8 @@
 
 A record whose key is taken before it has got its new one is *parked* under a key of the hub's own.  It has the version
 0 there, so nothing delivers it, and it is not merged until it moves on.
+
+A branch moves its own link later; see `store/logs/site_renames.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +17,8 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.departures import Departure, note_departure
-from crdtsync.hub.records.merged import PARKING, Merged, Moved, Winner, is_parking_key, next_version
+from crdtsync.hub.records.key_requests import follow_notice
+from crdtsync.hub.records.merged import PARKING, Merged, Moved, StandIn, Winner, is_parking_key, next_version
 from crdtsync.hub.records.places import Places, may_have_row
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -29,6 +32,7 @@ from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.store.logs.change_log import Change, ChangeKind
+from crdtsync.hub.store.logs.site_renames import LAST_NOTICE, NOTICES, Notice, numbered
 from crdtsync.hub.store.pii import is_sealed
 
 T = TypeVar("T", Link, Merged)
@@ -50,17 +54,23 @@ class Renamer:
         self._linked = {route.link_prefix: route for route in own if route.flow.inbound}
         self._linked |= {route.link_prefix: route for route in self._outbound if route.two_way}
 
-    def move(self, work: Work, record: Record, key: str, arrival: Arrival) -> None:
-        """No record that exists may have the key."""
-        target = work.record(self._entity, key)
+    def move(self, work: Work, record: Record, key: str, arrival: Arrival, answers: str = "") -> None:
+        """No record that exists may have the key.  `answers` is the id of a site's request for it."""
+        target, layout = work.record(self._entity, key), work.entity(self._entity).layout
+        notice = Notice(record.key, key, arrival.time, self._source.link_prefix, answers, target.merged.deleted_at)
+        remote = {prefix: work.link(record, prefix) for prefix in sorted(layout.elsewhere)}
         for route in self._one_way:
             self._make_room(work, route, target, may_have_row(work, route, target))
             Places(work, route).follow(record.key, key, arrival.time)
-        for prefix in work.entity(self._entity).layout.links:
-            self._move_link(work, prefix, record, target, arrival)
+        for prefix in (each for each in layout.links if each not in remote):
+            self.move_link(work, prefix, record, target, arrival, is_source=prefix == notice.source)
+            if layout.branches:
+                follow_notice(work, prefix, notice)
         record.inherited, target.inherited = {}, {}
         record.is_renamed = target.is_renamed = True
         self._move_merged(work, record, target, arrival)
+        for prefix, link in remote.items():
+            self._notify(work, replace(notice, link=prefix), record, target, link)
         self._move_map(work, record, target)
         self._move_queued(work, record.key, target)
         oversold.follow_rename(work, record, target)
@@ -73,8 +83,10 @@ class Renamer:
     def discard(self, work: Work, parked: Record) -> None:
         """The system has deleted the row of a parked record."""
         for route in (*self._one_way, *self._linked.values()):
-            if Places(work, route).get(parked.key).location:
-                self._make_room(work, route, parked, has_row=True)
+            if route.link_prefix in work.entity(self._entity).layout.elsewhere:
+                self._notify(work, Notice(parked.key, "", link=route.link_prefix), parked, parked, NO_LINK)
+            else:
+                self.discard_row(work, route, parked)
         for mark in parked.merged.conflicts.values():
             parked.rows[state.OPEN_CONFLICTS + mark.id] = None
         for name in parked.merged.values:
@@ -85,9 +97,41 @@ class Renamer:
     def _remove(self, work: Work, parked: Record) -> None:
         records = work.entity(self._entity)
         parked.dirty, parked.merged_changed, parked.to_merge, parked.delete = {}, False, False, True
-        parked.rows |= {prefix + parked.key: None for prefix in (records.prefix, *records.layout.links)}
+        own = (prefix for prefix in records.layout.links if prefix not in records.layout.elsewhere)
+        parked.rows |= {prefix + parked.key: None for prefix in (records.prefix, *own)}
+
+    # -- the branches
+
+    def refuse(self, work: Work, record: Record, request: str) -> None:
+        """End the system's request with this id, so that its row gets the record's key back."""
+        prefix = self._source.link_prefix
+        notice = Notice(record.key, record.key, source=prefix, answers=request, link=prefix)
+        if prefix in work.entity(self._entity).layout.elsewhere:
+            self._notify(work, notice, record, record, work.link(record, prefix))
+        else:
+            follow_notice(work, prefix, notice)
+        record.merged_changed = True
+
+    def _notify(self, work: Work, notice: Notice, record: Record, target: Record, link: Link) -> None:
+        """Store a branch's notice, and the stand-ins for its links under both keys."""
+        prefix, system = notice.link, work.entity(self._entity).layout.links[notice.link].system
+        previous = work.get(LAST_NOTICE + system) or 0
+        number = work.late[LAST_NOTICE + system] = next_version(previous, work.clock.time())
+        versions = {each.key: each.merged.version for each in (record, target) if not is_parking_key(each.key)}
+        inherited = None if prefix in record.apart or link == NO_LINK else link.pack({})
+        notice = replace(notice, number=number, previous=previous, versions=versions, inherited=inherited)
+        work.late[numbered(NOTICES, system, number)] = notice
+        if not any(mark.kind for mark in target.merged.conflicts.values()):  # only they need the branch's row
+            link = Link(edits=link.edits, marks=link.marks)
+        packed = None if link == NO_LINK else self._resealed(link, target.key).pack({})
+        record.merged.stand_ins[prefix] = StandIn(system, number)
+        target.merged.stand_ins[prefix] = StandIn(system, number, packed)
 
     # -- the systems
+
+    def discard_row(self, work: Work, route: Route, parked: Record) -> None:
+        if Places(work, route).get(parked.key).location:
+            self._make_room(work, route, parked, has_row=True)
 
     def _make_room(self, work: Work, route: Route, deleted: Record, has_row: bool) -> bool:
         """Returns whether the row of the deleted record that had the key is to be removed."""
@@ -99,7 +143,10 @@ class Renamer:
             places.release(deleted.key)
         return False
 
-    def _move_link(self, work: Work, prefix: str, record: Record, target: Record, arrival: Arrival) -> None:
+    def move_link(
+        self, work: Work, prefix: str, record: Record, target: Record, arrival: Arrival, *, is_source: bool
+    ) -> None:
+        """`is_source` says that the link's own system has taken the row away from the old key."""
         route = self._linked.get(prefix)
         link, other = self._resealed(work.link(record, prefix), target.key), work.link(target, prefix)
         has_row = link.may_exist or self._may_have_unlinked_row(work, route, record)
@@ -109,7 +156,6 @@ class Renamer:
         if route is not None and self._make_room(work, route, target, has_other_row):
             other = Link()
             work.moved_links.append((prefix, target.key, PARKING))  # no record takes the result of a write to it
-        is_source = prefix == self._source.link_prefix
         if route is None or is_source or (has_row and (route.moves_rows or not route.two_way)):
             moved = link
             left = self._vacated(link, arrival) if is_source else self._left_behind(work, route, record.key, link)
@@ -161,7 +207,7 @@ class Renamer:
         merged, system = self._resealed(record.merged, target.key), self._source.flow.system
         former = merged.moved or Moved(record.key, merged.version, self._source.link_prefix)
         version = next_version(max(former.version, target.merged.version), work.clock.time())
-        merged = replace(merged, time=arrival.time, correlation=arrival.correlation, inputs={}, traces=[])
+        merged = replace(merged, time=arrival.time, correlation=arrival.correlation, inputs={}, traces=[], stand_ins={})
         merged.mirrored = merged.last_settled = None
         if is_parking_key(target.key):
             merged.version, merged.exists, merged.moved = 0, False, former
@@ -200,7 +246,11 @@ class Renamer:
         for mark in target.merged.conflicts.values():
             if mark.kind and (row := work.get(state.OPEN_CONFLICTS + mark.id)):
                 target.rows[state.OPEN_CONFLICTS + mark.id] = row | {"key": target.key}
-        for route in self._outbound:
+        self.move_letters(work, key, target)
+
+    def move_letters(self, work: Work, key: str, target: Record) -> None:
+        elsewhere = work.entity(self._entity).layout.elsewhere
+        for route in (each for each in self._outbound if each.link_prefix not in elsewhere):
             if letter := work.get(self._letter_key(route, key)):
                 id = dead_letters.delivery_id(route.flow, target.key)
                 work.late[self._letter_key(route, key)] = None

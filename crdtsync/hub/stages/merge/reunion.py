@@ -56,6 +56,10 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival])
     latest = max(sides, key=lambda side: side.rank)
     record.merged, record.merged_changed = stored.read_merged(records.with_shared_links(latest.row)), True
     record.merged.taken = None  # the sides have counted the branches' changes separately
+    records.review_stand_ins(record.merged)
+    if record.merged.stand_ins or shown.merged.stand_ins or any(rival.has_renamed for rival in rivals):
+        # Only a branch moves its link, so the chosen record says whether that or a stand-in counts.
+        record.links = {prefix: link for prefix, link in record.links.items() if prefix not in records.layout.branches}
     _choose_links(records, record, sides, latest)
     present = records.map_of(record.key)
     stale = _written_by_hubs(comparable(present, record.merged.values), shown, copied, latest.merged)
@@ -104,7 +108,7 @@ def _links_in(records: EntityWork, row: bytes | None) -> dict[str, Link]:
 
 
 def _of_one_record(shown: _Side, copied: list[_Side]) -> list[_Side]:
-    """After a rename, the other sides have another record under the key.  A rename writes all links."""
+    """After a rename, the other sides have another record under the key.  It writes all the office's links."""
     renaming = [side for side in copied if side.rival.has_renamed]
     if not renaming:
         return [shown, *copied]

@@ -232,6 +232,7 @@ class Delivery:
         """Whether any of the flow's rows may have to change its key."""
         if self._mover is None:
             return False
+        self._pipeline.follow_renames()
         places = Places(Work(self._pipeline.state), self.route)
         self._has_places = places.any or self._is_moving
         if self._has_places:

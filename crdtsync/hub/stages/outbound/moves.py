@@ -20,6 +20,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.kit.row_locks import RowLocks, lock_behind
 from crdtsync.hub.mapping.pages import Invalid, Item
+from crdtsync.hub.records.key_requests import open_request
 from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.records.places import Move, Places, Refusal
 from crdtsync.hub.records.spellings import Spellings
@@ -158,7 +159,7 @@ class Mover:
             return None
         if place.refusal is not None and self._clock.time() < place.refusal.time + self._rest(key):
             return None
-        if not place.doomed and len(place.records) != 1:
+        if not place.doomed and (len(place.records) != 1 or self._awaits_office(work, place.records[0])):
             return None
         record_key = "" if place.doomed else place.records[0]
         if is_parking_key(record_key):
@@ -176,6 +177,11 @@ class Mover:
             return None
         places.start_move(key, to)
         return self._item(work, key, to)
+
+    def _awaits_office(self, work: Work, key: str) -> bool:
+        """Return whether the application has changed the row's key, and the record has yet to follow."""
+        has_branches = bool(work.entity(self._flow.entity).layout.branches)
+        return has_branches and open_request(work, self._route.link_prefix, key) is not None
 
     def _rest(self, key: str) -> float:
         """Seconds after a refusal until the next attempt."""

@@ -1,0 +1,74 @@
+"""The rows by which the office and its branches agree on a change of key.
+
+Only the office moves a record, and only a branch moves its own link.
+
+1. A site whose row has got a new key stores a `Request`.  Its record keeps the old key meanwhile.
+2. The office renames the record, and leaves a `Notice` for each branch.  Under both keys, `Merged.stand_ins` replace
+   the branch's links from then on.
+3. The branch takes its notices in order.  One batch moves the link, advances its position, and stores a `Receipt`.
+4. The position ends the stand-ins, and the receipt has the office merge the link with all that it has gained.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import NEVER, Time, Version
+from crdtsync.hub.store.state import State
+
+NOTICES = state.ROOT + "renames/notices/"  # + system/number
+LAST_NOTICE = state.ROOT + "renames/last/"  # + system: the number of its latest notice
+FOR_OFFICE = state.ROOT + "renames/office/"
+POSITIONS = FOR_OFFICE + "positions/"  # + system: the number of the last notice that it has taken
+RECEIPTS = FOR_OFFICE + "receipts/"  # + system/number
+REQUESTS = FOR_OFFICE + "requests/"  # + digest of link and key
+
+
+class Request(Struct, array_like=True, frozen=True):
+    """A system has the row of the record `key` under `to`.  Only that system's node writes the request."""
+
+    id: str
+    link: str  # its prefix
+    key: str
+    to: str
+    time: Time
+    version: Version  # in which the row left the record's key
+    correlation: str
+    transaction: str
+
+
+class Notice(Struct, array_like=True, frozen=True):
+    """A record has moved.  `to` is `key` if a request has changed nothing, and empty if a parked record is gone."""
+
+    key: str
+    to: str
+    time: Time = NEVER
+    source: str = ""  # the prefix of the link whose system has changed the key
+    answers: str = ""  # the id of a request
+    free_since: Time = NEVER  # when the last record under `to` was deleted
+    link: str = ""  # the prefix of the link that has to follow
+    inherited: bytes | None = None  # that link, if it had no row of its own
+    # After a long absence rows arrive in any order, so a notice waits for the previous one and for these versions.
+    number: int = 0
+    previous: int = 0
+    versions: dict[str, int] = {}
+
+
+class Receipt(Struct, array_like=True, frozen=True):
+    system: str
+    number: int
+    entity: str
+    keys: list[str]
+
+
+def request_key(link: str, key: str) -> str:
+    return REQUESTS + state.digest(link, key)
+
+
+def numbered(prefix: str, system: str, number: int) -> str:
+    return f"{prefix}{system}/{number:016x}"
+
+
+def position(store: State, system: str) -> int:
+    return int(store.rows.get(POSITIONS + system, 0))

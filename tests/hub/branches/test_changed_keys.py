@@ -1,0 +1,225 @@
+"""A change of key is a rename at every site, so an edit under the old key reaches the record once."""
+
+import random
+
+import pytest
+
+from crdtsync.hub.operations.letters import replay
+from crdtsync.hub.stages.merge import rename_requests
+from crdtsync.hub.store.logs.site_renames import NOTICES, RECEIPTS, REQUESTS
+from crdtsync.hub.store.state import DEAD_LETTERS
+from tests.hub.branches.chain import OPENING, TABLES
+from tests.hub.clock import clock
+from tests.hub.helpers import until
+from tests.lengths import long_seeds
+
+pytestmark = pytest.mark.long
+
+SOLD = f"select id, {OPENING} - stock from products"
+either_site = pytest.mark.parametrize("site", ["office", "york"])
+
+
+@pytest.fixture(autouse=True)
+def cascades(monkeypatch):
+    monkeypatch.setitem(TABLES, "lines", TABLES["lines"] + " on update cascade on delete cascade")
+
+
+@pytest.fixture
+def shops(chain):
+    return chain("leeds", "york")
+
+
+def change(shops, site, *statements):
+    shops.run(site, "pragma foreign_keys = on", *statements)
+    clock.sleep(1)
+
+
+def rename(shops, site, *moves):
+    change(shops, site, *(f"update products set id = {new} where id = {old}" for old, new in moves))
+
+
+def sell(shops, site, product, amount):
+    change(shops, site, f"update products set stock = stock - {amount} where id = {product}")
+
+
+def letters(shops):
+    return {id: row["reason"] for id, row in shops.hubs["office"].pipeline.state.rows.items(DEAD_LETTERS)}
+
+
+def assert_sold(shops, sold, letter=None):
+    shops.cluster.heal()
+    shops.agree()
+    assert dict(shops.run("office", SOLD)) == sold
+    assert [letter and letter in each for each in letters(shops).values()] == [True] * bool(letter), letters(shops)
+    assert shops.conflicts() == []
+    bucket = shops.hubs["office"].pipeline.state.bucket
+    assert [key for prefix in (NOTICES, RECEIPTS, REQUESTS) for key in bucket.keys(prefix)] == []
+
+
+@pytest.mark.parametrize("site", ["office", "york", "leeds"])
+def test_sales_edits_and_children_follow(shops, site):
+    for each in shops.sites:
+        shops.check_out(each, [1])
+    shops.agree()
+    shops.cluster.partition(["leeds"])
+    shops.check_out("leeds", [1])
+    rename(shops, site, (1, 7))
+    for each in shops.sites:
+        ((id,),) = shops.run(each, "select id from products where id in (1, 7)")
+        shops.check_out(each, [id])
+    change(shops, "leeds", "update products set name = 'Chai' where id in (1, 7)")
+    assert shops.run("york", "select min(stock) from products") == [(OPENING - 5,)]
+    assert_sold(shops, {0: 0, 2: 0, 7: 7})
+    assert shops.run("york", "select product, name from lines join products p on p.id = product") == [(7, "Chai")] * 7
+    sell(shops, "leeds", 7, 1)
+    assert_sold(shops, {0: 0, 2: 0, 7: 8})
+
+
+@either_site
+@pytest.mark.parametrize(
+    ("moves", "sold"),
+    [
+        ([(1, 7), (7, 8)], {0: 0, 2: 5, 8: 4}),
+        ([(1, 7), (7, 1)], {0: 0, 1: 4, 2: 5}),
+        ([(2, 3), (1, 2)], {0: 0, 2: 4, 3: 5}),
+        ([(1, 9), (2, 1), (9, 2)], {0: 0, 1: 5, 2: 4}),
+    ],
+    ids=["twice", "back", "shift", "swap"],
+)
+def test_a_branch_misses_several_changes(shops, site, moves, sold):
+    sell(shops, "leeds", 1, 1)
+    shops.cluster.partition(["leeds"])
+    sell(shops, "leeds", 1, 3)
+    rename(shops, site, *moves)
+    sell(shops, "leeds", 2, 5)
+    assert_sold(shops, sold)
+
+
+@either_site
+def test_a_new_row_under_the_old_key_gets_no_sale_of_the_earlier_one(shops, site):
+    shops.cluster.partition(["leeds"])
+    rename(shops, site, (1, 7))
+    change(shops, site, f"insert into products values (1, {OPENING}, 'Coffee')")
+    sell(shops, "leeds", 1, 3)
+    assert_sold(shops, {0: 0, 1: 0, 2: 0, 7: 3})
+
+
+@pytest.mark.parametrize("order", [("office", "leeds"), ("leeds", "office"), ("leeds", "york")], ids="-".join)
+def test_the_later_of_two_changes_wins(shops, order):
+    shops.cluster.partition(["leeds"], ["york"])
+    for site, id in zip(order, (7, 8), strict=True):
+        rename(shops, site, (1, id))
+        sell(shops, site, id, 2)
+    assert_sold(shops, {0: 0, 2: 0, 8: 4})
+
+
+def test_a_branch_gets_its_key_back_if_the_new_one_is_taken(shops):
+    shops.cluster.partition(["leeds"])
+    change(shops, "office", f"insert into products values (7, {OPENING}, 'Coffee')")
+    rename(shops, "leeds", (1, 7))
+    sell(shops, "leeds", 7, 3)
+    assert_sold(shops, {0: 0, 1: 3, 2: 0, 7: 0}, "another record has that key")
+
+
+def test_a_change_of_a_deleted_record_is_reported(shops):
+    shops.cluster.partition(["leeds"])
+    change(shops, "office", "delete from products where id = 1")
+    rename(shops, "leeds", (1, 7))
+    assert_sold(shops, {0: 0, 2: 0}, "has deleted the record")
+
+
+def test_a_branch_keeps_its_own_row_under_the_new_key(shops):
+    shops.cluster.partition(["leeds"])
+    change(shops, "leeds", f"insert into products values (7, {OPENING}, 'Coffee')")
+    sell(shops, "leeds", 1, 3)
+    rename(shops, "office", (1, 7))
+    shops.cluster.heal()
+    until(lambda: len(letters(shops)) == 2, 60)
+    rename(shops, "leeds", (7, 8))
+    assert_sold(shops, {0: 0, 2: 0, 7: 3, 8: 0}, "Give the inserted row another key")
+
+
+def test_a_key_that_an_offline_branch_uses_again_is_replayed(shops):
+    shops.cluster.partition(["leeds"])
+    rename(shops, "leeds", (1, 7))
+    change(shops, "leeds", f"insert into products values (1, {OPENING}, 'Coffee')")
+    rename(shops, "leeds", (7, 8))
+    sell(shops, "office", 1, 3)
+    shops.cluster.heal()
+    until(lambda: 8 in dict(shops.run("office", SOLD)), 60)
+    (id,) = letters(shops)
+    replay(shops.hubs["office"].pipeline.state, [id], wait=0)
+    assert_sold(shops, {0: 0, 1: 0, 2: 0, 8: 3})
+
+
+@either_site
+def test_stopped_hubs_catch_up(shops, site):
+    for each in site, "leeds":
+        shops.hubs[each].stop()
+    rename(shops, site, (1, 7))
+    sell(shops, "leeds", 1, 3)
+    for each in site, "leeds":
+        shops.start(each)
+        clock.sleep(5)
+    assert_sold(shops, {0: 0, 2: 0, 7: 3})
+
+
+@either_site
+def test_branches_have_merged_without_the_office(chain, site):
+    shops = chain("leeds", "york", is_mesh=True)
+    shops.cluster.partition(["office"])
+    until(lambda: shops.hubs["leeds"].pipeline.merging, 120)
+    sell(shops, "york", 1, 1)
+    rename(shops, site, (1, 7))
+    sell(shops, "leeds", 1, 3)
+    assert_sold(shops, {0: 0, 2: 0, 7: 4})
+
+
+def test_a_change_that_cannot_be_a_rename_is_reported(chain):
+    shops = chain("leeds", "york", one_way=["york"])
+    rename(shops, "office", (1, 7))
+    assert_sold(shops, {0: 0, 2: 0, 7: 0}, "as a deletion and a creation")
+
+
+@either_site
+def test_a_row_takes_the_key_of_a_deleted_one(shops, site):
+    sell(shops, "leeds", 2, 5)
+    shops.cluster.partition(["leeds"])
+    change(shops, site, "delete from products where id = 2", "update products set id = 2 where id = 1")
+    sell(shops, "leeds", 1, 3)
+    assert_sold(shops, {0: 0, 2: 3})
+
+
+def test_the_change_of_a_row_that_is_deleted_renames_no_later_row(shops):
+    shops.cluster.partition(["leeds"])
+    rename(shops, "leeds", (1, 7))
+    change(shops, "leeds", "delete from products where id = 7")
+    change(shops, "leeds", f"insert into products values (1, {OPENING}, 'Coffee')")
+    assert_sold(shops, {0: 0, 1: 0, 2: 0})
+
+
+@pytest.mark.parametrize("seed", long_seeds(range(16)))
+def test_each_sale_counts_once_through_random_changes_and_outages(chain, monkeypatch, seed):
+    monkeypatch.setattr(rename_requests, "ANSWERS_AT_ONCE", 2)
+    shops, draw, sold = chain("leeds", "york", is_mesh=seed % 4 == 3), random.Random(seed), dict.fromkeys("012", 0)
+    change(shops, "office", "update products set name = id")
+    shops.agree()
+    shops.cluster.delay = 0.04
+    for step in range(50):
+        site, name, chance = draw.choice(shops.sites), draw.choice("012"), draw.random()
+        if chance < 0.5:
+            shops.run(site, f"update products set stock = stock - {step} where name = '{name}'")
+            sold[name] += step
+        elif chance < 0.8:
+            key = draw.randrange(6) if seed % 2 else 10 + step
+            shops.run(site, f"update or ignore products set id = {key} where name = '{name}'")
+        elif chance < 0.95:
+            shops.cluster.heal() if chance < 0.88 else shops.cluster.partition([site])
+        else:
+            shops.hubs[site].stop()
+            shops.start(site)
+        clock.sleep(draw.choice([0.002, 0.05, 0.3, 1]))
+    shops.cluster.heal()
+    shops.agree()
+    assert dict(shops.run("office", f"select name, {OPENING} - stock from products")) == sold
+    assert [each for each in letters(shops).values() if "another record has that key" not in each] == []
