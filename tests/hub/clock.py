@@ -51,10 +51,15 @@ class PresentClock:
         self.skew = time.time() - EPOCH - self.virtual.now
         self._machine, connect = self.virtual.clock(self.skew), sqlite3.connect
 
+        def julian_day(now):
+            """SQLite gives all rows of a statement one time, so this look at the clock must not advance it."""
+            seconds = time.time() if self.virtual is None else EPOCH + self._machine.skew + self.virtual.now
+            return seconds / 86_400 + JULIAN_DAY_OF_1970
+
         def connect_on_this_clock(*arguments, **options):
             """The hub's triggers date a change by julianday('now')."""
             connection = connect(*arguments, **options)
-            connection.create_function("julianday", 1, lambda now: self.time() / 86_400 + JULIAN_DAY_OF_1970)
+            connection.create_function("julianday", 1, julian_day)
             return connection
 
         def refuse_to_sleep(seconds):
