@@ -97,7 +97,7 @@ def backfill(store: State, name: str, direction: str = "") -> list[Row]:
             else:
                 unreadable = f"{flow.system} cannot list its records." if workers else f"No node runs {flow.system}."
         if flow.outbound and direction != "in" and not flow.is_saga:
-            _deliver_all(store, flow)
+            deliver_all(store, flow.name, flow.entity, flow.batch_size)
             started.append({"flow": flow.name, "direction": "out", "replaces": None})
     if not started:
         raise Rejected(NO_BACKFILL + (unreadable or f"{name} has no flow in that direction."))
@@ -105,13 +105,13 @@ def backfill(store: State, name: str, direction: str = "") -> list[Row]:
     return started
 
 
-def _deliver_all(store: State, flow: FlowInfo) -> None:
+def deliver_all(store: State, flow: str, entity: str, batch_size: int) -> None:
     """One request for each batch, so that the queue is both the checkpoint and the measure of progress."""
     started, total = store.clock.time(), 0
-    for keys in chunks(record_keys(store, flow.entity), min(flow.batch_size, 1000)):
-        deliver_again(store, flow.name, keys)
+    for keys in chunks(record_keys(store, entity), min(batch_size, 1000)):
+        deliver_again(store, flow, keys)
         total += len(keys)
-    store.rows.put(REDELIVERIES + flow.name, {"id": store.clock.unique_id(), "total": total, "started": started})
+    store.rows.put(REDELIVERIES + flow, {"id": store.clock.unique_id(), "total": total, "started": started})
 
 
 def deliver_again(store: State, flow: str, keys: list[str]) -> None:

@@ -12,9 +12,10 @@ from contextlib import closing, suppress
 
 from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.operations.actions import deliver_all
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.rules.identity.witnesses import Witnesses
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core import restores
 from crdtsync.hub.stages.core.identity_guard import QUOTA_SECONDS, Guard
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -109,7 +110,7 @@ class Watcher:
 
     def _run(self, worker: Worker) -> Steps[None]:
         updates = self._pipeline.stats.updates
-        restores.release(self._pipeline, self._system, self._has_read_until)
+        restores.release(self._pipeline, self._system, self._has_read_until, self._deliver_all)
         if self._guard is not None:
             self._watch(self._guard, is_last=False)
         worker.succeeded()
@@ -118,6 +119,9 @@ class Watcher:
             yield from self._rest(worker, updates)
         if worker.stopping and self._guard is not None and not (worker.term and worker.term.is_over):
             self._watch(self._guard, is_last=True)
+
+    def _deliver_all(self, flow: Flow) -> None:
+        deliver_all(self._pipeline.state, flow.name, flow.entity, flow.batch_size)
 
     def _is_quiet(self, updates: int) -> bool:
         """Whether only the next look is left to do.  Beside standbys, any task's connection can call for a mark."""

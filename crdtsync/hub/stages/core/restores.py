@@ -60,7 +60,7 @@ def _is_merged_later(pipeline: Pipeline, flow: Flow, source: Flow) -> bool:
 
 def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:
     entity = config.entities[flow.entity]
-    flows = config.flows if entity.sql else config.flows_about(entity.saga_of or flow.entity)
+    flows = config.flows if _is_query(config, flow) else config.flows_about(entity.saga_of or flow.entity)
     return [each for each in flows if each.inbound]
 
 
@@ -128,7 +128,9 @@ def _is_verified(pipeline: Pipeline, flow: Flow) -> bool:
     return has_report and flow.verify
 
 
-def release(pipeline: Pipeline, system: str, has_read_until: Callable[[float], bool]) -> None:
+def release(
+    pipeline: Pipeline, system: str, has_read_until: Callable[[float], bool], deliver_all: Callable[[Flow], None]
+) -> None:
     """Let writes go on as far as a system's flows have been read again.  `has_read_until` is of its stream."""
     store = pipeline.state
     if store.rows.get(RESTORED) is None:
@@ -139,9 +141,31 @@ def release(pipeline: Pipeline, system: str, has_read_until: Callable[[float], b
             continue
         with pipeline.lock:
             if store.rows.get(OUTDATED + flow.name) == since and _is_read_again(pipeline, flow, since):
+                for target in _unverified_copies(pipeline, flow):
+                    log.warning("%s cannot be verified, so the restored hub delivers all records again", target.name)
+                    deliver_all(target)
                 store.rows.put(RESTORED, pipeline.clock.time())
                 store.rows.delete(OUTDATED + flow.name)
                 store.rows.delete(LOST_SINCE + flow.name)
+
+
+def _unverified_copies(pipeline: Pipeline, source: Flow) -> list[Flow]:
+    """Return the flows that wait only for this source, and keep a whole copy that the hub cannot read back.
+
+    Such a copy has values that the hub has forgotten.  If the source has gone back too, no change will replace them.
+    """
+    config, rows = pipeline.config, pipeline.state.rows
+    return [
+        flow
+        for flow in config.flows
+        if flow.outbound and flow.backfill and flow.repair and (flow.entity == source.entity or _is_query(config, flow))
+        if not (flow.is_saga or flow.dry_run or flow.movements or config.two_way(flow) or _is_verified(pipeline, flow))
+        if [each.name for each in _sources_of(config, flow) if rows.get(OUTDATED + each.name)] == [source.name]
+    ]
+
+
+def _is_query(config: HubConfig, flow: Flow) -> bool:
+    return bool(config.entities[flow.entity].sql)
 
 
 def _is_read_again(pipeline: Pipeline, flow: Flow, since: float) -> bool:
