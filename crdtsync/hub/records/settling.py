@@ -146,7 +146,7 @@ def without_doubts(link: Link, merged: Merged, counters: Container[str]) -> Link
             marks[name] = mark
         elif has_lost:
             del edits[name]
-    return replace(link, edits=edits, marks=marks)
+    return replace(link, edits=edits, marks=marks, restated={})
 
 
 def _has_ordinary_edits(link: Link) -> bool:

@@ -130,3 +130,13 @@ def test_a_question_about_an_address_lapses_although_another_node_has_asked_it()
 @pytest.mark.long
 def test_a_move_to_an_earlier_parent_counts_although_its_page_has_a_truncation():
     assert_passes(load("move-precedes-a-truncation"))
+
+
+@pytest.mark.long
+def test_a_queue_keeps_no_values_that_both_the_hub_and_its_source_have_lost():
+    assert_passes(load("queue-outlasts-two-restores"))
+
+
+@pytest.mark.long
+def test_the_hubs_side_of_a_restored_table_discards_no_later_count():
+    assert_passes(load("count-follows-an-unnoticed-restore"))

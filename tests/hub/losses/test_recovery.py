@@ -2,6 +2,8 @@
 
 import pytest
 
+from crdtsync.devtools.hub_sim.scenarios.tables.copies import last_messages
+from crdtsync.devtools.hub_sim.systems.queue import Queue
 from crdtsync.hub import Unavailable
 from crdtsync.hub.kit import codec
 from crdtsync.hub.operations import Rejected, actions, views
@@ -419,3 +421,69 @@ def test_the_special_times_of_earlier_releases_become_marks():
         (200.0, Basis.FOUND),
     ]
     assert Link.unpack(link.pack({})) == link
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("side", "name"), [("erp", "Torch"), ("branch", "Lamp")])
+def test_a_restored_hub_asks_about_a_field_that_was_set_back_to_the_value_in_its_backup(site, pair, side, name):
+    erp, branch = pair
+    backup = site.cluster.backup("a")
+    rename(erp, "Torch")
+    site.wait(5)
+    site.kill("a")
+    rename(branch, "Lamp")
+    rename(erp, "Table", key="2")
+    site.cluster.restore("a", backup)
+    start_without_logs(site)  # both slots are ahead of the backup
+    assert previews(site.question()) == {"erp": {("items:1", "name"): "Torch"}, "branch": {("items:1", "name"): "Lamp"}}
+    assert [rows(each)[0][1] for each in pair] == ["Torch", "Lamp"]
+    site.answer(side)
+    until_quantity(site, pair, 100)
+    assert [[row[1] for row in rows(each)] for each in pair] == [[name, "Table"]] * 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("direction", ["in", "both"])
+def test_a_count_since_an_unnoticed_restore_is_decided_apart_from_the_lost_writes(site, direction):
+    erp, entities = site.database("erp", STOCK), '[entities.items]\nfields = { name = "lww", quantity = "ledger" }\n'
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100), ('2', 'Desk', 100)")
+    site.start(flow("erp", direction), entities=entities)
+    backup = erp.back_up()
+    rename(erp, "Torch")
+    execute(erp, "UPDATE items SET quantity = 50")
+    site.wait(5)
+    site.stop()
+    erp.restore(backup)
+    execute(erp, "UPDATE items SET quantity = 700 WHERE id = '1'")
+    erp.lose_log()
+    site.start(flow("erp", direction), entities=entities)
+    site.wait(3)
+    parts = {each["key"]: each["id"] for each in site.conflicts()}
+    assert parts.keys() == {"", "1"}
+    assert site.record("1")["quantity"] == 50
+    for key, side in ("", "hub"), ("1", "erp"):
+        actions.resolve(site.store, parts[key], side=side, by="test", reason="Checked.")
+        site.wait(5)
+    assert [(site.record(key)["name"], site.record(key)["quantity"]) for key in "12"] == [("Torch", 700), ("Desk", 50)]
+    assert not site.conflicts()
+    if direction == "both":
+        assert [tuple(row) for row in rows(erp)] == [("1", "Torch", 700), ("2", "Desk", 50)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("backfill", "name"), [("true", "Lamp"), ("false", "Torch")])
+def test_a_restored_hub_delivers_all_records_again_to_a_queue_that_has_a_whole_copy(site, backfill, name):
+    erp, feed = site.database("erp", STOCK), Queue(site.network)
+    site.network["feed"] = feed
+    flows = flow("erp", "in") + flow("feed", "out", f'deliver = "changes"\nbackfill = {backfill}')
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100)")
+    site.start(flows)
+    backup = site.cluster.backup("a")
+    rename(erp, "Torch")
+    site.wait(5)
+    site.kill("a")
+    rename(erp, "Lamp")
+    site.cluster.restore("a", backup)
+    site.start(flows)
+    site.wait(5)
+    assert last_messages(feed, "items")["1"]["name"] == name

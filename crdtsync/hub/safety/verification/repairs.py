@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from typing import Any
@@ -14,10 +15,12 @@ from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits.restores import EARLIER_VALUES_MAX
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Snapshot, Version
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs.verifications import CORRELATION
 
 RECORDS_AT_ONCE = 250  # under the pipeline's lock
 
@@ -118,6 +121,44 @@ class Repairs:
                     if (link.reverted, link.reverted_digests) != (totals, digests):
                         link.reverted, link.reverted_digests = totals, digests
                         record.dirty[route.link_prefix] = route.rules
+
+    def doubt_new_levels(self, mismatches: list[Mismatch]) -> bool:
+        """Have a person asked about each stock level of a restored table that its record is not known to have had.
+
+        It may be a count since the restore, which the hub's side of the table's question would discard.  It may also
+        be older than the change log, so `merge/doubted_counts.py` never just takes it.  Returns whether there are any.
+        """
+        route, has_any = self._side.route, False
+        for some in chunks(mismatches if route.exact and self._ledgers else (), RECORDS_AT_ONCE):
+            earlier = self._earlier_levels
+            with self._pipeline.work() as work:
+                for record, row in zip(work.records(route.flow.entity, [each.key for each in some]), some, strict=True):
+                    link = work.link(record, route.link_prefix)
+                    values = self._latest_values(row, link) if link.known.get(EXISTS) and record.merged.exists else {}
+                    for name in sorted(self._ledgers & values.keys()):
+                        level, known = values[name], link.known.get(name)
+                        if level in (None, known, link.present(name)) or hash((row.key, name, level)) in earlier:
+                            continue
+                        link.take_found_level(name, level, work.clock.time())
+                        link.correlation, record.dirty[route.link_prefix] = CORRELATION, route.rules
+                        record.touch([name])
+                        has_any = True
+        return has_any
+
+    @cached_property
+    def _ledgers(self) -> set[str]:
+        return {name for name, policy in self._side.route.rules.policies.items() if policy == "ledger"}
+
+    @cached_property
+    def _earlier_levels(self) -> set[int]:
+        """Return a hash of the key, the field and the value of each of the latest levels in the change log."""
+        levels = (
+            hash((change.key, name, values[name]))
+            for change in self._pipeline.change_log.changes(self._side.flow.entity)
+            for values in (change.old or {}, change.new or {})
+            for name in self._ledgers & values.keys()
+        )
+        return set(deque(levels, EARLIER_VALUES_MAX))
 
     def _latest_values(self, row: Mismatch, link: Link) -> Snapshot:
         """Return the stored form of a row's values, without those that have been logged or written since its read."""

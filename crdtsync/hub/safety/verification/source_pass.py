@@ -279,6 +279,9 @@ class SourcePass(Pass):
 
     def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
         """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
+        is_undecided = not self._questions.answer and self._job.gap is not None and "restored" in self._job.gap.kinds
+        if is_undecided and self.repairs.doubt_new_levels([each for each in missed if self._is_reverted(each)]):
+            missed = [each for each in self._compare_again(missed) if each.differences and self._is_missed(each)]
         reverted = [each for each in missed if self._is_reverted(each)]
         if self._questions.answer == "keep":
             newcomers = (each.event for each in reverted if each.event and each.key in self._newcomers)

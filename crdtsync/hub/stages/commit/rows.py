@@ -169,7 +169,8 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
     if not record.apart.isdisjoint(record.dirty):
         return None
     branches = {info.name: links.pop(info.name) for prefix, info in layout.links.items() if prefix in record.apart}
-    if any(link.marks for link in links.values()) and records.is_compared(record, links | branches):
+    has_doubts = any(link.marks or link.restated for link in links.values())
+    if has_doubts and records.is_compared(record, links | branches):
         links = {name: without_doubts(link, record.merged, layout.counters) for name, link in links.items()}
     links = {name: link for name, link in links.items() if link != NO_LINK}
     settled = settle(record.merged, links, layout.counters, branches)

@@ -4,7 +4,7 @@ That is so after a lost log, a restore of the database or of the hub, a failover
 left the table out.  A field is *hidden* from then until its row has shown it once.  After that, the log is believed.
 
 - A delivery that was answered is in the row, even if its echo is lost.
-- A hidden value that agrees with the record is no edit.
+- A hidden value that agrees with the record is no edit.  For a restored hub, an update that shows it is still a side.
 - Any other hidden difference is an edit with the mark FOUND.  `merge/undated.py` compares it with the other sides.
 - An echo shows the whole row, so its hidden differences are left for the next update or for verification.
 """
@@ -87,13 +87,25 @@ class Recovery:
                     link.reverted |= {name: snapshot[name]} if self._may_be_reverted else {}
             return certain
         self._follow_answer(names)
+        unchanged = [name for name in sorted(self._hidden - {EXISTS}) if snapshot[name] == link.present(name)]
         before = snapshot | self._take_compared_counters(names) | counters_before(self._route, self._event)
         for name in (name for name in names if name != EXISTS):
             if self._policy(name) == "sum":
                 self._prepare_counter(name, before[name], snapshot[name])
             elif self._gap.has_unknown_writes or name in self._hidden:
                 self._prepare_value(name, snapshot[name])
+        self._note_restated(unchanged)
         return snapshot
+
+    def _note_restated(self, unchanged: list[str]) -> None:
+        """Note the hidden fields that an update may have set back, after a delivery of which no trace is left."""
+        gap, is_update = self._gap, self._event.type == "update" and self._arrival.origin.kind != "scan"
+        if not (is_update and gap.state_time) or gap.is_log_whole or self._is_compared:
+            return
+        if names := [name for name in unchanged if self._policy(name) == "lww" and self._is_written(name)]:
+            self._link.restated |= dict.fromkeys(names, self._arrival.time)
+            self._record.dirty[self._route.link_prefix] = self._route.rules
+            self._record.touch(names)
 
     def _follow_answer(self, names: list[str]) -> None:
         """Settle the reverted counters about which a person has decided, if this event comes before verification."""

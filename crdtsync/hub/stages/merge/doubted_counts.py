@@ -36,6 +36,7 @@ HELD_LEVELS = state.ROOT + "held-levels/"
 HELD = "held"  # the kind of such a record's mark
 # In place of a conflict's id, a mark that has none says what the level can be.
 COUNT, ANY_WRITE, LOST_WRITE = "count", "count or write", "count or write before a restore"
+COUNT_OR_BACKUP = "count or level in the database's backup"
 
 
 def doubts_about(record: Record, ledgers: Collection[str]) -> list[ConflictMark]:
@@ -95,9 +96,11 @@ class DoubtedCounts:
     def _origin(self, work: Work, record: Record, link: str) -> str:
         route = self._routes[link]
         gap = verifications.open_gap(work.state, route.flow.name)
+        is_unlogged = record.links[route.link_prefix].correlation == verifications.CORRELATION
+        if gap and "restored" in gap.kinds and is_unlogged:
+            return COUNT_OR_BACKUP
         if not route.two_way or (gap and not gap.at_takeover):
             return COUNT
-        is_unlogged = record.links[route.link_prefix].correlation == verifications.CORRELATION
         return LOST_WRITE if gap and gap.state_time and is_unlogged else ANY_WRITE
 
     def _why_settled(self, work: Work, record: Record, name: str, edit: Candidate, mark: ConflictMark) -> str:

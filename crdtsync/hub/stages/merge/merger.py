@@ -270,6 +270,7 @@ class Merger:
         if names is None:
             names = {name for editor in active for name in editor.edits} | merged.decisions.keys()
         undisputed = len(active) == 1 and merged.deleted_at == NEVER and not (merged.conflicts or merged.decisions)
+        undisputed = undisputed and not any(link.restated for link in record.links.values())
         for name in names - {EXISTS} - self.fields.ledgers:
             if undisputed and name in active[0].edits and name not in self._computed:
                 self._take_only_edit(record, name, active[0].system, active[0].edits[name])

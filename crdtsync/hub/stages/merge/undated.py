@@ -4,6 +4,7 @@
 
 - A side whose value another system has replaced is only behind.
 - An edit that a log shows after that time wins, and so does a found value whose system had all others.
+- A system that has updated the row may have got a found value from a restored hub, and set it back.
 - A counter is in doubt if a found change may hold deliveries, and other sides have moved too.
 
 The field is then held in every system.  Its conflict is a part of the one question of `operations/incidents.py`.
@@ -56,7 +57,7 @@ class UndatedEdits:
         """Open or update the field's question if it needs one.  Returns whether it does."""
         if field.merge == "sum":
             return self._asks_about_counter(record, name, field, candidates)
-        if rivals := self._rivals(record, name, field, candidates):
+        if rivals := self._rivals(record, name, field, candidates) or self._restated(record, name, candidates[-1]):
             self._ask(record, name, field, [*rivals, candidates[-1]], UNDATED)
         return bool(rivals)
 
@@ -95,6 +96,23 @@ class UndatedEdits:
             if basis is Basis.REPORTED and one.link in self._routes and self._routes[one.link].exact:
                 break  # it has certainly followed all before it
         return rivals[::-1]
+
+    def _restated(self, record: Record, name: str, last: Candidate) -> list[Candidate]:
+        """Return the updates that look like no edit, but may have replaced the hub's delivery of a found value.
+
+        A value that came with a logged update is taken for that update's, so edits of different fields still merge.
+        """
+        if self._basis(record, name, last) is not Basis.FOUND:
+            return []
+        is_unlogged = self._link(record, last.link).correlation == verifications.CORRELATION
+        if not (is_unlogged or record.merged.open_conflict(name) == "manual"):
+            return []
+        return [
+            Candidate(route.flow.system, link, time, each.present(name), None, NEVER)
+            for link, route in self._routes.items()
+            if (time := (each := self._link(record, link)).restated.get(name, NEVER)) > last.after
+            if link != last.link and name not in each.pending and not each.has(name, last.value)
+        ]
 
     def _earliest_time(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> float:
         """Return a time that the last edit has certainly followed, or its own if that is known."""

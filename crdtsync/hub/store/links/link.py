@@ -43,7 +43,7 @@ from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
 TRY_AGAIN = None  # replaces a counter's total in `Link.refused`: the refusal stays reported, but any total is sent
-OPTIONAL_FIELDS = 10  # the last ones of a `Link`, which its row has only if they are used
+OPTIONAL_FIELDS = 11  # the last ones of a `Link`, which its row has only if they are used
 
 
 class Written(Struct, array_like=True, gc=False):
@@ -95,6 +95,9 @@ class Link(Struct, array_like=True):
     marks: dict[str, Mark] = {}
     reverted: Snapshot = {}  # what the row has in place of the `known` counters, while a person decides about a restore
     reverted_digests: dict[str, str] = {}  # the same for its other fields, whose values may be personal or large
+    # RULE: these fields still have the `known` values, which an update of this time has shown after a gap.  It may have
+    # set them back, since the gap hides deliveries that the hub has forgotten.
+    restated: dict[str, Time] = {}
 
     # -- what the system has
 
@@ -234,7 +237,7 @@ class Link(Struct, array_like=True):
         for name in () if own else self.known.keys() & self.pending_versions.keys():
             self._note_foreign_change(rules, name, self.known[name], None, version)
         self.known = {name: value for name, value in self.known.items() if name == EXISTS}
-        self.reverted, self.reverted_digests = {}, {}
+        self.reverted, self.reverted_digests, self.restated = {}, {}, {}
         written = self.written.get(EXISTS)
         deleted_by_hub_at = written.time if own and written is not None and written.value is False else None
         self.edits = after_deletion(self.edits, deleted_by_hub_at, rules.policies)
@@ -253,6 +256,8 @@ class Link(Struct, array_like=True):
             self.known[name] = value
             if self.reverted_digests:
                 self.reverted_digests.pop(name, None)
+            if self.restated:
+                self.restated.pop(name, None)
             if own and self.is_written_after(name, version):  # it is the echo of an earlier write
                 continue
             if own or (baseline and self._is_scanned_write(name, old, value)):
@@ -367,10 +372,17 @@ class Link(Struct, array_like=True):
         self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
         self.doubted.pop(EXISTS, None)
         self.stamped_write, self.pending_versions, self.skipped, self.reverted = None, {}, {}, {}
-        self.reverted_digests = {}
+        self.reverted_digests, self.restated = {}, {}
         if rules.history:
             values = {name: [value] for name, value in self.known.items()}
             self.history = History(Summary(self.version, values, dict(self.edits)))
+
+    def take_found_level(self, name: str, level: int, time: Time) -> None:
+        """Take one stock level of a row whose other fields wait for a person."""
+        self.edits[name] = next_edit("ledger", self.edits.get(name), self.known.get(name), level, time, NEVER)
+        self.known[name] = level
+        self._end_pending(name, is_echoed=False)
+        self.mark(name, Basis.FOUND)
 
     def repeat_edit(self, rules: Rules, name: str, time: Time) -> None:
         """Take a field's present value as an edit, because the application has entered it again."""
@@ -564,6 +576,7 @@ class Link(Struct, array_like=True):
             marks={},
             reverted={},
             reverted_digests={},
+            restated={},
             stamped_write=None,
             pending_versions={},
             skipped={},
