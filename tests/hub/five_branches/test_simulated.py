@@ -10,7 +10,7 @@ from crdtsync.hub.store.logs.boundaries import OPEN_SECONDS
 from tests.hub.clock import clock
 from tests.hub.five_branches import application
 from tests.hub.five_branches.journal import OFFICE
-from tests.hub.five_branches.simulation import LEEDS, SITES, YORK, Simulation
+from tests.hub.five_branches.simulation import LEEDS, NAMES, SITES, YORK, Simulation
 from tests.hub.whole_databases.databases import has
 from tests.lengths import long_seeds
 
@@ -82,3 +82,26 @@ def test_a_table_without_foreign_keys_waits_with_a_migrated_one_once_a_transacti
     else:
         clock.stall()
         company.assert_right()
+
+
+@pytest.mark.parametrize("seed", long_seeds(range(100)))
+def test_a_customer_moves_to_and_fro_and_buys_between_plans_and_writes(company, monkeypatch, seed):
+    chance, write = random.Random(seed), DeliveryLoop._write
+
+    def sell_and_write(loop, batch):
+        if any(part.items for part in batch.parts.values()) and chance.random() < 0.3:
+            company.tills[NAMES.index(loop._worker.system)].sell("a1")
+        write(loop, batch)
+
+    company.open(seed)
+    with monkeypatch.context() as patch:
+        patch.setattr(DeliveryLoop, "_write", sell_and_write)
+        for branch in [YORK, LEEDS] * 3:
+            company.move("a1", branch, OFFICE)
+            for _ in range(chance.randrange(1, 8)):
+                chance.choice(company.tills).sell("a1")
+                clock.sleep(chance.choice([0.01, 0.05, 0.3]))
+            if chance.random() < 0.3:
+                company.kill(site := chance.choice(SITES))
+                company.start(site)
+    company.assert_right()
