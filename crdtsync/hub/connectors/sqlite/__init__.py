@@ -122,7 +122,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
             return list(checks.problems(db, self.flows))
 
     def catalogue(self) -> SQLiteCatalogue:
-        return SQLiteCatalogue(self._database, self.system.name)
+        return SQLiteCatalogue(self._database, self.system.name, self._inbound)
 
     def triggers(self) -> SQLiteTriggers:
         return SQLiteTriggers(self._database)

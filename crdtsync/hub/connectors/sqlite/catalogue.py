@@ -19,6 +19,7 @@ from crdtsync.hub.connectors.sqlite.alterations import SQLiteAlterations
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.definitions import drop_not_null, edit_definition
+from crdtsync.hub.connectors.sqlite.installation import Installation, is_current
 from crdtsync.hub.connectors.sqlite.layout import ROW_ID, Layout, address_of, foreign_keys_of, layout_of
 from crdtsync.hub.connectors.sqlite.switching import SQLiteSwitch
 from crdtsync.hub.kit.catalogue import (
@@ -33,6 +34,7 @@ from crdtsync.hub.kit.catalogue import (
 )
 from crdtsync.hub.kit.migrations import Identities, TableIdentity
 from crdtsync.hub.kit.rules import Rule
+from crdtsync.hub.spec import Flow
 
 EXACT_DIGITS = 15  # SQLite turns a decimal into a float, which keeps so many
 # The first pattern that occurs in a declared type gives its kind.
@@ -106,9 +108,10 @@ class SQLiteDialect(ddl.Dialect):
 class SQLiteCatalogue(Catalogue):
     """A file that does not exist has no tables."""
 
-    def __init__(self, database: Database, system: str = "") -> None:
-        """The triggers of the `system` give the identities."""
+    def __init__(self, database: Database, system: str = "", flows: Sequence[Flow] = ()) -> None:
+        """The triggers of the `system` give the identities, and record the tables that the `flows` read."""
         self._database, self._system, self._dialect = database, system, SQLiteDialect()
+        self._flows = flows
 
     def tables(self) -> list[TableDefinition]:
         if not self._database.path.exists():
@@ -133,8 +136,21 @@ class SQLiteCatalogue(Catalogue):
             for statement in self._dialect.create_tables([table for table in tables if not db.has(table.name)]):
                 db.execute(statement)
 
-    def add_column(self, table: str, column: Column) -> None:
+    @contextmanager
+    def _adding_column(self) -> Iterator[Transaction]:
+        """Renew the triggers in the same transaction, or the log would lack the application's first values.
+
+        Triggers that are outdated already are left to the stream, since only they show what was renamed.
+        """
         with self._database.writing() as db:
+            changes = ChangeTable(db, self._system)
+            renews = is_current(changes, self._flows)
+            yield db
+            if renews:
+                Installation(changes, self._flows).renew(note_gaps=True, keeps_identities=True)
+
+    def add_column(self, table: str, column: Column) -> None:
+        with self._adding_column() as db:
             found = _table(db, table)
             if found is None or address_of(column.name) in [address_of(each.name) for each in found.columns]:
                 return
@@ -204,7 +220,7 @@ class SQLiteCatalogue(Catalogue):
 
     def create_object(self, wanted: SchemaObject) -> None:
         self.create_file()
-        with self._database.writing() as db:
+        with self._adding_column() if wanted.id.kind == "column" else self._database.writing() as db:
             object_writer.create(db, wanted)
 
     def update_object(self, wanted: SchemaObject, present: SchemaObject) -> None:

@@ -27,7 +27,12 @@ from crdtsync.hub.connectors.sqlite.change_table import (
     parsed_layout,
 )
 from crdtsync.hub.connectors.sqlite.layout import layout_of
-from crdtsync.hub.connectors.sqlite.migrations import recorded_tables, rename_unread_changes
+from crdtsync.hub.connectors.sqlite.migrations import (
+    KEPT_IDENTITY,
+    recorded_tables,
+    rename_unread_changes,
+    with_identity,
+)
 from crdtsync.hub.connectors.sqlite.triggers import Triggers, same_key
 from crdtsync.hub.spec import Flow
 
@@ -80,22 +85,31 @@ class Installation:
             needed[table] = Triggers(self._changes.name, layout, keys, counters)
         return needed
 
-    def renew(self, *, note_gaps: bool) -> None:
+    def _statements(self) -> dict[str, str]:
+        return {name: text for each in self.needed.values() for name, text in each.statements().items()}
+
+    def has_needed_triggers(self) -> bool:
+        installed = {name: KEPT_IDENTITY.sub("", trigger.statement) for name, trigger in self._installed.items()}
+        return installed == self._statements()
+
+    def renew(self, *, note_gaps: bool, keeps_identities: bool = False) -> None:
         """Create the change table and the triggers, unless they are as they should be."""
         self._changes.create(max((triggers.width for triggers in self.needed.values()), default=0))
-        statements = {name: text for each in self.needed.values() for name, text in each.statements().items()}
+        statements = self._statements()
         digests = dict.fromkeys([*(self._digests or ()), *self._resources], NOT_FOLLOWED)
         digests |= {table: _digest(triggers) for table, triggers in self.needed.items()}
         renamed = self._follow_renames()
         reasons = {table: reason for table, triggers in self.needed.items() if (reason := self._missed(triggers))}
         reasons |= {table: f"The table {old}{RENAMED.format(table)}" for table, old in renamed.items()}
-        installed = {name: trigger.statement for name, trigger in self._installed.items()}
-        if not reasons and installed == statements and digests == self._digests:
+        if not reasons and self.has_needed_triggers() and digests == self._digests:
             return
         for table in self._resources:
             if (table in reasons and table not in renamed) or table not in self.needed:
                 self._discard_doubtful(table)
-        for name in installed:
+        for recorded in recorded_tables(self._changes) if keeps_identities else ():
+            name = f"{self._changes.name}:{recorded.recorded_name}:insert"
+            statements[name] = with_identity(statements[name], recorded.identity)
+        for name in self._installed:
             self._db.execute(f"DROP TRIGGER {quote(name)}")
         self._db.execute(f"DROP VIEW IF EXISTS {quote(self._view)}")
         for statement in statements.values():
@@ -163,6 +177,14 @@ class Installation:
             return True
         where = same_key(keys, (f"?{number + 1}" for number in range(len(keys))))
         return bool(self._db.rows(f"SELECT 1 FROM {quote(table)} WHERE {where} LIMIT 1", *map(deleted.get, keys)))
+
+
+def is_current(changes: ChangeTable, flows: Sequence[Flow]) -> bool:
+    """Return whether the file has the triggers that the present tables of these inbound flows need."""
+    try:
+        return bool(flows) and changes.exists and Installation(changes, flows).has_needed_triggers()
+    except Unavailable:
+        return False
 
 
 def _digest(triggers: Triggers) -> str:

@@ -21,12 +21,13 @@ COLUMN = rf"(?:t\.)?({DOUBLE_QUOTED}|[^\s,]+)"  # the triggers of release 0.2 na
 # The last statement of the trigger for inserts: the description of the table, and then its columns.
 RECORDING = re.compile(rf"SELECT 'insert', .*?, 3\), ({STRING})((?:, {COLUMN})+) FROM ", re.DOTALL)
 NAME = re.compile(COLUMN)
+KEPT_IDENTITY = re.compile(r"/\* identity (\w+) \*/ (?=END$)")
 
 
 class Recorded(NamedTuple):
     """A table as its triggers record it."""
 
-    description: str
+    identity: str
     recorded_name: str
     name: str  # now
     columns: dict[str, str]  # their names now, by those that are recorded
@@ -39,7 +40,14 @@ def recorded_tables(changes: ChangeTable) -> Iterator[Recorded]:
             recorded_name, recorded, *_ = json.loads(match[1][1:-1].replace("''", "'"))
             names = [name[1:-1].replace('""', '"') if name[0] == '"' else name for name in NAME.findall(match[2])]
             if len(names) == len(recorded):
-                yield Recorded(match[1], recorded_name, entry.name, dict(zip(recorded, names, strict=True)))
+                kept = KEPT_IDENTITY.search(statement)
+                identity = kept[1] if kept else xxh3_64_hexdigest(match[1].encode())
+                yield Recorded(identity, recorded_name, entry.name, dict(zip(recorded, names, strict=True)))
+
+
+def with_identity(statement: str, identity: str) -> str:
+    """Return the statement for a trigger that continues the identity of the one that it replaces."""
+    return f"{statement.removesuffix('END')}/* identity {identity} */ END"
 
 
 def identities(changes: ChangeTable) -> dict[str, TableIdentity]:
@@ -48,7 +56,7 @@ def identities(changes: ChangeTable) -> dict[str, TableIdentity]:
         recorded = {name: first for first, name in table.columns.items()}
         present = changes.db.rows("SELECT name FROM pragma_table_xinfo(?)", table.name)
         columns = {name: recorded.get(name, f"+{name}") for (name,) in present}
-        found[table.name] = TableIdentity("", xxh3_64_hexdigest(table.description.encode()), columns)
+        found[table.name] = TableIdentity("", table.identity, columns)
     return found
 
 
