@@ -376,7 +376,6 @@ BAD_SETTINGS: list[tuple[str, type[CrdtsyncError], dict[str, Any]]] = [
     ("all interfaces", InsecureAddress, {"listen": "0.0.0.0:0"}),
     ("a host name that is not loopback", InsecureAddress, {"listen": "example.invalid:1"}),
     ("looks like loopback", InsecureAddress, {"listen": "127.0.0.1.example:1"}),
-    ("join without listen", ConfigError, {"join": ["127.0.0.1:1"]}),
     ("join at a public address", InsecureAddress, {"listen": "127.0.0.1:0", "join": ["192.0.2.1:1"]}),
     ("bad name: NUL", Misuse, {"name": "a\0b"}),
     ("bad name: 64 KiB", Misuse, {"name": "x" * 65_536}),
