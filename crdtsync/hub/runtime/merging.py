@@ -205,8 +205,8 @@ def _merge(pipeline: Pipeline, entity: str, keys: WrittenAt, *, all_fields: bool
 # -- changed rules, and requests
 
 
-def _rules(pipeline: Pipeline, entity: str) -> str:
-    """A digest of what merging depends on."""
+def _rules(pipeline: Pipeline, entity: str, without_link: str = "") -> str:
+    """Return a digest of what merging depends on, optionally without the flow whose links have this prefix."""
     fields = msgspec.to_builtins(pipeline.config.entities[entity].fields, enc_hook=float)
     for field in fields.values():
         del field["start"]  # it decides how rows are read, not how their edits are merged
@@ -214,19 +214,30 @@ def _rules(pipeline: Pipeline, entity: str) -> str:
             if not field[key]:  # so that an upgrade does not merge all records again
                 del field[key]
     readers = [pipeline.routes[flow.name] for flow in pipeline.config.flows_about(entity) if flow.inbound]
+    readers = [route for route in readers if route.link_prefix != without_link]
     return state.digest(fields, [[route.link_prefix, route.fingerprint] for route in readers])
+
+
+def _has_only_gained_branch(pipeline: Pipeline, entity: str, former_rules: str) -> bool:
+    """Return whether the one change is a branch that has no links yet, and so can alter no record."""
+    for prefix in pipeline.layouts[entity].branches:
+        is_empty = next(pipeline.state.bucket.keys(prefix), None) is None
+        if is_empty and _rules(pipeline, entity, without_link=prefix) == former_rules:
+            return True
+    return False
 
 
 def _remerge(pipeline: Pipeline) -> Iterator[bool]:
     """Merge all records of the entities whose rules have changed.  Yields True after each slice."""
     rows = pipeline.state.rows
     for entity in pipeline.mergers:
-        rules = _rules(pipeline, entity)
-        if rows.get(state.POLICIES + entity) == rules:
+        rules, former_rules = _rules(pipeline, entity), rows.get(state.POLICIES + entity)
+        if rules == former_rules:
             continue
-        for some in chunks(record_keys(pipeline.state, entity), REMERGE_SLICE):
-            _merge_all_fields(pipeline, entity, some)
-            yield True
+        if not _has_only_gained_branch(pipeline, entity, former_rules):
+            for some in chunks(record_keys(pipeline.state, entity), REMERGE_SLICE):
+                _merge_all_fields(pipeline, entity, some)
+                yield True
         rows.put(state.POLICIES + entity, rules)
 
 
