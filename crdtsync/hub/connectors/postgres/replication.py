@@ -41,6 +41,7 @@ FINISHING_MESSAGES = 20  # that a full page takes on top, so that it mostly ends
 FINISHING_SECONDS = 2.0
 CONFIRM_SECONDS = 1.0
 FEEDBACK_SECONDS = 10.0  # the same while the log brings nothing, or only the hub's own writes
+LARGE_DELIVERY_BYTES = 4 << 20  # of log.  So much is confirmed as soon as it has ended, and the server can free it
 SKIPPED_CONFIRMATIONS = 2  # after each one while pages are full, because the stream waits for the disk to confirm
 LOOK_SECONDS = 1.0  # at least between two looks at the end of the log and at the catalog
 LOOK_SECONDS_PER_TABLE = 0.015  # the same for many tables
@@ -160,7 +161,8 @@ class Replication:
         if (lsn := acknowledgements.due(stored, is_idle=is_idle)) is not None:
             now = time.monotonic()
             is_news = lsn != self.confirmed and not self._has_only_echoes
-            if is_news or now >= self._feedback_due:
+            ends_large_delivery = is_idle and lsn - self.confirmed >= LARGE_DELIVERY_BYTES
+            if is_news or ends_large_delivery or now >= self._feedback_due:
                 self.cursor.send_feedback(write_lsn=lsn, flush_lsn=lsn, force=True)
                 self.confirmed, self._feedback_due, self._has_only_echoes = lsn, now + FEEDBACK_SECONDS, None
 
