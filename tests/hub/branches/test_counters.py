@@ -53,6 +53,16 @@ def test_updates_that_were_lost_while_both_sides_merged_are_reported(chain):
     assert ["amounts are unknown" in each["cause"] for each in shops.conflicts()] == [True]
 
 
+@pytest.mark.parametrize("values", [[0.1 + 0.2], [1e30, 0.7, 0.1]], ids=["one edit", "several"])
+def test_the_rounding_of_a_float_is_no_lost_update(chain, values):
+    shops = chain("leeds", stock="")
+    shops.run("office", "update products set stock = 725125734.0126953")
+    shops.agree()
+    shops.run("leeds", *(f"update products set stock = {value}" for value in values))
+    shops.agree()
+    assert (shops.stock_at("office"), shops.conflicts()) == (values[-1], [])
+
+
 def test_a_second_offline_edit_does_not_hide_the_conflict_of_the_first(chain):
     shops = chain("leeds")
     shops.cluster.partition(["leeds"])

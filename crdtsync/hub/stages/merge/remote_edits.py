@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.merged import TakenEdit
 from crdtsync.hub.records.record import Record, Step
 from crdtsync.hub.records.unmerged import as_taken, new_edits
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, NEVER, Time, is_dated, moved, number_in
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, NEVER, Edit, Time, is_dated, moved, number_in
 from crdtsync.hub.store.links.link import Written
 from crdtsync.hub.store.links.marks import Basis
 
@@ -64,7 +65,23 @@ def _note_missed_events(record: Record, route: Route, taken: Mapping[str, TakenE
             competes = route.rules.policies.get(name) not in ACCUMULATING
             if competes and is_dated(rival := merged.time_of(name)) and seen < rival < edit.after:
                 edit.after = seen  # it stands for the branch's earlier edits too, which had not seen the rival
-            old, is_certain = number_in(edit.old), is_dated(edit.time) and link.basis(name, edit.time) is Basis.REPORTED
-            new = None if old is None else moved(old, earlier.share, edit.share)
+            is_certain = is_dated(edit.time) and link.basis(name, edit.time) is Basis.REPORTED
+            old, new = _net_change(edit, earlier, merged.values.get(name) if merged.time_of(name) <= seen else None)
             others = [step for step in record.cause.steps.get(name, ()) if step.link != route.flow.link]
             record.cause.steps[name] = [*others, Step(route.flow.link, old, new, is_certain)]
+
+
+def _net_change(edit: Edit, earlier: TakenEdit, start: Any) -> tuple[Any, Any]:
+    """Return two numbers that differ by all of a branch's changes since `earlier`, which began at `start` if known.
+
+    A share that is a float has been rounded, and the error would pass for a lost update.  So it is the last resort.
+    """
+    if (old := number_in(edit.old)) is None:
+        return None, None
+    if float in (type(edit.share), type(earlier.share)):
+        new = number_in(edit.in_form(of_counter=False).value)
+        if start is not None:
+            return number_in(start), new
+        if moved(earlier.share, old, new) == edit.share:
+            return old, new
+    return old, moved(old, earlier.share, edit.share)
