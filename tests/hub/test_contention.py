@@ -256,6 +256,23 @@ def test_a_familiar_value_is_an_edit_in_a_gap_that_has_lost_no_write(new_sites, 
     assert agreed(sites) == {"state": "cancelled", "stock": 97}
 
 
+@pytest.mark.parametrize("kind", ["cascaded", "lost"])
+@pytest.mark.parametrize("later", [["new"], ["sent", "new"], ["sent", "paid"]], ids="-".join)
+def test_the_echo_of_an_unanswered_update_is_no_edit_in_a_gap_that_has_lost_no_write(new_sites, kind, later):
+    a, b, _ = sites = new_sites()
+    a.set(state="packed")
+    a.read()
+    (item,) = b.writer.plan([b.key]).items
+    b.apply(item.write)
+    for value in later:
+        a.set(state=value)
+    a.read()
+    b.open_gap(kind, is_log_whole=True)
+    b.read()
+    b.scan(correlation=verifications.CORRELATION)
+    assert agreed(sites)["state"] == later[-1]
+
+
 def test_equal_sales_both_count_while_a_migration_is_verified(new_sites):
     a, b, _ = sites = new_sites()
     for _ in range(2):

@@ -177,7 +177,14 @@ class Recovery:
         if name in self._hidden or gap.may_have_gone_back:
             return False
         # Beside a whole log, a cascade or a migration can change the row at any time.
-        return gap.has_unknown_writes or is_counter or name not in link.written
+        return gap.has_unknown_writes or is_counter or name not in link.written or self._may_lack_answer(name)
+
+    def _may_lack_answer(self, name: str) -> bool:
+        """Return whether the field has been due, and no stored answer explains this echo, as after a kill.
+
+        The record may have changed again since that write, so its present value is no guide.
+        """
+        return not self._link.pending and self._record.merged.time_of(name) > self._link.last_certain(name)
 
     def _is_delivered(self, name: str) -> bool:
         """Return whether the hub has written a field before this event, and has had an answer but no echo."""
