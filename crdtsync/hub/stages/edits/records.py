@@ -198,6 +198,8 @@ class RecordReader:
             return {EXISTS: False}
         link, arrival = work.link(record, self._route.link_prefix), reading.arrival
         snapshot = {**self._fields.seal(record.key, reading.values, link.known, record.merged.values), EXISTS: True}
+        if self._removals is not None:
+            self._removals.note_forgotten_return(work, record, snapshot, arrival)
         if not (arrival.event.own or arrival.origin.attempts or arrival.origin.baseline):
             self._check_scale(link, arrival)
             self._check_revival(record, link, arrival)

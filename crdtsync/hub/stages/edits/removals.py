@@ -14,8 +14,8 @@ from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.store.links.edit import EXISTS, Snapshot
-from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.edit import EXISTS, REMOVED, Snapshot, fields_of
+from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.logs import verifications
 
 
@@ -55,8 +55,28 @@ class Removals:
             return not arrival.is_logged_edit or link.refused.get(EXISTS) is False or not link.known.get(EXISTS)
         if arrival.is_logged_edit or link.was_deleted_by_hub:
             return False
-        gap = verifications.open_gap(work.state, self._flow.name)  # the hub may have lost its note of the removal
-        return arrival.may_be_unknown_write or (gap is not None and (gap.at_takeover or gap.state_time > 0))
+        return arrival.may_be_unknown_write or self._may_have_forgotten_writes(work)
+
+    def _may_have_forgotten_writes(self, work: Work) -> bool:
+        gap = verifications.open_gap(work.state, self._flow.name)
+        return gap is not None and (gap.at_takeover or gap.state_time > 0)
+
+    def note_forgotten_return(self, work: Work, record: Record, row: Snapshot, arrival: Arrival) -> None:
+        """Note an unanswered insert if the hub has put a removed row back, and lost both its note and the echo.
+
+        `recovery.py` then compares the row with its record.  A key that the application chooses may have been used
+        again, so such a row has to have the record's values.
+        """
+        link, merged, event = work.link(record, self._route.link_prefix), record.merged, arrival.event
+        is_logged_insert = event.type == "insert" and arrival.origin.kind != "scan"
+        if event.own or is_logged_insert or arrival.version < link.version or not _is_elsewhere(record, link):
+            return
+        values = {name: value for name, value in fields_of(row).items() if name in merged.values}
+        if self._may_have_forgotten_writes(work) and (
+            self._flow.has_local_ids or values.items() <= merged.values.items()
+        ):
+            link.written = {name: Written() for name in values}
+            link.written[EXISTS] = Written(True, True, merged.time_of(EXISTS), REMOVED)
 
     def check_key(self, work: Work, record: Record, link: Link) -> None:
         """Raise Invalid if the application has used a key again, whose row it had entered and cannot see any more."""

@@ -1,0 +1,82 @@
+"""The hub goes back to a backup from before rows returned to a branch, whose log has been pruned since."""
+
+from functools import partial
+
+import pytest
+
+from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
+from tests.hub.clock import clock
+from tests.hub.helpers import until
+from tests.hub.subsets.chain import ANN, BOB, Chain, edit, holds, new_customer, new_sale
+from tests.hub.subsets.test_moves import CARDS
+from tests.hub.whole_databases.sites import has
+
+pytestmark = pytest.mark.long
+CY = "cy c1 c1x c1y"
+
+
+@pytest.fixture
+def cluster():
+    with clock.made_virtual(), SimulatedCluster(clock.virtual, ["a"], skews={"a": clock.skew}) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def chain(cluster, hub, tmp_path, request):
+    return Chain(lambda text: hub(text, node=cluster.node("a")), tmp_path, request)
+
+
+def back_up(chain, cluster):
+    """Return a function that restores the backup."""
+    assert chain.is_in_step()
+    chain.stop()
+    backup = cluster.backup("a")
+    chain.start()
+    return partial(cluster.restore, "a", backup)
+
+
+def stop_and_prune(chain, leeds):
+    clock.sleep(5)
+    chain.stop()
+    leeds.run("DELETE FROM crdtsync_leeds_changes")
+
+
+@pytest.mark.parametrize("added", [0, 5])
+def test_rows_that_a_branch_has_entered_and_got_back_are_no_new_rows(chain, cluster, added):
+    office, leeds, york = chain.open()
+    leeds.run(new_customer("cy", 2), *new_sale("c1", "cy"))
+    holds(york, BOB, CY)
+    holds(leeds, ANN)
+    restore = back_up(chain, cluster)
+    office.run(edit("cy", "branch_id = 1"))
+    holds(leeds, ANN, CY)
+    stop_and_prune(chain, leeds)
+    leeds.run(*[edit("cy", f"points = points + {added}")] * bool(added), "SELECT 1")
+    restore()
+    chain.start()
+    clock.sleep(20)
+    assert chain.is_in_step()
+    holds(leeds, ANN, CY)
+    for each in office, leeds:
+        has(each, "SELECT points FROM customer WHERE name = 'cy'", [(100 + added,)])
+
+
+@pytest.mark.parametrize("is_same", [True, False], ids=["returned", "another row"])
+def test_a_row_with_a_chosen_key_is_told_by_its_values(chain, cluster, is_same):
+    office, leeds, _ = chain.prepare(["sqlite"] * 3, CARDS[0])
+    chain.replace("[entities.card]\n", '[entities.card]\nfields.code = { merge = "sum", start = "shared" }\n')
+    chain.start()
+    holds(leeds, ANN)
+    chain.await_rest()
+    leeds.run("INSERT INTO card VALUES ('c', 7, 3)")
+    has(leeds, "SELECT * FROM card", [])
+    restore = back_up(chain, cluster)
+    office.run("UPDATE card SET branch_id = 1" if is_same else edit("ann", "note = 'new'"))
+    if not is_same:
+        leeds.run("INSERT INTO card VALUES ('c', 8, 1)")
+    stop_and_prune(chain, leeds)
+    restore()
+    chain.start()
+    clock.sleep(20)
+    until(chain.is_in_step if is_same else chain.letters)
+    assert office.run("SELECT * FROM card") == [("c", 7, 1 if is_same else 3)]
