@@ -75,6 +75,7 @@ class DatabaseConnector(MemoryConnector[Database], SQLite):
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
         self._database = Session(self)
+        self._inbound = []  # its log is simulated, so the catalogue has no triggers to renew
         self._numbers = SQLiteNumbers(self._database, Fence())  # without a term, it fences as a server does
         self._stamp = 0
 
