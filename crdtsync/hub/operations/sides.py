@@ -253,7 +253,12 @@ class Side:
 
     def unsent_edits(self, store: State, key: str, event: Event, merged: Merged, link: Link) -> list[Difference]:
         """Return the differences that come from edits in other systems which the hub does not send to this one."""
-        return _unsent_edits(self.route, self._unsent, merged, link)
+        found = _unsent_edits(self.route, self._unsent, merged, link)
+        if found and self.route.exact:  # a link keeps the last value of a column that was dropped
+            with suppress(Invalid):
+                shown = self.values(event) or {}
+                return [each for each in found if each.field in shown]
+        return found
 
     def waiting_levels(self, store: State, key: str, link: Link) -> Snapshot:
         """The system's levels that differ from the ledger's only until the hub or a person has judged them."""
