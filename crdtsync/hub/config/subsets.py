@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cache
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -11,12 +12,16 @@ from crdtsync.errors import QueryError
 from crdtsync.hub.config.ids import holds_rows
 from crdtsync.hub.spec import Findings, Flow, HubConfig, Restriction, System
 from crdtsync.hub.store import state
-from crdtsync.query.views.conditions import FORMS, Condition
+
+if TYPE_CHECKING:
+    from crdtsync.query.views.conditions import Condition
 
 
 @cache
 def condition_of(text: str) -> Condition:
     """Parse a condition.  Raises ValueError, whose message says what is wrong and how to write it."""
+    from crdtsync.query.views.conditions import FORMS, Condition  # only a hub that has a subset loads the parser
+
     try:
         return Condition(text)
     except QueryError as error:
