@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
+from crdtsync.hub.operations import letters, views
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.subsets.chain import ANN, BOB, Chain, edit, holds, new_customer, new_sale
@@ -61,8 +62,7 @@ def test_rows_that_a_branch_has_entered_and_got_back_are_no_new_rows(chain, clus
         has(each, "SELECT points FROM customer WHERE name = 'cy'", [(100 + added,)])
 
 
-@pytest.mark.parametrize("is_same", [True, False], ids=["returned", "another row"])
-def test_a_row_with_a_chosen_key_is_told_by_its_values(chain, cluster, is_same):
+def open_with_removed_card(chain):
     office, leeds, _ = chain.prepare(["sqlite"] * 3, CARDS[0])
     chain.replace("[entities.card]\n", '[entities.card]\nfields.code = { merge = "sum", start = "shared" }\n')
     chain.start()
@@ -70,6 +70,12 @@ def test_a_row_with_a_chosen_key_is_told_by_its_values(chain, cluster, is_same):
     chain.await_rest()
     leeds.run("INSERT INTO card VALUES ('c', 7, 3)")
     has(leeds, "SELECT * FROM card", [])
+    return office, leeds
+
+
+@pytest.mark.parametrize("is_same", [True, False], ids=["returned", "another row"])
+def test_a_row_with_a_chosen_key_is_told_by_its_values(chain, cluster, is_same):
+    office, leeds = open_with_removed_card(chain)
     restore = back_up(chain, cluster)
     office.run("UPDATE card SET branch_id = 1" if is_same else edit("ann", "note = 'new'"))
     if not is_same:
@@ -80,3 +86,35 @@ def test_a_row_with_a_chosen_key_is_told_by_its_values(chain, cluster, is_same):
     clock.sleep(20)
     until(chain.is_in_step if is_same else chain.letters)
     assert office.run("SELECT * FROM card") == [("c", 7, 1 if is_same else 3)]
+
+
+@pytest.mark.parametrize("remedy", ["replay", "delete"])
+def test_a_return_to_the_key_of_a_quarantined_row_is_a_dead_letter(chain, cluster, remedy):
+    def ids(kind):
+        return [each["id"] for each in views.dead_letters(chain.store) if each["kind"] == kind]
+
+    office, leeds = open_with_removed_card(chain)
+    restore = back_up(chain, cluster)
+    office.run("UPDATE card SET branch_id = 1")
+    stop_and_prune(chain, leeds)
+    leeds.run("UPDATE card SET code = 12")
+    restore()
+    chain.start()
+    until(lambda: any("cannot return to leeds" in each for each in chain.letters()))
+    leeds.run("UPDATE card SET code = 13")
+    clock.sleep(20)
+    (attempts,) = (each["attempts"] for each in views.dead_letters(chain.store) if each["kind"] == "delivery")
+    assert attempts < 30  # a loop would have made thousands
+    assert office.run("SELECT * FROM card") == [("c", 7, 1)]
+    assert leeds.run("SELECT * FROM card") == [("c", 13, 1)]
+
+    if remedy == "delete":
+        leeds.run("DELETE FROM card")
+    else:
+        letters.replay(chain.store, ids("event")[-1:], wait=0)
+    clock.sleep(2)
+    letters.replay(chain.store, ids("delivery"), wait=0)
+    clock.sleep(5)
+    assert not ids("delivery")
+    for each in office, leeds:
+        has(each, "SELECT * FROM card", [("c", 7, 1)])

@@ -36,6 +36,7 @@ from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
 from crdtsync.hub.stages.outbound.stamps import expect_stamps, take_stamps, take_unanswered_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
 from crdtsync.hub.stages.outbound.subsets import Subset
+from crdtsync.hub.stages.outbound.taken_keys import refuse_blocked_returns
 from crdtsync.hub.stages.outbound.updates import Updates
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.intent import Creations, Intent
@@ -348,6 +349,8 @@ class TwoWay:
         if self._missing is not None:
             self._missing.note(items, results, now)
         with self._pipeline.work() as work:
+            if self._members is not None:
+                refuse_blocked_returns(work, self._route, items, results)
             self._learn_spellings(work, items, results)
             note_unseen_fields(work, self._route, items)
             creations = self._pipeline.in_flight.creations[self._flow.entity].pop(self._route.link_prefix, None)
