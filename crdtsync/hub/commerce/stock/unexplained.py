@@ -176,7 +176,11 @@ class Judge:
         answers = (row["closed"] for row in closed if row["status"] == "resolved")
         if max([counted_at(work, record, ledgers), *answers]) >= lasting.since:
             self._log(work, record, name, "correct", lasting.amount, "A later count or answer has superseded that. ")
-            account.doubt = doubt if doubt.is_asked else None
+            # While a product sells, only a part may have been judged.  The rest can still be the hub's own write.
+            has_rest = any(each.at <= doubt.since for each in account.differences)
+            if has_rest:
+                doubt.allow(each - lasting.amount for each in doubt.amounts)
+            account.doubt = doubt if doubt.is_asked or has_rest else None
             return True
         doubt.allow(each - lasting.amount + surplus - account.disputed for each in doubt.amounts)
         account.dispute(surplus - account.disputed)
