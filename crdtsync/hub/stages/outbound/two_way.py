@@ -411,6 +411,8 @@ class TwoWay:
             self._store_link(record, take_stamps(link, route.rules, intent, planned, after, stamped))
         ignored = ignored_values.ignored_in(route, intent, after) if applied and after else {}
         ignored_again = ignored_values.sent_before(link, intent, ignored)
+        if result.status == "rejected" and after and after[EXISTS] and intent.creates and route.rules.history:
+            link.assume_substitutes(route.rules, intent, after)
         edited = link.answered(route.rules, intent, after, version, when, applied=applied, overtaken=result.overtaken)
         self._store_link(record, edited)
         if applied and after and intent.creates and route.rules.history:

@@ -400,6 +400,14 @@ class Link(Struct, array_like=True):
         if self.history is not None:
             self.history.base.values[name] = [value]
 
+    def assume_substitutes(self, rules: Rules, intent: Intent, created: Snapshot) -> None:
+        """Take a creation that was refused in part.  What the system has in place of a refused value is no edit."""
+        if intent.failed:  # somebody may have edited what an earlier attempt created
+            return
+        for name in self.refused.keys() & created.keys():
+            if name != EXISTS and created[name] is not None and rules.policies.get(name, "lww") == "lww":
+                self._history().base.values[name] = [created[name]]
+
     def assume_form(self, name: str, value: Any, stored: Any, time: Time) -> None:
         """Take it that the hub has written `value`, and that `stored` is the system's form of it."""
         self.assume(name, stored)
