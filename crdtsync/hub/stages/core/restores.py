@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable
 
 from crdtsync.hub.config.reach import reaches
+from crdtsync.hub.records.merged import VERSION_STEP, next_version
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow, HubConfig
@@ -27,6 +28,9 @@ log = logging.getLogger("crdtsync.hub")
 RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or last finished reading a flow again
 OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
 LOST_SINCE = state.ROOT + "lost-since/"  # + such a flow: when the restored state was last current
+# RULE: it is above the versions that the last restore has lost, and below those of all changes since that was noticed.
+# A record that is delivered again gets at least this version, or a target that compares them would keep a lost value.
+VERSION_FLOOR = state.ROOT + "version-floor"
 
 
 def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_repair: bool = False) -> Reason | None:
@@ -80,6 +84,7 @@ def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
     reason = f"The hub's state is older than what {witness} has seen of it, as after a restore of its directory."
     log.warning("%s The hub reads its sources again before it writes.", reason)
     with pipeline.lock:
+        store.rows.put(VERSION_FLOOR, next_version(0, now) - VERSION_STEP)
         store.rows.put(RESTORED, now)
         for flow in pipeline.config.flows:
             since = _start_of_lost_time(pipeline, flow, state_time)

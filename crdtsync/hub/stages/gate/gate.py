@@ -22,7 +22,7 @@ from crdtsync.hub.mapping.pages import Invalid, Item, PackedItem
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.records.claims import FOREIGN, UNSURVEYED, Claim, Claims, Survey
 from crdtsync.hub.records.generated_keys import reads_all_rows
-from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.records.stored import read_merged, read_version
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.rules.privacy.screen import Level, Screen
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -210,7 +210,16 @@ class Gate:
         if self._store.rows.get(state.DEAD_LETTERS + dead_letters.delivery_id(self._flow, write.key)) is not None:
             return True
         cursor = cursors.load(self._store, self._flow.name, self._route.fingerprint)
-        return not self._exists(write.key) if cursor is None else cursors.may_lack(self._store, cursor, write.version)
+        if cursor is None:
+            return not self._exists(write.key)
+        return cursors.may_lack(self._store, cursor, self._version_of_change(write))
+
+    def _version_of_change(self, write: Write) -> int:
+        """Return the version that dates a write's change.  After a restore, a forced write has a later one."""
+        if not write.forced:
+            return write.version
+        (row,) = self._store.rows.packed(state.merged_prefix(self._flow.entity), [write.key])
+        return min(write.version, read_version(row))
 
     def _may_destroy(self, connector: Connector, write: Write, cause: Cause) -> bool:
         """Anything that the change log lacks.  Nothing of a person who is forgotten is saved."""
@@ -289,7 +298,7 @@ class Gate:
         """A target that was filled from a dump can get a source's deletion as the first write to a row."""
         survey = decisions.survey
         if write.deleted:
-            is_news = write.version / 1e6 > survey.time and (cause == "event" or write.erase)
+            is_news = self._version_of_change(write) / 1e6 > survey.time and (cause == "event" or write.erase)
             if claim.status != "foreign" or not is_news or self._exists(write.key):
                 decisions.results[write.key] = Result()
                 decisions.claims |= {write.key: FOREIGN} if claim.status == "held" else {}

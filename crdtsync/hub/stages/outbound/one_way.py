@@ -18,10 +18,11 @@ from crdtsync.hub.mapping.pages import Invalid, Item, Plan
 from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged, Published
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.settled import MARK
-from crdtsync.hub.records.stored import read_merged, read_published
+from crdtsync.hub.records.stored import read_merged, read_published, read_version
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.dependents import Dependents
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.restores import VERSION_FLOOR
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.items import compiled_builder, item_for
 from crdtsync.hub.stages.outbound.resends import Resends
@@ -122,10 +123,19 @@ class OneWay:
         else:
             item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
         if item is not None:
-            item.write.version += extra
+            if force:
+                item.write.version = self._above_lost_versions(key, item.write.version) + extra
             item.write.forced = force
             item.write.id = f"{self._id}-{state.short_digest(key)}-{item.write.version:x}"
         return item
+
+    def _above_lost_versions(self, key: str, version: int) -> int:
+        """Apply `VERSION_FLOOR`, except to a record's earlier state, which must stay below the changes that follow."""
+        floor: int = self._rows.get(VERSION_FLOOR, 0)
+        if version >= floor:
+            return version
+        (present,) = self._rows.packed(state.merged_prefix(self._flow.entity), [key])
+        return floor if read_version(present) == version else version
 
     def _leftovers(self, merged: Merged) -> list[str]:
         """The fields that the target keeps of a deleted record, if this write takes the place of the deletion."""

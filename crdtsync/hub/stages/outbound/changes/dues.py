@@ -20,6 +20,7 @@ from crdtsync.hub.mapping.pages import Item, Plan
 from crdtsync.hub.records.merged import VERSION_STEP
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.stages.core.lock import FairLock
+from crdtsync.hub.stages.core.restores import VERSION_FLOOR
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.changes.items import ChangeItems
 from crdtsync.hub.stages.outbound.changes.progress import Progress, Refusal
@@ -215,10 +216,12 @@ class DueChanges:
         changing = self._reader.unread_keys() if keys else set()
         if later := [key for key in keys if key in changing]:
             queues.put(self._store, queues.outbox(self._flow.name), {"keys": later}, len(later))
+        floor = self._store.rows.get(VERSION_FLOOR, 0)
         for key, record in zip(keys, records, strict=True):
             if key in changing or not (record.exists or (record.version and self._route.keeps_versions)):
                 continue
-            id, version = f"{request}-{state.short_digest(key)}-{record.version:x}", record.version + VERSION_STEP - 1
+            id = f"{request}-{state.short_digest(key)}-{record.version:x}"
+            version = max(record.version, floor) + VERSION_STEP - 1
             step = Step(id, key, "snapshot", version, record.time, None, record.values, correlation=record.correlation)
             if not record.exists:  # the table may have missed that
                 step.kind, step.before, step.after = "erase" if record.erased else "snapshot", {}, None
