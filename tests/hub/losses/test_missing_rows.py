@@ -73,3 +73,18 @@ def test_a_row_of_which_the_log_says_nothing_does_not_hold_up_the_flow(site):
     read_on(site)
     assert rows(erp) == rows(branch) == [(1, "Lamp", 11), (5, "Desk", 51)]
     assert not site.status()
+
+
+@pytest.mark.parametrize("entities", ["[entities.items]\n", LOCAL_IDS])
+@pytest.mark.parametrize("first", ["erp", "branch"])
+def test_a_later_edit_does_not_bring_a_deleted_row_back(site, first, entities):
+    erp, branch = start(site, entities=entities)
+    site.time.may_step = lambda task: not task.name.startswith("stream/")
+    execute(erp, "UPDATE items SET name = 'Torch' WHERE id = 1")
+    execute(erp, "DELETE FROM items WHERE id = 1")
+    site.wait(2)
+    execute(branch, "UPDATE items SET price = 11 WHERE id = 1")
+    site.time.may_step = lambda task: not task.name.startswith("stream/") or task.name.startswith(f"stream/{first}")
+    site.wait(2)
+    read_on(site)
+    assert rows(erp) == rows(branch) == [(5, "Desk", 50)]
