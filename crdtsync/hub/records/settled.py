@@ -13,7 +13,6 @@ stores the states of a write in flight.  A row may lack a link that it shares wi
 
 from __future__ import annotations
 
-import math
 from enum import IntEnum
 from typing import Any
 
@@ -30,7 +29,6 @@ MARK = b"\x81\x02"
 SETTLED_BYTES_MAX = ROW_BYTES_MAX // 2  # a larger record is expanded.  `Merged.last_settled` has to hold the row
 COUNTERS_FORMAT = 4  # of the hub's state, from which on records with counters are settled
 BRANCHES_FORMAT = 4  # the same for records with a link at a branch
-NO_VERSION = -math.inf  # of a link whose system has not reported the record
 
 
 class Creation(IntEnum):

@@ -134,7 +134,7 @@ class _Steps:
         self._refuse_unfit(subjects, gaining)
         turned, two_way = [name for name in gaining if name in layout.targets], [*layout.two_way_targets, *gaining]
         revision = Revision(layout, selection, subjects, [], self._added, turned, two_way, self._request.insecure)
-        compared = self._place(revision, source)
+        compared = self._place(revision)
         if (gaining or subjects.new) and any(subject.has_local_ids for subject in subjects.all):
             references.declare(subjects.all, catalogue.tables(), db)
         base = str(self._editor.toml)
@@ -183,14 +183,14 @@ class _Steps:
 
     # -- the targets
 
-    def _place(self, revision: Revision, source: Connector) -> list[Target]:
+    def _place(self, revision: Revision) -> list[Target]:
         """Choose the ids, and fill `revision.targets`.  Returns the tables whose rows are merged for the first time."""
         layout, subjects = self._layout, revision.subjects
         named = {each.name for each in self._named}
         others = [name for name in layout.targets if name in named or name in layout.wildcards]
         is_needed = bool(subjects.new or subjects.followed or revision.selection.named)
         addresses = [lookup.address_of(layout.config, name) for name in others if is_needed or name in revision.turned]
-        tables = {each.name: self._tables_of(each, source) for each in (*addresses, *self._added)}
+        tables = {each.name: self._tables_of(each) for each in (*addresses, *self._added)}
         self._tables |= tables
         copies = [target_of(each, tables[each.name], self._source, subjects.followed) for each in addresses]
         copied = {each.subject.name for target in copies for each in target.placements if each.exists}
@@ -221,7 +221,7 @@ class _Steps:
         self._notes += choice.notes
         return choice.ids
 
-    def _tables_of(self, address: Address, source: Connector) -> Sequence[TableDefinition]:
+    def _tables_of(self, address: Address) -> Sequence[TableDefinition]:
         with self._connect(address) as connector:
             if address.name not in self._layout.config.systems and isinstance(connector, NumbersRows):
                 self._refuse_second_name(connector)
