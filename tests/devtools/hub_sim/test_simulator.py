@@ -159,6 +159,15 @@ def test_a_run_depends_on_its_order_and_not_on_the_runs_before_it():
 
 
 @pytest.mark.long
+def test_a_run_does_not_depend_on_the_age_of_the_working_directory(tmp_path, monkeypatch):
+    plan = short_plan(Action(1, "kill", {"node": "a", "seconds": 0.5}, is_fault=True))
+    monkeypatch.chdir(tmp_path)
+    in_a_new_one = run(plan)
+    os.utime(tmp_path, (0, 0))
+    assert run(plan).trace_hash == in_a_new_one.trace_hash
+
+
+@pytest.mark.long
 def test_shrinking_keeps_only_what_the_failure_needs(tmp_path):
     purge = Action(2, "purge", {"system": "erp"}, is_fault=True)
     plan = short_plan(purge, Action(1, "restart", {"node": "a", "seconds": 0.1}, is_fault=True))

@@ -118,6 +118,10 @@ class DatabaseConnector(MemoryConnector[Database], SQLite):
             db.execute(identity.UPSERT, (mark.hub, mark.system, mark.counter))
         return True
 
+    def postpones_mark(self, *, is_stopping: bool) -> bool:
+        """A server takes a mark at any time.  SQLite's rule would look at the real age of the working directory."""
+        return False
+
     def data_epoch(self, flow: Flow) -> str:
         return self.server.data_epoch(flow.resource)
 
