@@ -16,7 +16,7 @@ from crdtsync.devtools.hub_sim.scenarios.shop.books import Books, OrderKey, orde
 from crdtsync.devtools.hub_sim.scenarios.shop.orders_file import FLOWS, SCHEMA
 from crdtsync.devtools.hub_sim.systems.journal import Row
 from crdtsync.devtools.hub_sim.world import World
-from crdtsync.hub.operations import letters, status
+from crdtsync.hub.operations import letters
 from crdtsync.hub.operations.errors import NotFound
 
 IN_SHOPS = {"order": 8, "account": 1, "shop cancellation": 1, "refund": 1, "order edit": 1}
@@ -175,10 +175,8 @@ class Orders(ShopScenario):
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """A restored hub asks which of two values is the later one.  The ERP edits nothing but to cancel."""
-        if conflict["kind"] in ("deletions", "restore") and (state := self.world.state()):
-            found = (flow["verification"] for flow in status.status(state)["flows"] if flow["verification"])
-            is_compared = all(each["state"] not in ("gap", "failed") for each in found)
-            return {"side": "hub"} if is_compared else None  # for all tables at once
+        if conflict["kind"] in ("deletions", "restore"):
+            return {"side": "hub"}
         if conflict["kind"] != "manual":
             return None
         sides = {side["system"]: side["value"] for side in conflict["sides"]}

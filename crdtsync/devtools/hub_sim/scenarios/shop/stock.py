@@ -218,8 +218,6 @@ class Stock(ShopScenario):
         self._uncounted.update(each.after["sku"] for each in changes if each.after)
 
     def _count_what_was_lost(self) -> None:
-        """As docs/limits.md advises, it waits for the hub.  An earlier count would be among the reverted rows."""
-        self.world.wait(lambda: not self.erp.undone, UPLOAD_SECONDS)
         while self._uncounted:
             self.world.wait(lambda: not self.erp.is_locked, self.patience)
             self.world.count("count after the ERP has lost unread writes")
