@@ -140,3 +140,10 @@ def test_a_queue_keeps_no_values_that_both_the_hub_and_its_source_have_lost():
 @pytest.mark.long
 def test_the_hubs_side_of_a_restored_table_discards_no_later_count():
     assert_passes(load("count-follows-an-unnoticed-restore"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", range(2))
+def test_a_first_copy_goes_on_from_a_standby_that_lacks_the_table_of_ids(order):
+    """The standby gives a lost customer's id to a new one, whose order the scan must not give to the lost one."""
+    assert_passes(replace(load("standby-lacks-the-table-of-ids"), order=order))

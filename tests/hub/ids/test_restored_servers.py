@@ -6,6 +6,7 @@ from crdtsync.hub.operations import actions
 from crdtsync.hub.store import state
 from tests.hub.helpers import ready, rows, until
 from tests.hub.ids.databases import MariaDB, Postgres, hub_file, letters, until_names
+from tests.hub.ids.test_first_pairs import answer
 from tests.hub.servers.mysql import MariaDBServer
 from tests.hub.servers.postgres import PostgresServer
 
@@ -35,5 +36,34 @@ def test_a_row_that_gets_a_lost_id_is_a_new_record(hub, office, kind):
         (conflict,) = rows(running, state.OPEN_CONFLICTS)
         actions.resolve(running.pipeline.state, conflict["id"], by="me", reason="Keep them.", side="hub")
         until_names(both, "Ada", "Ben", "Cleo")
+        assert letters(running) == []
+        running.stop()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", [PostgresServer, MariaDBServer])
+def test_a_server_goes_back_to_before_its_table_of_ids(hub, office, kind):
+    with kind() as server:
+        name = server.create_database()
+        branch = Postgres("branch", server.dsn(name)) if kind is PostgresServer else MariaDB("branch", server.url(name))
+        both = [office.create(), branch.create()]
+        office.add("Ada", "Ben")
+        branch.add("Ben", "Ada")
+        server.stop()
+        server.save()
+        server.start()
+        running = ready(hub(hub_file(*both)))
+        branch("UPDATE customers SET name = 'Ada L' WHERE name = 'Ada'")
+        lost = branch.add("Cleo")
+        until_names(both, "Ada L", "Ben", "Cleo")
+        running.stop()
+        server.restore()
+        assert branch.add("Dev") == lost
+        running = hub(hub_file(*both))
+        if kind is MariaDBServer:  # which only the hub's mark identifies
+            answer(running, "branch", "identity")
+        answer(running, "branch", "pairing")
+        answer(running, "hub", "restore")
+        until_names(both, "Ada L", "Ben", "Cleo", "Dev")
         assert letters(running) == []
         running.stop()

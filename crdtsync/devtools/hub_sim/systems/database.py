@@ -168,16 +168,6 @@ class Database(Server):
         self._go_back(Backup(self._earlier_tables[-lost] if lost else self._tables(), lineage), "failover")
         self.promoted_at = self.network.clock.monotonic()
 
-    @contextmanager
-    def as_on_standby(self, lost: int) -> Iterator[None]:
-        """Let reads see the tables that `fail_over` would leave."""
-        image, lost = self.engine.image, min(lost, len(self._earlier_tables))
-        self.engine.load(self._earlier_tables[-lost].image if lost else image)
-        try:
-            yield
-        finally:
-            self.engine.load(image)
-
     def back_up(self) -> Backup:
         return Backup(self._tables(), self.lineage.copy())
 

@@ -23,6 +23,7 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `reading`    | translates events                                                    |
 | `columns`    | reads and replaces single columns of packed events                   |
 | `restores`   | tells a new row from a lost one that had its id                      |
+| `first_pairs` | sets a table up again after a restore to before its set-up          |
 | `writing`    | translates writes, and gives ids to new rows                         |
 | `locating`   | translates only the keys of writes, for locks and look-ups           |
 | `at_once`    | translates a whole delivery ahead, so that it is a single request    |

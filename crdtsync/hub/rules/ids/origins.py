@@ -56,6 +56,10 @@ def set_up_prefix(entity: str) -> str:
     return f"{state.IDS}{entity}/set-up/"
 
 
+def set_up_key(flow: Flow) -> str:
+    return set_up_prefix(flow.entity) + state.digest(flow.link)[:8]
+
+
 def _has_pairs(store: State, entity: str) -> bool:
     return next(iter(store.bucket.keys(set_up_prefix(entity))), None) is not None
 

@@ -16,7 +16,7 @@ from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import Column, one_look
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.rules.identity.checks import known_connector
-from crdtsync.hub.rules.ids import apis, origins, twins
+from crdtsync.hub.rules.ids import apis, first_pairs, origins, twins
 from crdtsync.hub.rules.ids.checks import obstacle
 from crdtsync.hub.rules.ids.doubts import Doubts, Undecided
 from crdtsync.hub.rules.ids.equal_ids import EqualIds, gets_equal_ids
@@ -30,14 +30,16 @@ from crdtsync.hub.rules.ids.existing import (
     groups_of,
     possible_parents,
 )
+from crdtsync.hub.rules.ids.first_pairs import FirstPairs
 from crdtsync.hub.rules.ids.former_copies import DeliveredIds
 from crdtsync.hub.rules.ids.keys import Spelling
 from crdtsync.hub.rules.ids.original_ids import OriginalIds
+from crdtsync.hub.rules.ids.origins import set_up_key
 from crdtsync.hub.rules.ids.pairs import HAS_BLOCKS, KEPT, SET_UP, Pair, Pairs, PairTable, lost
 from crdtsync.hub.rules.ids.reading import Reader
 from crdtsync.hub.rules.ids.recorded import IdRequest, RecordedTable
 from crdtsync.hub.rules.ids.types import Types
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.logs import heartbeats
@@ -49,10 +51,6 @@ log = logging.getLogger("crdtsync.hub")
 # held only at its end.
 _setting_up: dict[tuple[str, str], threading.RLock] = defaultdict(threading.RLock)
 _creating: dict[str, threading.Lock] = defaultdict(threading.Lock)  # by system
-
-
-def _set_up_key(table: IdColumns) -> str:
-    return origins.set_up_prefix(table.flow.entity) + state.digest(table.flow.link)[:8]
 
 
 class Databases:
@@ -136,11 +134,11 @@ class Tables:
     def _is_ready(self, table: IdColumns) -> bool:
         if self._may_have_twins(table):
             return False
-        needs_mark = self._store.rows.get(_set_up_key(table)) or self._needs_pairs(table)
+        needs_mark = self._was_set_up(table.flow) or self._needs_pairs(table)
         return not needs_mark or self._has_mark(table.flow.entity)
 
     def _is_unused(self, table: IdColumns) -> bool:
-        has_history = self._store.rows.get(_set_up_key(table)) or self._is_shared(table.flow.entity)
+        has_history = self._was_set_up(table.flow) or self._is_shared(table.flow.entity)
         if has_history or apis.why_table_is_late(self._config, self._store, table.flow):
             return False
         return self._has_integer_key(table)
@@ -165,13 +163,13 @@ class Tables:
         if not self._has_integer_key(table):
             return None
         pairs = self._new_pairs(table)
-        was_set_up = self._store.rows.get(_set_up_key(table))
+        was_set_up = self._was_set_up(table.flow)
         if not self._is_set_up(pairs):
             if not (was_set_up or self._needs_pairs(table)):
                 return Pairs(self.db, None, flow, table.id, pairs.spelling)
             if was_set_up and self._has_rows(flow.entity):
-                raise lost(self._system, flow.resource)
-            if self._has_rows_to_pair(table):
+                self._set_up_again(pairs)
+            elif self._has_rows_to_pair(table):
                 self._pair_existing_rows(flow.entity)
             elif (reason := apis.why_table_is_late(self._config, self._store, flow)) and self._has_rows(flow.entity):
                 raise Unavailable(reason)
@@ -184,9 +182,28 @@ class Tables:
                     self._set_up({pairs: shared.pages()})
         if not was_set_up:
             self._withdraw_requests(flow.entity)
-            self._store.rows.put(_set_up_key(table), True)
+            self._store.rows.put(set_up_key(table.flow), True)
+        first_pairs.withdraw(self._store, flow, (each.flow for each in self.local.values()))
         self._pair_twins(table, pairs)
         return pairs
+
+    def _set_up_again(self, pairs: Pairs) -> None:
+        """Give a table that has lost its mark its first pairs.  Raises Unavailable until a person allows that."""
+        store, flow, first = self._store, pairs.flow, FirstPairs(self._store, pairs)
+        error = lost(self._system, flow.resource)
+        if not first.are_known:
+            raise error
+        with _setting_up[self._system, ""]:
+            marked, conflict = self.pair_table.resources(), first_pairs.open_question(store, flow)
+            if first_pairs.is_confirmed(store, flow):
+                self._set_up({pairs: first.pages()})
+            elif flow.first_resource not in marked:
+                flows = [each.flow for each in self.local.values() if each.flow.first_resource not in marked]
+                conflict = conflict or first_pairs.ask(store, [each for each in flows if self._was_set_up(each)])
+                raise Undecided(f"{error} If the whole database was restored: crdtsync hub conflicts show {conflict}")
+
+    def _was_set_up(self, flow: Flow) -> bool:
+        return bool(self._store.rows.get(set_up_key(flow)))
 
     def _may_have_twins(self, table: IdColumns) -> bool:
         holder = decisions.holder_of(self._store, table.flow)
@@ -197,7 +214,7 @@ class Tables:
         entity, holder = table.flow.entity, decisions.holder_of(self._store, table.flow)
         if not self._may_have_twins(table):
             return
-        done = f"{_set_up_key(table)}/twins"
+        done = f"{set_up_key(table.flow)}/twins"
         with _setting_up[self._system, entity], ExitStack() as stack:
             if self._store.rows.get(done) == holder.resumed_at:
                 return
@@ -300,7 +317,8 @@ class Tables:
                 new = [pairs for pairs in found if not self._is_set_up(pairs)]
             self.pair_table.set_marks(SET_UP, {pairs.flow.first_resource: pairs.spelling.key(1) for pairs in new})
             for pairs in new:
-                for page in found[pairs]:
+                is_first = not self._was_set_up(pairs.flow)
+                for page in FirstPairs(self._store, pairs).saving(found[pairs]) if is_first else found[pairs]:
                     pairs.add(page)
 
     # -- existing rows
@@ -314,7 +332,7 @@ class Tables:
         entity = table.flow.entity
         if self._spelling(entity).is_plain or self._system in self._origins(entity).shared:
             return False
-        if self._store.rows.get(_set_up_key(table)) or not (self._config.entities[entity].match or self._is_new(table)):
+        if self._was_set_up(table.flow) or not (self._config.entities[entity].match or self._is_new(table)):
             return False
         return bool(self._other_readers(entity) or self._requests(entity))
 

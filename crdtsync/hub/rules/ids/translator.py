@@ -10,7 +10,18 @@ from operator import attrgetter
 from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns, holds_rows
-from crdtsync.hub.connector import Connector, Event, Gap, Page, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.connector import (
+    Backlog,
+    Connector,
+    Event,
+    Gap,
+    Page,
+    Range,
+    Result,
+    TransactionRefused,
+    Unavailable,
+    Write,
+)
 from crdtsync.hub.connectors.sql.drawing_ahead import DrawsAhead
 from crdtsync.hub.kit.row_locks import Holders, Locked, RowLocks
 from crdtsync.hub.kit.single_requests import SingleRequest
@@ -86,17 +97,22 @@ class Translator(Connector):
             if is_first or page.gaps or page.blocked not in (None, blocked):  # it asks about every table
                 self._tables.watch()
                 blocked = page.blocked
+            if (is_first or page.gaps) and any(self._restored_tables(page.gaps)):
+                page = dataclasses.replace(page, backlog=Backlog(1))  # so that scans wait for the newcomers' keys
             yield dataclasses.replace(page, events=self._logged(page)) if page.events else page
             # A restored database can be scanned only once the position after its gap is stored.
             if (is_first or page.gaps) and self._pair_unlogged_newcomers():
                 yield Page(gaps=[Gap(restores.NEWCOMERS, "restored")])  # so that verification starts again
             is_first = False
 
+    def _restored_tables(self, gaps: Sequence[Gap] = ()) -> Iterator[tuple[str, IdColumns]]:
+        for entity, table in self._tables.local.items():
+            if table.is_read and restores.setbacks(self._store, table, gaps) - {"replaced"} == {"restored"}:
+                yield entity, table
+
     def _pair_unlogged_newcomers(self) -> bool:
         found = False
-        for entity, table in self._tables.local.items():
-            if restores.setbacks(self._store, table, ()) - {"replaced"} != {"restored"} or not table.is_read:
-                continue
+        for entity, table in self._restored_tables():
             pairs = self._tables.pairs(entity) if self._tables.db.has_table(table.flow.resource) else None
             if pairs is not None and pairs.table is not None:
                 pages = (page.events for page in self._inner.scan(table.flow, None))

@@ -82,7 +82,8 @@ class Restores:
             return snapshot
         if event.type == "insert" and gap.loaded_at and arrival.origin.kind != "scan":
             return self._unchanged_part(work, record, snapshot, gap) if self._route.exact else snapshot
-        is_new_row = (event.type == "insert" and not gap.loaded_at) or work.get(reused) == gap.since
+        is_scanned = self._route.exact and event.version is not None and event.version <= link.version
+        is_new_row = (event.type == "insert" and not (gap.loaded_at or is_scanned)) or work.get(reused) == gap.since
         if is_new_row and link.known.get(EXISTS) and not snapshot.items() <= link.known.items():
             work.late[reused] = gap.since
             raise Invalid(

@@ -10,6 +10,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import Struct
 
+from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.kit.batching import grouped
@@ -23,9 +24,11 @@ from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.log_waits import LogWait
+from crdtsync.hub.stages.inbound.restarts import Restarts
 from crdtsync.hub.stages.partitions.keys import own_events
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import is_read
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.tasks.steps import Signal, Steps
 
 log = logging.getLogger("crdtsync.hub")
@@ -62,6 +65,7 @@ class Backfills:
         self._tried: dict[str, float] = {}  # by flow, when its scan last began.  One that fails must hold up no other
         self._unfinished = {route.flow.name: route for route in _parents_first(intake.routes)}  # as far as is known
         self._read_first = [route.flow.name for route in intake.routes if route.traits.is_read_first]
+        self.restarts = Restarts(store.clock)  # of the server
         self.restarted = Signal()  # is set by `restart`, and cleared by `advance`
 
     @property
@@ -138,6 +142,9 @@ class Backfills:
             return
         if not (yield from self._await_backlogs(worker, joining)):
             return
+        is_in_doubt = self._may_have_reused_ids(worker, route)
+        if is_in_doubt and not (yield from _await_log(worker, has_read_until, self._clock.time())):
+            return
         for page, read_at in self._pages(worker, route, backfill, has_read_until):
             if read_at and not (yield from _await_log(worker, has_read_until, read_at)):
                 return
@@ -154,6 +161,14 @@ class Backfills:
             with self._lock:
                 joining.refresh(self._state)
             log.log(level, "%s: the backfill is complete (records: %d)", flow.name, backfill.done)
+
+    def _may_have_reused_ids(self, worker: Worker, route: Route) -> bool:
+        """Return whether a restore may have given lost local ids to new rows.  Only the stream tells those apart."""
+        if not (route.exact and id_columns(self._pipeline.config, route.flow.system, route.flow.entity)):
+            return False
+        _ = worker.connector  # a new connection notices a restart
+        gap = verifications.open_gap(self._state, route.flow.name)
+        return self.restarts.is_unread(0) or (gap is not None and "restored" in gap.kinds)
 
     def _pages(
         self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]

@@ -26,7 +26,6 @@ from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.outdated_cascades import OutdatedCascades
 from crdtsync.hub.stages.inbound.rereads import read_again
-from crdtsync.hub.stages.inbound.restarts import Restarts
 from crdtsync.hub.stages.inbound.transactions import WholeTransactions
 from crdtsync.hub.stages.partitions.dispatcher import Dispatcher
 from crdtsync.hub.store import state
@@ -70,7 +69,7 @@ class PageReader:
         self._keys_checked_at = 0.0
         self._is_behind = False  # the last page has reported a backlog
         self._calm_at = -math.inf  # when the stream last had no reason to look.  A backlog's age counts from then
-        self.restarts = Restarts(pipeline.clock)
+        self.restarts = backfills.restarts
         self.reports_backlog = collect is not None  # so an empty page without one does not mean that it has caught up
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
         # the page is stored, since every attempt would take and return messages until the system drops them.

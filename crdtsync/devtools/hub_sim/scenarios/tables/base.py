@@ -24,9 +24,8 @@ from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, PAREN
 from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.world import World
-from crdtsync.hub.connectors.numbering import pair_table_name
 from crdtsync.hub.operations import letters, status, views
-from crdtsync.hub.rules.ids.pairs import SET_UP
+from crdtsync.hub.rules.ids.first_pairs import WENT_BACK
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from crdtsync.hub.stages.merge.undated import UNDELETED
 from crdtsync.hub.store.state import State
@@ -93,6 +92,7 @@ class Tables(Scenario):
         self.unfinished = 0  # actions that wait for a lock, and faults that have yet to end
         self._decisions = Decisions()
         self._is_healed = False
+        self._gone_back = {each.arguments["system"] for each in plan.actions if each.kind in LOG_FAULTS[1:]}
         for name, server in self.servers.items():
             world.network[name], server.page_rows = server, layout.page_rows
         for name in [SOURCE, *(layout.systems("both")[1:] if layout.is_prefilled else ())]:
@@ -114,8 +114,6 @@ class Tables(Scenario):
         database = self.databases.get(action.arguments.get("system", ""))
         if database is not None and database.is_locked:
             return self.afterwards(LOCK_SECONDS, action)
-        if action.kind in LOG_FAULTS[1:] and self.layout.local_ids and not self._has_ids_everywhere():
-            return self.afterwards(0.5, action)  # a database that loses its table of ids stops the hub, by design
         details = " ".join(f"{name}={value}" for name, value in action.arguments.items())
         self.world.trace(f"{'FAULT ' if action.is_fault else ''}{action.kind}: {details}")
         self.world.count(f"{'fault' if action.is_fault else 'action'}: {action.kind}")
@@ -124,17 +122,6 @@ class Tables(Scenario):
         except Refused as error:
             self.world.trace(f"refused: {error}")
         return None
-
-    def _has_ids_everywhere(self) -> bool:
-        """Whether the hub has set up every table in every database, and the copies have rows in the last."""
-        journals = (self.databases[name].journal for name in list(self.databases)[1:])
-        has_rows = all(any(change.table == self.layout.tables[-1] for change in journal) for journal in journals)
-        return has_rows and all(self._tables_with_ids(name) >= set(self.layout.tables) for name in self.databases)
-
-    def _tables_with_ids(self, system: str) -> set[str]:
-        with self.databases[system].engine.reading() as db:
-            query = f"SELECT resource FROM {pair_table_name(system)} WHERE since = {SET_UP}"
-            return {table for (table,) in db.rows(query)} if db.has(pair_table_name(system)) else set()
 
     def afterwards(self, seconds: float, action: Action) -> None:
         self.unfinished += 1
@@ -161,19 +148,12 @@ class Tables(Scenario):
         elif kind == "lost log":
             self.databases[system].lose_log()
         elif kind == "database failover":
-            self._fail_over(system, arguments["lost"])
+            self.databases[system].fail_over(arguments["lost"])
         elif kind == "database restore":
             self._restore_later(self.databases[system], arguments.get("age", 2 + arguments["seconds"]))
         else:
             with self.databases[system].transaction() as transaction:
                 Write(self.layout, transaction, arguments).perform(kind)
-
-    def _fail_over(self, system: str, lost: int) -> None:
-        """The standby needs the table of ids too, for the reason in `perform`."""
-        if self.layout.local_ids:
-            with self.databases[system].as_on_standby(lost):
-                lost = lost if self._tables_with_ids(system) >= set(self.layout.tables) else 0
-        self.databases[system].fail_over(lost)
 
     def _restore_later(self, database: Database, seconds: float) -> None:
         backup = database.back_up()
@@ -203,6 +183,8 @@ class Tables(Scenario):
         if not conflict["flow"]:
             return self._later_side(conflict)
         system = conflict["flow"].partition(".")[0]
+        if conflict["sides"][0]["value"] == WENT_BACK:
+            return {"side": system} if system in self._gone_back else None
         if conflict["kind"] == "restore":
             self._decisions.restores[system] = self.world.clock.time()
             return {"side": "hub" if self.layout.directions[system] == "both" else system}
