@@ -114,6 +114,13 @@ class Pipeline:
         """
         return not self.layouts.standing.alone or self.config.hub.coordination != "majority"
 
+    def is_cut_off(self) -> bool:
+        """Return whether no record can change here, since this node neither merges nor reaches another."""
+        if self.merging:
+            return False
+        members = self.state.node.status(count_lag=False)["members"]
+        return all(each["absent"] is not None for name, each in members.items() if name != self.state.node.name)
+
     @contextmanager
     def work(self) -> Iterator[Work]:
         """A unit of work.  At its end, the records that it touched go through the merge and commit stages.

@@ -26,6 +26,7 @@ Dues = dict[Delivery, Due]
 Reasons = dict[Delivery, Reason]
 Attempts = Mapping[str, Counter[str]]  # by flow and key
 
+LINGER = 0.02  # s for which the normal tier lets changes gather
 AFTER_MIGRATIONS = (MIGRATION, COPY_SCHEMA, CASCADE)  # a write that is given up for these is often followed by a gap
 
 
@@ -52,6 +53,7 @@ class Piece:
     forced: dict[str, list[str]] = field(default_factory=dict)
     repeats: dict[str, list[str]] = field(default_factory=dict)  # not forced, but they stand for no new change
     batch: Batch | None = None  # if some of its records are planned already
+    is_retry: bool = False  # its records have been tried before
 
 
 @dataclass
@@ -150,6 +152,10 @@ class Batch:
             self.give_up(is_undone=self._is_atomic and is_for_migration(error))
             raise
 
+    def planning_late(self, part: Part, keys: list[str], *, force: bool) -> AbstractContextManager[list[str]]:
+        """Return a context with those of the keys that may be planned in it, after the start of their turn."""
+        return nullcontext(keys)
+
     def may_be_one_request(self, connector: Connector) -> bool:
         return False
 
@@ -206,6 +212,10 @@ class Batches:
         """Take out of `dues` what has to be written before these flows move their rows."""
         return iter(())
 
+    def after_moves(self, dues: Dues, *, has_written: bool) -> bool:
+        """Take out of `dues` what the next turn has to write.  Returns whether this one ends without a commit."""
+        return False
+
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         for delivery, due in dues.items():
             for keys, is_forced in batches_of(delivery, due, probes=True):
@@ -234,15 +244,15 @@ class Batches:
         """A batch of the dead letters that may be cured by now.  It is written before the iterator goes on."""
         if (retries := self._retries) is None or not (waiting := retries.take(list(dues))):
             return
-        piece, has_cured = Piece(), False
+        piece, has_cured = Piece(is_retry=True), False
         for each, keys in waiting.items():
             (piece.forced if each.route.two_way else piece.repeats)[each.flow.name] = keys
         yield piece
         assert piece.batch is not None
         for each, keys in waiting.items():
-            results = piece.batch.parts[each.flow.name].results
-            retries.forget_letters(each, [key for key in keys if key not in results])
-            has_cured |= any(results[key].status == "ok" for key in keys if key in results)
+            part = piece.batch.parts[each.flow.name]
+            retries.forget_letters(each, [key for key in keys if key in part.keys and key not in part.results])
+            has_cured |= any(part.results[key].status == "ok" for key in keys if key in part.results)
         retries.tried(has_cured=has_cured)
         dues[next(iter(waiting))].has_more |= retries.is_busy
 

@@ -133,7 +133,12 @@ class Delivery:
         self.takes_whole_pages = is_plain and flow.creates and self.first_copy.is_new
         self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
         self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
-        self._requested = Due()  # what an earlier turn has taken from the queue, and left to the next
+        self._requested = Due()  # what an earlier turn has taken, and left to the next
+
+    @property
+    def writes_present(self) -> bool:
+        """Whether it keeps transactions whole by planning all due records at one moment, as they are then."""
+        return self.plans_at_once and self.first_copy.is_done
 
     def _note_delivered(self, until: float) -> None:
         """Every change that was stored before this time is delivered or a dead letter."""
@@ -189,11 +194,25 @@ class Delivery:
         self.failures.replayed = due.replayed
         return due
 
-    def postpone_requests(self, due: Due) -> None:
-        """Leave the records that `begin_turn` has found to the next turn.  Their requests stay in the queue."""
-        if due.keys or due.forced:
-            self._requested = Due(keys=due.keys, forced=due.forced, replayed=due.replayed)
-            due.keys, due.forced, due.is_partial = [], [], True
+    def postpone(self, due: Due, keys: list[str], attempts: Counter[str], *, force: bool) -> None:
+        """Leave records to the next turn.  The flow's stored position and its requests stay until then."""
+        if not keys:
+            return
+        later = self._requested
+        known = later.forced if force else later.keys
+        known[:] = dict.fromkeys([*known, *keys])
+        later.replayed = due.replayed
+        later.attempts |= Counter({key: attempts[key] for key in attempts.keys() & keys})
+        due.is_partial, due.is_all, self.is_unfinished = True, False, True
+
+    @property
+    def has_postponed(self) -> bool:
+        return bool(self._requested.keys or self._requested.forced)
+
+    def postpone_all(self, due: Due) -> None:
+        self.postpone(due, due.forced, due.attempts, force=True)
+        self.postpone(due, due.keys, due.attempts, force=False)
+        due.keys, due.forced, self.is_unfinished = [], [], True
 
     def end_turn(self, due: Due, asked: float) -> None:
         """All of `due`, which was taken after the time `asked`, is delivered."""
@@ -201,7 +220,7 @@ class Delivery:
         if not due.is_partial:
             self.dues.commit()
         self.is_new = False
-        if self._mover is not None and self._mover.freed:
+        if self._mover is not None and self._mover.freed and not due.is_partial:
             self._mover.delivered()
         if self._mover is not None and due.is_all:
             self._mover.release_deletions(due.carried)
@@ -227,6 +246,16 @@ class Delivery:
     def has_moves(self) -> bool:
         """Whether any of its rows is on the way to another key."""
         return self._mover is not None and Places(Work(self._pipeline.state), self.route).any
+
+    @property
+    def has_moves_under_way(self) -> bool:
+        """Whether another call of `move_rows` can get further than the last."""
+        return self._is_moving or (self._mover is not None and self._mover.awaits_echoes)
+
+    def moving_keys(self, due: Due) -> set[str]:
+        """Return the due keys that cannot be written before a move has ended."""
+        places = Places(Work(self._pipeline.state), self.route)
+        return set(filter(places.is_moving, places.among([*due.keys, *due.forced])))
 
     def notice_renames(self, due: Due) -> bool:
         """Whether any of the flow's rows may have to change its key."""
@@ -269,6 +298,11 @@ class Delivery:
                     break
                 self._is_moving = yield from self._mover.advance(due.carried)
         self._note_confirmed()
+        self.take_moved(due)
+
+    def take_moved(self, due: Due) -> None:
+        """Make the records due whose moves have ended."""
+        assert self._mover is not None
         due.created = due.created - self._mover.inherited
         if self._mover.freed:
             due.keys = list(dict.fromkeys([*due.keys, *self._mover.freed]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
@@ -37,6 +38,7 @@ class Due:
     keys: list[str] = field(default_factory=list)
     forced: list[str] = field(default_factory=list)  # that an operator or a verification has asked for
     replayed: dict[str, int] = field(default_factory=dict)  # by key, the attempts that its dead letter had
+    attempts: Counter[str] = field(default_factory=Counter)  # by key, those that earlier turns have made
     is_all: bool = False  # nothing else was due
     is_partial: bool = False  # some of what was taken is held back, so the flow's stored position has to stay
     has_more: bool = False  # and it can be taken at once

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 
 from crdtsync.hub.stages.core.worker import WAKE, Worker
-from crdtsync.hub.stages.outbound.batches import Batch, Batches, BeforeWrite, Dues, Piece, is_for_migration
+from crdtsync.hub.stages.outbound.batches import LINGER, Batch, Batches, BeforeWrite, Dues, Piece, is_for_migration
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponement
 from crdtsync.hub.stages.outbound.dues import Due, WholePages
 from crdtsync.hub.stages.outbound.two_way import TwoWay
@@ -26,7 +26,6 @@ from crdtsync.hub.store.feeds import Changes, idle_refresh_seconds, refresh_seco
 from crdtsync.hub.store.logs.boundaries import OPEN
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
-LINGER = 0.02  # s for which the normal tier lets changes gather
 LARGE_BATCH = 1000  # records.  Changes have gathered while so many were written, so the next batch follows at once
 WAITING_REVIEWS = 10  # times as many while a flow waits, or makes its first copy
 IDLE_SHARE = 0.25  # of the time since the last news, after which an idle loop has its next review
@@ -171,12 +170,9 @@ class DeliveryLoop:
             for delivery, due in dues.items():
                 if due.pages is not None:
                     yield from self._deliver_pages(delivery, due, due.pages)
-        for piece in self._batches.before_moves(dues, renaming) if renaming else ():
-            yield from self._deliver(dues, piece)
-        for delivery in renaming:
-            yield from delivery.move_rows(dues[delivery])
-        for delivery in reversed(renaming) if any(each.is_blocked for each in renaming) else ():
-            yield from delivery.move_rows(dues[delivery], clears=True)
+        if renaming and (yield from self._move_rows(dues, renaming)):
+            yield LINGER
+            return True
         for piece in self._batches.pieces(dues) if pieces is None else pieces:
             yield from self._deliver(dues, piece)
         self._commit(dues, asked)
@@ -189,6 +185,18 @@ class DeliveryLoop:
         if any(due.keys for due in dues.values()):
             yield self._linger()
         return False
+
+    def _move_rows(self, dues: Dues, renaming: Sequence[Delivery]) -> Steps[bool]:
+        """Return whether the turn ends with the moves, and leaves all its records to the next."""
+        has_written = any(due.pages is not None for due in dues.values())
+        for piece in self._batches.before_moves(dues, renaming):
+            has_written = True
+            yield from self._deliver(dues, piece)
+        for delivery in renaming:
+            yield from delivery.move_rows(dues[delivery])
+        for delivery in reversed(renaming) if any(each.is_blocked for each in renaming) else ():
+            yield from delivery.move_rows(dues[delivery], clears=True)
+        return self._batches.after_moves(dues, has_written=has_written)
 
     def _takes_changes(self) -> bool:
         """Otherwise a turn only answers requests."""
@@ -214,7 +222,7 @@ class DeliveryLoop:
 
     def _deliver(self, dues: Dues, piece: Piece) -> Steps[None]:
         """Return once each record is delivered or a dead letter.  Every attempt sends the record as it is then."""
-        attempts: dict[str, Counter[str]] = defaultdict(Counter)
+        attempts = {each.flow.name: due.attempts.copy() for each, due in dues.items()}
         while True:
             piece, delay = yield from self._attempt(dues, piece, attempts)
             if not piece.keys:
@@ -280,7 +288,7 @@ class DeliveryLoop:
         Two-way flows are confirmed under one hold of the lock.  Otherwise each would wait for it separately, behind a
         further page of the stream.
         """
-        again, delay = Piece(), 0.0
+        again, delay = Piece(is_retry=True), 0.0
         parts = {flow: part for flow, part in batch.parts.items() if part.items}
         needs_lock = any(isinstance(part.delivery.planner, TwoWay) for part in parts.values())
         if needs_lock and sum(len(part.items) for part in parts.values()) >= LARGE_BATCH:
@@ -347,9 +355,10 @@ def _add_keys(piece: Piece, batch: Batch) -> tuple[Delivery, Postponement] | Non
     """Plan the piece's records in the batch, up to the first flow whose plan is postponed."""
     for by_flow in piece.forced, piece.repeats, piece.keys:
         for flow, keys in by_flow.items():
-            part = batch.parts[flow]
-            if postponement := part.add(keys, force=by_flow is piece.forced, is_repeat=by_flow is piece.repeats):
-                return part.delivery, postponement
+            part, force = batch.parts[flow], by_flow is piece.forced
+            with batch.planning_late(part, keys, force=force) if piece.is_retry else nullcontext(keys) as unchanged:
+                if postponement := part.add(unchanged, force=force, is_repeat=by_flow is piece.repeats):
+                    return part.delivery, postponement
     return None
 
 

@@ -82,6 +82,10 @@ class Mover:
     def has_postponed(self) -> bool:
         return bool(self._postponed)
 
+    @property
+    def awaits_echoes(self) -> bool:
+        return bool(self._unechoed)
+
     def note_carried(self, work: Work, key: str, to: str) -> None:
         """The database has moved a row along with its parent."""
         self.notice([key, to])

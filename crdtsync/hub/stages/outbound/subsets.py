@@ -201,6 +201,11 @@ class Subset:
             self._store.rows.put(name, keys[start : start + KEYS_AT_ONCE])
             self._lists[flow.name].append(name)
 
+    def repeat_turn(self) -> None:
+        """The turn leaves its records to the next, which has to await the log again before it removes any."""
+        with self._pipeline.lock:
+            self._needs_log |= bool(self._clear)
+
     def end_turn(self, dues: Mapping[str, Due]) -> None:
         """All that the turn has taken is delivered."""
         with self._pipeline.lock:
@@ -228,11 +233,6 @@ class Subset:
 
     def call_off_removals(self, attempts_max: int = REFUSED_ATTEMPTS) -> None:
         """Raise MustWait, and so undo the transaction, for as long as unread edits may be in their way."""
-        self._attempts += self._pipeline.merging or self._has_contact()
+        self._attempts += not self._pipeline.is_cut_off()
         if self._attempts <= attempts_max:
             raise MustWait(conditions.LAST_EDITS.about(self._system))
-
-    def _has_contact(self) -> bool:
-        """Nobody merges the edits of a site that reaches no other."""
-        members = self._store.node.status(count_lag=False)["members"]
-        return any(each["absent"] is None for name, each in members.items() if name != self._store.node.name)

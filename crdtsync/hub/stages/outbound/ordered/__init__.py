@@ -17,13 +17,16 @@
 | `ties`           | which changes depend on each other                                    |
 | `waiting`        | the groups of records that wait for such rows                         |
 | `log_places`     | where the changes of a two-way turn begin in the change log           |
+| `late_plans`     | keeps later transactions out of a turn's retries                      |
 | `cascades`       | holds back a deletion whose cascade would reach rows that are to stay |
 | `moving_parents` | which rows go before a parent's change of key, and which after it     |
+| `moving_turns`   | whether a turn changes keys, or writes its records                    |
 | `detours`        | the preliminary writes that break a cycle                             |
 | `cycles`         | the rows that need each other, and are written together               |
 | `joint`          | one transaction for all partitions, in the main hub                   |
 | `rounds`         | a partition's side of that                                            |
 
+- A flow without a window plans under the lock that found its changes.  A later plan leaves out what has changed since.
 - Requests and retries are rewound to the cursors too, or a repair would be ahead of the rest of the copy.
 - A window takes a quarter of a large backlog, since rewinding reads the rest of the log each time.
 - A flow is left out only after three failures of its own or a slow one, so that the tables come back together after an

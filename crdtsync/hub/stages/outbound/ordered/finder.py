@@ -9,6 +9,7 @@ changes would hold up their new ones.  So such flows have a window of their own 
 
 from __future__ import annotations
 
+import math
 import sys
 from collections import defaultdict
 from collections.abc import Mapping
@@ -28,6 +29,7 @@ from crdtsync.hub.store.logs.cursors import Ends
 from crdtsync.hub.store.state import Rows
 
 FORK = -1.0  # in place of the start of a span, while records that two nodes have merged are yet to be joined
+CONTACT_SECONDS = 2.0  # of a wait for a span, after which it asks whether the rest can arrive at all
 BYTES_MAX = 64 << 20  # of the records in one transaction
 
 
@@ -40,7 +42,7 @@ class Finder:
         self._ends: dict[str, Ends] = {}  # of the change log, by entity
         self._open_spans: dict[str, float] = {}  # that are still awaited, by entity
         self._open_since: dict[float, float] = {}  # by when a span began, since when it is known to be open
-        self._was_whole_at = pipeline.clock.monotonic()  # when no span was open
+        self._waits_since = math.inf  # since when each look has found some span open
         self._behind: set[Delivery] = set()
         self._creations: dict[Delivery, Creations] = defaultdict(set)  # while it has a backlog
 
@@ -48,6 +50,11 @@ class Finder:
     def needs_all(self) -> bool:
         """Whether the next turn has to have all flows, to tell which of them are behind the others."""
         return bool(self._behind)
+
+    def prepare_turn(self) -> None:
+        """Start the waits again while the node is cut off, since no change is held up then.  It needs no lock."""
+        if self._pipeline.clock.monotonic() > self._waits_since + CONTACT_SECONDS and self._pipeline.is_cut_off():
+            self._open_since, self._waits_since = {}, math.inf
 
     def find(self, dues: Dues) -> None:
         """Fill in the changes that are due."""
@@ -90,8 +97,7 @@ class Finder:
         now = self._pipeline.clock.monotonic()
         since = self._open_since = {began: self._open_since.get(began, now) for began in spans.values()}
         self._open_spans = {entity: began for entity, began in spans.items() if now < since[began] + OPEN_SECONDS}
-        if not self._open_spans:
-            self._was_whole_at = now
+        self._waits_since = min(self._waits_since, now) if self._open_spans else math.inf
 
     def _whole_page_max(self, delivery: Delivery) -> int:
         """The records of the largest page that a flow may take whole.
@@ -144,7 +150,7 @@ class Finder:
         """A two-way flow must also get its turn beside sources that are always inside some transaction."""
         if not ((delivery.route.two_way or delivery.flow.has_subset) and delivery.flow.entity in self._open_spans):
             return False
-        return self._pipeline.clock.monotonic() < self._was_whole_at + OPEN_SECONDS
+        return self._pipeline.clock.monotonic() < self._waits_since + OPEN_SECONDS
 
 
 def _copies_reach_changes(log: ChangeLog, dues: Dues) -> bool:

@@ -19,9 +19,11 @@ from crdtsync.hub.stages.outbound.ordered.absent_flows import AbsentFlows
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
 from crdtsync.hub.stages.outbound.ordered.dependencies import Dependencies, waiting_briefly
 from crdtsync.hub.stages.outbound.ordered.finder import Finder, pieces_of
+from crdtsync.hub.stages.outbound.ordered.late_plans import LatePlans
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.log_places import LogPlaces
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
+from crdtsync.hub.stages.outbound.ordered.moving_turns import MovingTurns
 from crdtsync.hub.stages.outbound.ordered.overtaking import Overtaking
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
@@ -64,6 +66,11 @@ class Grouping(Batches):
         overtakes = is_whole and pipeline.config.systems[worker.system].overtake
         self._overtaking = Overtaking(pipeline, worker, self._read_tables, self._places) if overtakes else None
         self._finds_ties = overtakes or (is_whole and sum(each.route.two_way for each in system) > 1)
+        self._has_places = self._finds_ties or (is_whole and any(each.plans_at_once for each in system))
+        self._late_plans = LatePlans(self.lock, self._places if self._has_places else None)
+        self._moving_turns = MovingTurns(self._clock)
+        self._is_time = False  # the turn is meant to take changes, and not only requests
+        self._is_between = False  # it has taken those of all its flows
 
     def _read_tables(self) -> Tables:
         changes = self._worker.context.schema_changes[self._worker.system]
@@ -108,6 +115,7 @@ class Grouping(Batches):
     # -- delivering
 
     def prepare_turn(self) -> None:
+        self.finder.prepare_turn()
         if self._overtaking is not None:
             self._overtaking.probe()
 
@@ -117,10 +125,11 @@ class Grouping(Batches):
 
     def find(self, dues: Dues, *, takes_changes: bool) -> tuple[list[Delivery], list[Piece] | None]:
         is_between = self._take_changes(dues, is_time=takes_changes)
+        self._is_time, self._is_between = takes_changes, is_between
         if self._subset is not None:
             copying = {each.flow.name for each in dues if not each.first_copy.is_done}
             self._moves_members = is_between and self._subset.add_moves(_by_flow(dues), copying)
-        if self._finds_ties:
+        if self._has_places:
             self._places.begin_turn(dues)
         if self._overtaking is not None:
             self._overtaking.hold_back(dues, is_between_transactions=is_between, has_unknown_ties=self._moves_members)
@@ -128,7 +137,13 @@ class Grouping(Batches):
             if due.created and self._is_written_ahead(each):
                 due.created = frozenset()  # the gate would take such a row for another's, if a trigger has changed it
         if renaming := [each for each, due in dues.items() if each.notice_renames(due)]:
-            return self._with_carried(dues, set(renaming)), None
+            renaming = self._with_carried(dues, set(renaming))
+        if self._moving_turns.moves_first(dues, renaming) if is_between else renaming:
+            return renaming, None
+        for each in renaming:
+            each.take_moved(dues[each])
+        if self._has_places and is_between:
+            self._places.note_planned(dues)
         pieces = list(self.pieces(dues))
         if len(pieces) == 1:
             self._begin(dues, pieces[0])
@@ -149,7 +164,7 @@ class Grouping(Batches):
             waiting = list(dues)
         for each in waiting if is_time else ():
             if each.route.two_way or each.flow.has_subset:
-                each.postpone_requests(dues[each])
+                each.postpone_all(dues[each])
         return not waiting
 
     def _is_written_ahead(self, delivery: Delivery) -> bool:
@@ -182,6 +197,21 @@ class Grouping(Batches):
         piece = MovingParents(self._pipeline.state, self._read_tables(), self._system).take_deletions(dues, renaming)
         return iter([piece] if piece.keys else [])
 
+    def after_moves(self, dues: Dues, *, has_written: bool) -> bool:
+        """A turn that `has_written` a part of its windows goes on with those, and postpones only the other flows."""
+        present = [each for each in dues if each.writes_present]
+        if not (self._has_places and self._is_time and any(dues[each].keys or dues[each].forced for each in present)):
+            return False
+        ends_turn = self._is_between and not has_written
+        for each in dues if ends_turn else present:
+            each.postpone_all(dues[each])
+        self._places.note_postponed()
+        if self._is_between:
+            self._moving_turns.note_postponed()
+        if self._subset is not None:
+            self._subset.repeat_turn()
+        return ends_turn
+
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         system = self._worker.system
         kind = connector_class(self._pipeline.config.systems[system].type)
@@ -213,9 +243,9 @@ class Grouping(Batches):
     def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
         cascades = Cascades(self._pipeline, tables := self._read_tables(), self._system)
         parents = MovingParents(self._pipeline.state, tables, self._system)
-        locking = Locking(self._pipeline, self._worker, tables)
+        locking, late_plans = Locking(self._pipeline, self._worker, tables), self._late_plans
         batch = Transaction(
-            dues, attempts, tables, cascades, parents, self._compounds, locking, self._clock, self._subset
+            dues, attempts, tables, cascades, parents, self._compounds, locking, late_plans, self._clock, self._subset
         )
         batch.giving_way = locking.giving_way
         return batch
@@ -224,6 +254,8 @@ class Grouping(Batches):
         return bool(self._overtaking and batch.giving_way and self._overtaking.set_aside(batch.giving_way))
 
     def cures(self, dues: Dues) -> Iterator[Piece]:
+        if any(each.has_postponed for each in dues):  # a held deletion could cascade to such a record's row
+            return iter(())
         return super().cures(dues if self._overtaking is None else self._overtaking.unrelated(dues))
 
     def note_written(self, batch: Batch) -> None:

@@ -1,4 +1,4 @@
-"""Where in the change log the changes begin that a turn delivers.  Two-way flows need that only to find ties.
+"""Where a turn's changes begin and end in the change log.  Two-way flows need that to find ties and later changes.
 
 A place that is too early is harmless: transactions that were delivered already then tie some more records together.
 So it is stored only now and then.
@@ -7,12 +7,14 @@ So it is stored only now and then.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 from crdtsync.hub.stages.outbound.batches import Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.ordered.window import RECORDS_MAX
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import ChangeLog, LogPage
-from crdtsync.hub.store.logs.cursors import Cursor, Ends, Position
+from crdtsync.hub.store.logs.cursors import Cursor, Ends, PageMissing, Position
 from crdtsync.hub.store.state import State
 
 STORE_SECONDS = 2.0
@@ -24,6 +26,7 @@ class LogPlaces:
     def __init__(self, store: State, log: ChangeLog) -> None:
         self._rows, self._clock, self._log = store.rows, store.clock, log
         self._ends: dict[Delivery, Ends] = {}  # at the start of the turn
+        self._taken: dict[Delivery, Ends] = {}  # at the start of the last turn that planned all changes
         self._places: dict[Delivery, Counts] = {}  # all before is delivered or known to wait
         self._delivered: dict[Delivery, Counts] = {}  # all before is delivered
         self._unstored: dict[Delivery, Counts] = {}
@@ -36,6 +39,25 @@ class LogPlaces:
         self._has_all_changes = all(due.is_all for each, due in dues.items() if each.first_copy.is_done)
         for each in dues:
             self._load(each)
+
+    def note_planned(self, dues: Dues) -> None:
+        """The turn is between two transactions, and plans its changes now."""
+        self._taken |= {each: self._ends[each] for each in dues}
+
+    def note_postponed(self) -> None:
+        """The turn does not deliver all that it has taken."""
+        self._has_all_changes = False
+
+    def changed_later(self, delivery: Delivery) -> set[str]:
+        """Return the records that existed when a turn last planned the flow's changes, and have changed since."""
+        cursor, ends, first_kinds = self.cursor(delivery), self._log.ends(delivery.flow.entity), dict[str, str]()
+        if (taken := self._taken.get(delivery)) is not None:
+            cursor = _cursor_at(delivery, _counts(taken))
+        with suppress(PageMissing):  # a backlog that is so old or so large is split in any case
+            for unread in cursor.pages(self._log, ends) if cursor.backlog(ends) <= RECORDS_MAX else ():
+                for change in unread.page.changed_records():
+                    first_kinds.setdefault(change.key, change.kind)
+        return {key for key, kind in first_kinds.items() if kind != "create"}
 
     def _load(self, delivery: Delivery) -> None:
         if delivery not in self._places:
@@ -53,7 +75,7 @@ class LogPlaces:
         if not self._has_all_changes:
             return
         for each, due in dues.items():
-            place = self._places[each] = {segment: end.count for segment, end in self._ends[each].items()}
+            place = self._places[each] = _counts(self._ends[each])
             if not due.is_partial and place != self._delivered[each]:
                 self._delivered[each] = self._unstored[each] = place
         if self._unstored and self._clock.monotonic() >= self._store_at:
@@ -64,5 +86,12 @@ class LogPlaces:
     def cursor(self, delivery: Delivery) -> Cursor:
         """Return a new cursor at the flow's place."""
         self._load(delivery)
-        positions = {segment: Position(count, count) for segment, count in self._places[delivery].items()}
-        return Cursor(delivery.flow.entity, "", positions, 0)
+        return _cursor_at(delivery, self._places[delivery])
+
+
+def _counts(ends: Ends) -> Counts:
+    return {segment: end.count for segment, end in ends.items()}
+
+
+def _cursor_at(delivery: Delivery, place: Counts) -> Cursor:
+    return Cursor(delivery.flow.entity, "", {segment: Position(count, count) for segment, count in place.items()}, 0)

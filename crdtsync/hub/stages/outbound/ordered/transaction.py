@@ -29,6 +29,7 @@ from crdtsync.hub.stages.outbound.giving_way import forbid_waits, send_or_queue
 from crdtsync.hub.stages.outbound.ordered import cycles, detours
 from crdtsync.hub.stages.outbound.ordered.at_once import AtOnce
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
+from crdtsync.hub.stages.outbound.ordered.late_plans import LatePlans
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
@@ -47,7 +48,7 @@ Items = Mapping[str, list[Item]]  # by flow
 
 
 class _DeadEnd(Exception):
-    """Undoes the transaction, since a row has only its preliminary values."""
+    """Undoes the transaction, since a row has only its preliminary values, or needs another attempt."""
 
 
 class Compounds(Protocol):
@@ -69,6 +70,7 @@ class Transaction(Batch):
         parents: MovingParents,
         compounds: Compounds,
         locking: Locking,
+        late_plans: LatePlans,
         clock: Clock,
         subset: Subset | None = None,
     ) -> None:
@@ -77,6 +79,8 @@ class Transaction(Batch):
         self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
         self._moving_parents, self._locking, self._subset = parents, locking, subset
         self._at_once = AtOnce(self.parts, tables, parents, locking)
+        self._late_plans = late_plans
+        self._has_retried = False  # it has started again for a row that needed another attempt
         self._written = 0  # items
         # By flow, the results of the rows that have got preliminary values, and the keys of those that must not.
         self._detoured: dict[str, dict[str, Result]] = defaultdict(dict)
@@ -87,6 +91,9 @@ class Transaction(Batch):
         self._is_deferring = False
 
     # -- plan
+
+    def planning_late(self, part: Part, keys: list[str], *, force: bool) -> AbstractContextManager[list[str]]:
+        return self._late_plans.unchanged(part, keys, force=force)
 
     def _complete(self) -> None:
         self._add_elements(self._items())
@@ -109,7 +116,8 @@ class Transaction(Batch):
                 rewinder = part.due.rewinder if part.delivery.first_copy.is_done else None
                 rows = rewinder.rows_of_parents if rewinder else None
                 part.repeated.update(keys)
-                parents[flow] = part.plan(list(keys), rows, force=part.delivery.route.two_way)
+                with self.planning_late(part, list(keys), force=part.delivery.route.two_way) as unchanged:
+                    parents[flow] = part.plan(unchanged, rows, force=part.delivery.route.two_way)
                 added[flow] += parents[flow]
                 room -= len(keys)
             children = parents
@@ -240,6 +248,14 @@ class Transaction(Batch):
         self._delete_cycles()
         self._check_removals()
         self._check_detours()
+        self._check_retries()
+
+    def _check_retries(self) -> None:
+        """Start again once if a row has lost a race with the application, as for an id.  Raises _DeadEnd."""
+        for part in self.parts.values() if self._is_atomic and not self._has_retried else ():
+            if part.delivery.writes_present and "retry" in map(attrgetter("status"), part.results.values()):
+                self._has_retried = True
+                raise _DeadEnd
 
     def _check_removals(self) -> None:
         """An order that has just got another line must not stay behind without its earlier ones.  Raises MustWait."""
