@@ -6,6 +6,7 @@ from crdtsync import hub
 from crdtsync.devtools.hub_sim.nodes import open_node
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Network, Queue
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
+from crdtsync.hub.operations import actions, views
 
 SECONDS = 120  # virtual
 SCHEMA = """
@@ -74,3 +75,30 @@ def test_rows_with_generated_ids_arrive_once_despite_faults(tmp_path, numbering)
             with erp.transaction() as transaction:
                 transaction.delete("customers", {"name": "Bo"})
             agree(["Ada", "Cy", "Di", "Ed"])
+
+
+@pytest.mark.long
+def test_a_failover_that_loses_rows_which_only_the_first_copy_has_read_is_a_restore(tmp_path):
+    time = VirtualTime(1)
+    with Network(tmp_path, time.clock()) as network, open_node(time) as node:
+        erp = network["erp"] = Database(network, SCHEMA.format(numbering="AUTOINCREMENT"))
+        till = network["till"] = Database(network, SCHEMA.format(numbering="AUTOINCREMENT"))
+        network["cache"], network["queue"], erp.log_delay = Cache(network), Queue(network), SECONDS
+
+        def insert_before_the_scan(call):
+            if call.server is erp and call.method == "scan" and not erp.journal:
+                add_customer(erp, "Ada")
+
+        network.before_call = insert_before_the_scan
+        with hub.run(node, hub.parse(HUB_FILE, tmp_path / "hub.toml"), scheduler=time) as running:
+
+            def agree_after_answers():
+                for conflict in list(views.conflict_log(state := running.pipeline.state, status="open")):
+                    actions.resolve(state, conflict["id"], by="me", reason="Keep them.", side="hub", wait=0)
+                return invoiced(erp) == invoiced(till) == ["Ada", "Bo"]
+
+            assert time.run_until(lambda: "invoice:1" in node, SECONDS, every=0.5)
+            erp.log_delay = 0
+            erp.fail_over(lost=1)
+            add_customer(erp, "Bo")  # with Ada's id
+            assert time.run_until(agree_after_answers, SECONDS, every=0.5), (invoiced(erp), invoiced(till))

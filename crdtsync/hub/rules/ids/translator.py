@@ -97,7 +97,8 @@ class Translator(Connector):
             if is_first or page.gaps or page.blocked not in (None, blocked):  # it asks about every table
                 self._tables.watch()
                 blocked = page.blocked
-            if (is_first or page.gaps) and any(self._restored_tables(page.gaps)):
+            may_have_gone_back = any(gap.kind in ("restored", "failover") for gap in page.gaps)
+            if may_have_gone_back or (is_first and any(self._restored_tables())):
                 page = dataclasses.replace(page, backlog=Backlog(1))  # so that scans wait for the newcomers' keys
             yield dataclasses.replace(page, events=self._logged(page)) if page.events else page
             # A restored database can be scanned only once the position after its gap is stored.
@@ -105,9 +106,9 @@ class Translator(Connector):
                 yield Page(gaps=[Gap(restores.NEWCOMERS, "restored")])  # so that verification starts again
             is_first = False
 
-    def _restored_tables(self, gaps: Sequence[Gap] = ()) -> Iterator[tuple[str, IdColumns]]:
+    def _restored_tables(self) -> Iterator[tuple[str, IdColumns]]:
         for entity, table in self._tables.local.items():
-            if table.is_read and restores.setbacks(self._store, table, gaps) - {"replaced"} == {"restored"}:
+            if table.is_read and restores.setbacks(self._store, table, ()) - {"replaced"} == {"restored"}:
                 yield entity, table
 
     def _pair_unlogged_newcomers(self) -> bool:

@@ -153,6 +153,8 @@ class Backfills:
                 return
         if not (yield from self._await_openings(worker, joining)):
             return
+        if route.exact and len(self._unfinished) == 1:
+            has_read_until(self._clock.time())  # which asks the stream to get there; see `Gaps.note_scan`
         level = logging.INFO if backfill.complete else logging.DEBUG  # a first copy is reported for all tables together
         backfill.state, backfill.finished = "done", self._clock.time()
         backfill.total, backfill.complete = backfill.done, route.fingerprint
@@ -235,6 +237,8 @@ class Backfills:
             latest = self._latest(route)
             if worker.stopping or latest is None or latest.id != backfill.id:
                 return False
+            if events and route.exact:
+                self._intake.gaps.note_scan()
             checkpoint = {state.BACKFILLS + route.flow.name: msgspec.structs.asdict(backfill)}
             self._intake.apply(events, Origin("scan", self._clock.time(), route.flow.name, baseline=True), checkpoint)
         worker.succeeded()

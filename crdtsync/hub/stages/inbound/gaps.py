@@ -22,6 +22,8 @@ from crdtsync.hub.store.state import State
 log = logging.getLogger("crdtsync.hub")
 
 FAILING_SECONDS_MAX = 60  # for which writes wait for a stream that fails, or after a gap for a verification that does
+SCANNED_AHEAD = state.ROOT + "scanned-ahead/"  # + system, while a scan may have read changes that its stream has not
+MAY_LACK_SCANNED = "Another server has taken over, and may lack rows that a backfill had just read."
 
 
 class Gaps:
@@ -48,12 +50,30 @@ class Gaps:
         self._written = [route.flow for route in routes if route.two_way and route.exact and route.flow.backfill]
         self._moved_at = 0.0
         self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
+        self._scan_key = SCANNED_AHEAD + (routes[0].flow.system if routes else "")
+        self._scanned_at = self._started if store.rows.get(self._scan_key) else 0  # 0 once the stream has come so far
+
+    def note_scan(self) -> None:
+        """Call it under the pipeline's lock, before rows that were read beside a database's log are stored."""
+        if not self._scanned_at:
+            self._store.rows.put(self._scan_key, True)
+        self._scanned_at = self._clock.time()
+
+    def note_stream(self, read_until: float) -> None:
+        """Call it once the stream's position has every change from before that time."""
+        if 0 < self._scanned_at <= read_until:
+            with self._lock:
+                if self._scanned_at <= read_until:
+                    self._store.rows.delete(self._scan_key)
+                    self._scanned_at = 0
 
     def note(self, gap: Gap, *, is_backfilled: bool, read_until: float) -> None:
         """Call it before the position after the gap is stored.
 
         `is_backfilled`: the other flows are read again.  `read_until`: the time up to which the stream has come.
         """
+        if gap.kind == "failover" and self._scanned_at:  # the connector knows only how far the stream has read
+            gap = Gap(MAY_LACK_SCANNED, "restored", gap.resource)
         reason = self._config.redact(gap.reason)
         if gap.kind == "restored" and read_until < self._moved_at:
             gap = Gap(gap.reason, "lost", gap.resource)

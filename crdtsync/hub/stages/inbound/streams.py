@@ -324,6 +324,7 @@ class PageReader:
             )
             worker.details["backlog"] = dataclasses.asdict(page.backlog) | {"seconds": seconds}
         self.read_until = max(self.read_until, read_until or 0)
+        self._intake.gaps.note_stream(self.read_until)
         worker.details["read_until"] = self.read_until
         worker.context.progress.streams.advance(self._system, self.read_until)
 
