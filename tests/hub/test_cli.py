@@ -51,12 +51,12 @@ def test_init_keeps_an_existing_file_and_check_passes(example):
 @pytest.mark.long
 def test_the_status_shows_the_systems_and_the_flows_that_need_attention(example):
     def shown(*options):
-        return example("status", *options).out
+        return example("status", *options, terminal=True).out
 
     until(lambda: "FLOW " not in (text := shown()) and "Not ready" not in text, 30)
     _, erp, shop, _, verdict = shown().splitlines()
     assert (erp.split()[0], shop.split()[0]) == ("erp", "shop") and "is healthy" in verdict
-    assert "VERIFICATION" in shown("--all")
+    assert "VERIFICATION" in shown("--all") and "VERIFICATION" in example("status").out
     assert len(json.loads(shown("-o", "json"))["flows"]) == 4
     example("pause", "shop")
     paused = shown()

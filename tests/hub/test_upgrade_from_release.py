@@ -373,7 +373,7 @@ def look_at_everything(member, version):
         assert key in member.run(version, "why", f"{entity}:{key}")
     for view in ("source_events", "sync_state", "conflict_log", "dead_letters", "sync_metrics"):
         member.run(version, "view", view, "-o", "json")
-    assert "people-out" in member.command(version, "status", *["--all"] * (version == NEW)).stdout
+    assert "people-out" in member.command(version, "status").stdout
 
 
 @pytest.mark.timeout(1200)

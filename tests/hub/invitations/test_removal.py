@@ -98,7 +98,7 @@ def test_a_site_that_was_away_learns_of_its_removal_and_its_name_goes_to_an_empt
 
 def test_an_open_invitation_is_listed_and_withdrawn(office):
     token = office.invite()
-    assert "leeds   invited" in office.command("status").out
+    assert ["leeds", "invited"] in (line.split()[:2] for line in office.command("status").out.splitlines())
     remove(office, "--site", "leeds")
     with pytest.raises(CrdtsyncError, match="invitation"):
         office.join(token)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import sys
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -56,7 +57,7 @@ def _repeated_while_waiting(attempt: Function) -> Function:
     "--wait", type=Duration(min=0), is_flag=False, flag_value="24h", metavar="[SECONDS]",
     help="Wait until all copies are ready, and exit with 1 if they are not by then.  [without a value: 24h]",
 )  # fmt: skip
-@click.option("--all", "show_all", is_flag=True, help="List every node and flow, with verifications and schedules.")
+@click.option("--all", "show_all", is_flag=True, help="List every node and flow. A pipe always gets these tables.")
 @_repeated_while_waiting
 @functools.partial(with_whole_hub, only_reads=True)
 @output_option
@@ -72,7 +73,8 @@ def status(store: State, output: str, strict: bool, show_all: bool, waits: bool,
     passes = found["ready" if strict or waits else "healthy"] and not (strict and found["warnings"])
     if may_repeat and not passes:
         raise _NotYet([*found["problems"], *found["warnings"], unready(found)][0])
-    Printer(output).one(found, full_lines(found) if show_all else short_lines(found))
+    is_short = sys.stdout.isatty() and not show_all  # released scripts parse the full tables
+    Printer(output).one(found, short_lines(found) if is_short else full_lines(found))
     return 0 if passes else 1
 
 

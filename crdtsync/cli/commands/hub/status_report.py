@@ -32,6 +32,7 @@ def unready(found: Row) -> str:
 
 
 def full_lines(found: Row) -> Iterator[str]:
+    """Yield all tables.  Scripts parse them, so they keep their columns and their order."""
     nodes = [row | {"node": row["name"], "merges": "yes" if row["merges"] else "no"} for row in found["nodes"]]
     yield from lines_of(nodes, ("node", "state", "merges", "started", "webhooks"))
     yield ""
@@ -39,9 +40,6 @@ def full_lines(found: Row) -> Iterator[str]:
         [row | {"system": row["name"]} for row in found["systems"]], ("system", "type", "node", "inbox")
     )
     yield ""
-    if found["sites"]:
-        yield from lines_of(map(_site_row, found["sites"]), SITE_COLUMNS)
-        yield ""
     if "partitions" in found:
         yield from lines_of(found["partitions"], ("partition", "state", "node", "dead_letters", "open_conflicts"))
         yield ""
@@ -51,6 +49,9 @@ def full_lines(found: Row) -> Iterator[str]:
     yield ""
     if scheduled := [row for row in found["flows"] if row["schedule"]]:
         yield from lines_of(map(_schedule_row, scheduled), SCHEDULE_COLUMNS)
+        yield ""
+    if found["sites"]:
+        yield from lines_of(map(_site_row, found["sites"]), SITE_COLUMNS)
         yield ""
     yield from _closing_lines(found)
 
