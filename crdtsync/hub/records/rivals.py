@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 
 from msgspec import Struct, field
 
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store.links.edit import EchoedEdit
 from crdtsync.hub.store.logs.copies import Copies, Fork
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import State, merged_prefix
 
 ROWS_AT_ONCE = 1000
 
@@ -47,6 +49,18 @@ def find(store: State, copies: Copies, fork: Fork) -> dict[str, Rivals]:
         entity: _disputed(store, {key: list(by_node.values()) for key, by_node in records.items()})
         for entity, records in written.items()
     }
+
+
+def last_rows(copies: Copies, entity: str, nodes: Iterable[str]) -> dict[str, bytes | None]:
+    """Return by key the latest row that these nodes have written for each record, as far as its copy is kept."""
+    found: dict[str, bytes | None] = {}
+    own = merged_prefix(entity)
+    for node in nodes:
+        written = (each for copy in copies.read(node, "") if copy.entity == entity for each in copy.records())
+        for key, row in {key: row for prefix, key, row in written if prefix == own}.items():
+            if key not in found or read_merged(row).version > read_merged(found[key]).version:
+                found[key] = row
+    return found
 
 
 def _disputed(store: State, written: Rivals) -> Rivals:

@@ -5,14 +5,18 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from crdtsync.hub.config.branches import branch_systems
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE
 from crdtsync.hub.connectors.sql.refusals import Refused, Results, narrow_down
 from crdtsync.hub.connectors.sql.switching import Switch
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.rivals import last_rows
+from crdtsync.hub.records.unmerged import new_edits
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.likeness import Likeness
@@ -36,8 +40,14 @@ class Undelivered:
     def revert(self) -> int:
         """Return the number of records with an edit that cannot be repeated."""
         store, entity = self._copies.pipeline.state, self._flow.entity
+        of_office, of_branches = self._rows_merged_apart()
         for keys in chunks(linked_keys(store, self._route), KEYS_AT_ONCE):
             work, writes = Work(store, self._copies.pipeline.layouts), []
+            records = work.entity(entity)
+            records.load(keys)
+            for key in keys:  # only the office's row tells which edits the source has got
+                if key in of_office and key in of_branches and records.row(key) == of_branches[key]:
+                    records.rows[key] = of_office[key]
             for record in (each for each in work.records(entity, keys) if not each.merged.erased):
                 own, model = (work.link(record, route.link_prefix) for route in (self._route, self._model_route))
                 starts = self._merge_own_edits(work, record, own, model)
@@ -49,14 +59,30 @@ class Undelivered:
             self._write(writes)
         return len(self._doubtful)
 
+    def _rows_merged_apart(self) -> tuple[dict[str, bytes | None], dict[str, bytes | None]]:
+        """Return the last rows of the office and of the branches.  No node joins them once the entity has ended."""
+        pipeline, entity = self._copies.pipeline, self._flow.entity
+        branches, copies = branch_systems(pipeline.config), pipeline.committer.copies
+        if self._flow.system not in branches:
+            return {}, {}
+        office = next(iter(pipeline.config.systems.values())).nodes
+        return last_rows(copies, entity, office), last_rows(copies, entity, sorted(set(branches.values())))
+
     def _merge_own_edits(self, work: Work, record: Record, own: Link, model: Link) -> dict[str, Any]:
         """Merge them in memory, since no node does once the successor has begun elsewhere.
 
         Return the copy's counters without those edits, where they are all that the source lacks.
         """
         merged, pipeline = record.merged, self._copies.pipeline
-        if own.unmerged in ("", merged.inputs.get(self._flow.link)):
+        records, taken = work.entity(record.entity), merged.taken
+        is_branch = self._route.link_prefix in records.layout.branches
+        edits = new_edits(own, taken.get(self._flow.link, {})) if is_branch and taken is not None else {}
+        if not edits and own.unmerged in ("", merged.inputs.get(self._flow.link)):
             return {}
+        if edits:  # a branch that has merged has written them to the map, where they would pass for a service's
+            rest = {} if EXISTS in edits else records.map_of(record.key)
+            rest = {name: value for name, value in rest.items() if name not in edits}
+            records.assumed_maps[record.key] = as_none(merged.values) | rest
         before = {name: merged.values.get(name) for name in self._counters if model.has(name, merged.values.get(name))}
         record.touch(None)
         with pipeline.lock:
