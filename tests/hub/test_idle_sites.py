@@ -103,7 +103,7 @@ def test_the_age_of_a_backlog_is_news_only_if_something_waits(star, monkeypatch,
 
 @pytest.mark.long
 @pytest.mark.parametrize(("branches", "rests"), [(["leeds"], True), (["leeds", "york"], False)])
-def test_sites_with_ports_rest_unless_a_branch_could_take_the_merging_over(star, branches, rests):
+def test_sites_with_ports_rest_unless_branches_exchange_rows_without_the_office(star, branches, rests):
     sites = star(*branches, are_spokes=False)
     assert {bool(beat["rests"]) for beat in heartbeats(sites.store("office")).values()} == {rests}
 

@@ -23,11 +23,13 @@ def branch_systems(config: HubConfig) -> dict[str, str]:
     return {name: some[0] for name, some in nodes.items() if some[0] not in others}
 
 
-def can_exchange_rows(systems: Mapping[str, str], nodes: Collection[str], members: Mapping[str, Any]) -> bool:
-    """Return whether two databases of these nodes can get each other's changes without the office.
+def may_merge(systems: Mapping[str, str], nodes: Collection[str], members: Mapping[str, Any]) -> bool:
+    """Return whether one of these nodes merges while the office is away.
 
-    `systems` is from `branch_systems`, and `members` from the node.  Nodes without a port cannot reach each other.
+    A branch with a port does, since other branches and the programs of earlier releases rely on its records.  One
+    without a port does so only between its own databases.
+    `systems` is from `branch_systems`, and `members` from the node.
     """
     branches = [node for node in systems.values() if node in nodes and node in members]
     shares_a_node = len(set(branches)) < len(branches)
-    return shares_a_node or (len(branches) > 1 and any(members[node]["address"] for node in branches))
+    return shares_a_node or any(members[node]["address"] for node in branches)

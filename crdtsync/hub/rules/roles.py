@@ -5,7 +5,7 @@ alive, provided that node reaches a majority of them; exactly half is enough wit
 that has no hub is a witness.  A node takes a role only after the previous holder has released it or fallen silent.
 Heartbeats are in the records' bucket, so a node that has seen a release has also seen the work before it.
 
-A branch merges only while the office is away, and only if that brings rows to another database.  Otherwise its edits
+A branch merges only while the office is away, and only if it has a port or several databases.  Otherwise its edits
 wait in its links, and nothing has to be joined when it meets the office again.
 
 With leases no majority is needed, and `crdtsync.hub.runtime.coordination` gets a lease for each wanted role.
@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Set
 from typing import Any
 
-from crdtsync.hub.config.branches import branch_systems, can_exchange_rows
+from crdtsync.hub.config.branches import branch_systems, may_merge
 from crdtsync.hub.records.settled import BRANCHES_FORMAT
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
@@ -98,7 +98,7 @@ class Roles:
         office = set(self._nodes[MERGE]).difference(self._branches.values())
         if len(office) == 1 and self._takes(self.alive.get(office.pop()), MERGE):
             return True
-        return not can_exchange_rows(self._branches, {self._me, *self.alive}, self._state.node.members())
+        return not may_merge(self._branches, {self._me, *self.alive}, self._state.node.members())
 
     def _awaits_branch(self) -> bool:
         """An office that returns reads its backlog only once it merges, since only a branch's links add up changes."""
@@ -119,7 +119,7 @@ class Roles:
 
     def _alive(self, node: str, beat: dict[str, Any], now: float) -> bool:
         """By this node's clock, so that the clocks of the nodes need not agree."""
-        rests: float = beat.get("rests", 0)  # such a hub has no role that it could have taken from this one
+        rests: float = beat.get("rests", 0)  # such a hub has taken no system from this one
         if node not in self._heard or self._heard[node][0] != beat["time"]:
             self._heard[node] = (beat["time"], now, node in self._heard or bool(rests))
         return not beat["stopped"] and now - self._heard[node][1] < self._config.hub.failover_after + rests

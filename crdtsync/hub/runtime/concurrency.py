@@ -4,8 +4,8 @@ With leases, or with one list of `nodes` and a quorum for all systems, a node th
 Otherwise both sides of a partition go on, and their copies would grow without end.  So entities with several links are
 not settled while another hub may be running out of reach.
 
-Branches merge only if several of them can meet without the office.  Then all copies are kept while they are away, and
-otherwise an office with one node needs none.
+All copies are kept while a branch is away that may merge without the office.  An office with one node and no such
+branch needs none.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import math
 from collections.abc import Container
 from typing import Any
 
-from crdtsync.hub.config.branches import branch_systems, can_exchange_rows
+from crdtsync.hub.config.branches import branch_systems, may_merge
 from crdtsync.hub.records.settled import BRANCHES_FORMAT
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -71,14 +71,14 @@ class Concurrency:
             self._store.node.members(),
         )
         hubs = {node for name, system in config.systems.items() if name not in branches for node in system.nodes}
-        if branches and hubs == {me} and not can_exchange_rows(branches, members, members):
+        if branches and hubs == {me} and not may_merge(branches, members, members):
             layouts.note_apart(
                 False, has_rivals=self._pipeline.committer.copies.is_forked()
             )  # as under an earlier file
             return
         absent = {name for name, member in self._other_members().items() if member["absent"] is not None}
         if branches and (
-            me not in hubs or can_exchange_rows(branches, absent, members) or self._sites_apart_at == -math.inf
+            me not in hubs or may_merge(branches, absent, members) or self._sites_apart_at == -math.inf
         ):
             self._sites_apart_at = self._pipeline.clock.monotonic()
         hubs |= self._beats().keys() - set(branches.values())

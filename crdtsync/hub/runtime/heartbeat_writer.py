@@ -1,7 +1,7 @@
 """Decides when this hub's heartbeat is worth writing.
 
 Each one costs a sync and a checkpoint, and travels to every node.  A hub that another could replace writes all of them.
-One that is alone, or whose roles no other node can take, writes news at once, and otherwise rests.  The others then
+One that is alone, or whose systems no other node can take, writes news at once, and otherwise rests.  The others then
 know from the store's links that a site is alive, and name in their own heartbeats those that are `absent`.
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from crdtsync.hub.config.branches import branch_systems, can_exchange_rows
+from crdtsync.hub.config.branches import branch_systems, may_merge
 from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
@@ -65,8 +65,9 @@ class HeartbeatWriter:
             return len(spokes)  # it never merges
         branches = branch_systems(config)
         offices = {node for nodes in lists for node in nodes}.difference(branches.values())
-        if not branches or can_exchange_rows(branches, members, members) or (self._me in offices and len(offices) > 1):
-            return 0  # the merging can fail over
+        has_rivals = len(branches) > 1 and may_merge(branches, members, members)
+        if not branches or has_rivals or (self._me in offices and len(offices) > 1):
+            return 0  # deliveries between systems depend on a quick failover of the merging
         return len(spokes) if self._me in spokes else 1
 
     def _find_absent(self, beat: Beat, others: Beats) -> dict[str, float]:

@@ -109,10 +109,28 @@ def test_branches_that_reach_each_other_go_on_without_the_office(chain, monkeypa
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_mesh", [False, True], ids=["star", "mesh"])
+@pytest.mark.parametrize("branches", [["leeds"], ["leeds", "york"]], ids=len)
+def test_a_branch_with_a_port_serves_its_programs_while_it_is_cut_off(chain, branches):
+    shops = chain(*branches, is_mesh=True)
+    shops.cluster.partition(["leeds"])
+    node, order = shops.cluster.node("leeds"), shops.check_out("leeds")
+    shops.check_out("office")
+    until(lambda: node.get(f"orders:{order}"), 120)
+    node.map(f"orders:{order}").update({"state": "paid"})
+    paid = "select id from orders where state = 'paid'"
+    until(lambda: shops.run("leeds", paid))
+    shops.cluster.heal()
+    shops.assert_right()
+    assert shops.run("office", paid) == [(order,)]
+    until(lambda: [site for site, each in shops.hubs.items() if each.pipeline.merging] == ["office"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("shape", ["star", "mesh", "pair"])
 @pytest.mark.parametrize("seed", range(4))
-def test_kills_and_outages_lose_no_sale_and_divide_no_checkout(chain, seed, is_mesh):
-    shops, dice = chain("leeds", "york", is_mesh=is_mesh), random.Random(seed)
+def test_kills_and_outages_lose_no_sale_and_divide_no_checkout(chain, seed, shape):
+    branches = ["leeds"] if shape == "pair" else ["leeds", "york"]
+    shops, dice = chain(*branches, is_mesh=shape != "star"), random.Random(seed)
     for _ in range(5):
         trade(shops, dice, shops.sites, 10)
         site, is_killed = dice.choice(shops.sites), dice.random() < 0.6

@@ -176,6 +176,24 @@ def test_a_table_is_copied_again_while_a_site_is_away(sites, files, is_running):
 
 
 @pytest.mark.long
+def test_a_new_copy_gets_the_edits_that_a_branch_has_merged_alone(sites, files):
+    """The store keeps the office's row of the tea, and the branch's of the jam."""
+    office, leeds = open_stock(sites, files[:2])
+    sites.cut_off(leeds)
+    for database, sku in (leeds, "T"), (office, "T"), (office, "J"), (leeds, "J"):
+        changes = "quantity = quantity - 3, name = 'New'" if database is leeds else "quantity = quantity - 20"
+        database.run(f"UPDATE stock SET {changes} WHERE sku = '{sku}'")
+        clock.sleep(3)
+    assert sites.running[leeds].pipeline.merging
+    office.run(*rebuilt("stock", WITH_DEPOT, "*, 'main'"))
+    clock.sleep(20)
+    sites.come_back(leeds)
+    wanted = [("New", 27, "main"), ("Pie", 5, "main"), ("New", 77, "main")]
+    sites.have([office, leeds], "SELECT name, quantity, depot FROM stock ORDER BY sku", wanted)
+    sites.come_to_rest()
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("count", [2, 3], ids=["never-started", "stopped"])
 def test_a_site_misses_two_new_copies_and_a_table_that_returns(sites, files, count):
     office, leeds, york = open_stock(sites, files, count)
