@@ -17,3 +17,11 @@ def test_many_tables_take_few_lines_also_during_an_outage(hub, tmp_path):
     short, full = (list(lines(status_of(running))) for lines in (short_lines, full_lines))
     assert len(short) <= 24 and "Problem: 2 more of this kind for erp. Add --all to see every flow." in short
     assert sum(line.startswith("Problem: erp.t") for line in full) == 7
+
+    status = status_of(running)
+    of_flows = [alert for alert in status["alerts"] if alert["text"].startswith("erp.t")]
+    status["alerts"] = [alert | {"system": f"b{n}", "text": f"b{n} fails."} for n in range(9) for alert in of_flows]
+    assert [line for line in short_lines(status) if line.startswith("Problem")] == [
+        *(f"Problem: b{number} fails." for number in range(5)),
+        "Problem: 58 more of this kind for 9 systems. Add --all to see every flow.",
+    ]

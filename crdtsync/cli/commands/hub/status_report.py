@@ -6,6 +6,7 @@ import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from itertools import zip_longest
 
 from crdtsync.cli.commands.hub.common import Row, lines_of, plural
 from crdtsync.cli.units import duration, size
@@ -113,18 +114,27 @@ def _needs_attention(flow: Row) -> bool:
 
 
 def _kind_of(alert: Row) -> str:
-    return f"{alert['condition']}/{alert['system']}/{'flow' if alert.get('flow') else ''}"
+    return f"{alert['condition']}/{'flow' if alert.get('flow') else ''}"
 
 
 def _alert_lines(alerts: list[Row], limit: int | None) -> Iterator[str]:
-    """An outage fails all flows of its system, so `limit` applies to the flows that share a system and a condition."""
+    """An outage fails all flows of its system, so `limit` applies to the alerts of flows that share a condition."""
     for level in ("problem", "warning"):
         own = (alert for alert in alerts if alert["level"] == level)
         for alike in grouped(own, _kind_of).values():
-            shown = alike[:limit] if alike[0].get("flow") else alike
+            in_turn = _systems_in_turn(alike) if limit else alike
+            shown = in_turn[:limit] if alike[0].get("flow") else alike
             yield from (f"{level.title()}: {safe(alert['text'])}" for alert in shown)
-            if more := len(alike) - len(shown):
-                yield safe(f"{level.title()}: {more:,} more of this kind for {alike[0]['system']}. {SEE_ALL}")
+            if more := in_turn[len(shown) :]:
+                systems = {alert["system"] for alert in more}
+                whose = more[0]["system"] if len(systems) == 1 else plural(len(systems), "system")
+                yield safe(f"{level.title()}: {len(more):,} more of this kind for {whose}. {SEE_ALL}")
+
+
+def _systems_in_turn(alerts: list[Row]) -> list[Row]:
+    """Return each system's first alert, then each system's second, and so on."""
+    by_system = grouped(alerts, lambda alert: alert["system"]).values()
+    return [alert for turn in zip_longest(*by_system) for alert in turn if alert is not None]
 
 
 def _closing_lines(found: Row, limit: int | None = None) -> Iterator[str]:
