@@ -6,7 +6,7 @@
 - `local` and `operations`: the write path, and the checks of whether the node may be read or written.
 - `bucket`: the backend of the handles. `listings`, `large_reads`, `chunked_read` and `bulk_reads` read without blocking
   writers.
-- `notifier`, `sessions`, `watcher`, `consumers`, `changes`: change notifications, tokens and the change feed.
+- `notifier`, `sessions`, `watcher`, `consumers`, `consumer_lags`, `changes`: notifications, tokens and the change feed.
 - `queries` and `query_source`: SQL queries, which the package `crdtsync.query` runs.
 - `network` and `engine_thread`: replication and membership; `start_gate` holds clients back after a start.
 - `role`, `rounds` and `exchange`: whether a directory is an edge node's, and `sync_now` with its figures.

@@ -15,21 +15,21 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING
 
-from crdtsync.clocks.hybrid import ms_of_stamp
 from crdtsync.clocks.vector import Clock, covers
 from crdtsync.datatypes import cursor
 from crdtsync.datatypes.cursor import Cursor
-from crdtsync.errors import ConsumerMisuse, CrdtsyncError, InvalidToken, RowDamaged, TokenTooOld
+from crdtsync.errors import ConsumerMisuse, CrdtsyncError, TokenTooOld
 from crdtsync.handles import Change
-from crdtsync.handles.feed import ChangeBatch, ConsumerInfo, ConsumerOptions, cursor_to_commit
-from crdtsync.kernels import row_latest, row_log_dots
+from crdtsync.handles.feed import ChangeBatch, ConsumerOptions, cursor_to_commit
+from crdtsync.kernels import row_log_dots
 from crdtsync.node.changes import ChangeMaker, ReportedExpiries, ValueOf, plain_value
 from crdtsync.node.chunked_read import read_large
-from crdtsync.node.positions import PositionAhead, check_hand_backs
+from crdtsync.node.consumer_lags import IDLE_EVENTS, list_consumers
+from crdtsync.node.positions import PositionAhead, check_hand_backs, position_of
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import Verb, rows_below
+from crdtsync.rows.txn import Verb
 from crdtsync.storage.feed.changes import EXPIRED, WINDOW, KeyScan, LogScan, Scan, read_objects, size_of
 from crdtsync.storage.feed.deletion_log import Deletion
 from crdtsync.storage.feed.ignored_events import IgnoredEvents, Span
@@ -45,12 +45,9 @@ if TYPE_CHECKING:
 OBJECTS_AT_ONCE = 256  # objects read per hold of the store lock: a millisecond or two
 IDLE_INTERVAL = 1.0  # s after which a waiting reader moves past the changes of other keys
 QUIET_EVENTS = 50  # events of other keys that a listening reader scans; it skips a longer run
-IDLE_EVENTS = 5000  # events of other keys after which an idle reader commits by itself
 IDLE_SECONDS = 60.0  # s after which it commits even if there were fewer
 STAR_IDLE_SHARE = 0.125  # of feed_retention: the same where there are spokes, since each commit crosses all their lines
 SKIP_STEPS = 200  # steps without a change after which `read` returns: half a million events
-LAG_STEPS = 8  # steps of a log scan that counting one consumer's lag may take
-LAG_SECONDS = 1.0  # of processor time for all of them, after which the others' lags are estimated
 
 
 class FeedReader:
@@ -382,14 +379,6 @@ class FeedReader:
                 self._skipped, self._saved_at = 0, now
 
 
-def position_of(local: LocalReplica, bucket: str, position: Cursor) -> Clock:
-    """Return a cursor's version vector. Raises TokenTooOld if only another node or cluster can resume from it."""
-    try:
-        return local.store.buckets.expand(bucket, local.sessions.clocks_of(position.token).get(bucket, {}))
-    except InvalidToken as error:
-        raise TokenTooOld(error.message) from None
-
-
 class Consumer:
     """An iterator over batches of changes, and a context manager. It ends when it or its node is closed.
 
@@ -541,53 +530,3 @@ class Consumer:
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-def list_consumers(
-    local: LocalReplica, bucket: str | None, name: str | None = None, *, count: bool = True
-) -> list[ConsumerInfo]:
-    """List the consumers of a bucket (None: all), or the one called `name`. Corrupt rows hide a bucket's consumers."""
-    store, found, deadline = local.store, [], local.clock.processor_time() + LAG_SECONDS
-    if bucket is not None:
-        local.holdings.check_read(bucket)
-    start = cursor.ROWS if name is None else cursor.place_of(name).prefix
-    for each in store.buckets.names() if bucket is None else [bucket]:
-        with suppress(RowDamaged):  # status() must work while a row waits for its repair
-            with store.lock:
-                held = store.buckets.get(each)
-                rows = [] if held is None else list(rows_below(held, start))
-            for rowkey, image in rows:
-                if (position := cursor.read(image)) is not None:
-                    age = max(store.core.now_ms() - ms_of_stamp(row_latest(image)[0]), 0) / 1000
-                    steps = LAG_STEPS if count and local.clock.processor_time() < deadline else 0
-                    lag = _lag(local, each, found_name := cursor.name_of(rowkey), position, steps)
-                    found.append(ConsumerInfo(each, found_name, position.prefix, *lag, age))
-    return found
-
-
-def _lag(local: LocalReplica, bucket: str, name: str, position: Cursor, steps: int) -> tuple[str, int, bool]:
-    """Return a consumer's state, its lag, and whether the lag is exact."""
-    store, lag = local.store, 0
-    state = "streaming" if position.resume is None else "snapshot"
-    after: Clock = {}
-    try:
-        after = position_of(local, bucket, position)
-        if (has_nothing_after := local.notifier.followers.get((bucket, name))) and has_nothing_after(position):
-            return state, 0, True
-        with store.lock:
-            scan = LogScan(store, bucket, position.prefix.encode(), False, after, LAG_STEPS * WINDOW)
-        for _ in range(steps):
-            if scan.done:
-                break
-            with store.lock:
-                if local.holdings.absent(bucket):  # dropped meanwhile
-                    break
-                scan.fill()
-            if scan.found:
-                lag += len(scan.found)
-                scan.advance(len(scan.found))
-            store.core.let_others_in()
-        return state, lag + scan.unread(), scan.done
-    except TokenTooOld:
-        events = sum(max(seq - after.get(actor, 0), 0) for actor, seq in store.buckets.clock(bucket).items())
-        return state if position.resume == b"" else "expired", events, False

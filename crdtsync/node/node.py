@@ -23,7 +23,8 @@ from crdtsync.membership.workers import is_worker
 from crdtsync.node.backups import Backups
 from crdtsync.node.bucket import Bucket
 from crdtsync.node.calls import Answering, Handler
-from crdtsync.node.consumers import Consumer, list_consumers
+from crdtsync.node.consumer_lags import list_consumers
+from crdtsync.node.consumers import Consumer
 from crdtsync.node.exchange import SyncProgress
 from crdtsync.node.health import Health, Workers, health
 from crdtsync.node.ignored_batch import IgnoredBatch

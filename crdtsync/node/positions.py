@@ -1,4 +1,4 @@
-"""Feed positions that are ahead of this node: the reader has seen writes that the node lacks.
+"""Feed positions, above all those that are ahead of this node: the reader has seen writes that the node lacks.
 
 Usually the node is only behind, and reports those writes again when they arrive. If a rollback has lost them, no change
 will ever correct what the reader has seen, so it must start from a snapshot. The loss may show only later.
@@ -12,13 +12,22 @@ from typing import TYPE_CHECKING
 
 from crdtsync.clocks.tokens import Clocks
 from crdtsync.clocks.vector import Clock
-from crdtsync.errors import CrdtsyncError, TokenTooOld
+from crdtsync.datatypes.cursor import Cursor
+from crdtsync.errors import CrdtsyncError, InvalidToken, TokenTooOld
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
     from crdtsync.storage.store import Store
 
 CHECK_INTERVAL = 0.5  # s
+
+
+def position_of(local: LocalReplica, bucket: str, position: Cursor) -> Clock:
+    """Return a cursor's version vector. Raises TokenTooOld if only another node or cluster can resume from it."""
+    try:
+        return local.store.buckets.expand(bucket, local.sessions.clocks_of(position.token).get(bucket, {}))
+    except InvalidToken as error:
+        raise TokenTooOld(error.message) from None
 
 
 def check_hand_backs(store: Store, name: str, position: Clock, seen: Clock | None = None) -> None:

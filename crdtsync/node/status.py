@@ -6,7 +6,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.clocks.hybrid import ms_of_stamp
-from crdtsync.node.consumers import list_consumers
+from crdtsync.node.consumer_lags import list_consumers
 from crdtsync.node.placement_status import placement_status
 from crdtsync.node.rescue import Rescue
 from crdtsync.rows import values

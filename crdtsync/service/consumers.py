@@ -19,7 +19,8 @@ from crdtsync.errors import BadRequest, InvalidToken, ServerBusy, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET, Operation
 from crdtsync.handles.feed import BATCH_SIZE, ChangeBatch, ConsumerOptions
 from crdtsync.node.aio import WakeEvent, next_batch
-from crdtsync.node.consumers import FeedReader, list_consumers
+from crdtsync.node.consumer_lags import list_consumers
+from crdtsync.node.consumers import FeedReader
 from crdtsync.rows import values
 from crdtsync.service.encode import PACKED, PLAIN
 from crdtsync.service.operations import Operations

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import pickle
 import random
 import shutil
@@ -17,7 +18,7 @@ import crdtsync
 from crdtsync import Change, Node
 from crdtsync.backup import restore
 from crdtsync.errors import BatchMisuse, ConsumerMisuse, InvalidToken, TokenTooOld
-from crdtsync.node import consumers
+from crdtsync.node import consumer_lags, consumers
 from crdtsync.node import watcher as watching
 from crdtsync.testing import Cluster
 from tests.node.test_cluster import until
@@ -232,11 +233,38 @@ def test_a_lag_that_is_not_counted_is_an_upper_bound(node: Node) -> None:
 
 
 def test_a_long_lag_is_an_upper_bound(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(consumers, "LAG_STEPS", 1)
+    monkeypatch.setattr(consumer_lags, "LAG_EVENTS", 1)
     node.consumer("c", snapshot=False)
     fill(node, 3000)
     (info,) = node.status()["consumers"]
     assert (info["name"], info["lag"], info["lag_exact"]) == ("c", 3000, False)
+
+
+@pytest.mark.long
+def test_an_idle_consumer_has_no_lag_however_many_nodes_have_written():
+    with Cluster(10) as cluster:
+        nodes = list(cluster)
+        first = nodes[0]
+        first.consumer("c", "other:", snapshot=False)
+        for node in nodes:
+            node.flag(node.name).enable()
+        until(lambda: len(list(first.keys())) == 10)
+        assert [(info.lag, info.lag_exact) for info in first.consumers()] == [(0, True)]
+
+
+def test_idle_consumers_of_one_prefix_share_a_scan_and_come_before_long_backlogs(node, monkeypatch):
+    node.consumer("absent", snapshot=False)
+    node.consumer("behind", "other:", snapshot=False)
+    node.flag("other:1").enable()
+    fill(node, 9000)
+    for number in range(50):
+        node.consumer(f"idle{number}", "other:", snapshot=False)
+        node.flag(f"flag{number}").enable()
+    assert [info.lag for info in node.consumers()] == [9051, 1, *[0] * 50]
+
+    times = itertools.count(step=consumer_lags.LAG_SECONDS / 3)  # which allows three steps
+    monkeypatch.setattr(type(node.local.clock), "processor_time", lambda _: next(times))
+    assert [info.lag_exact for info in node.consumers()] == [False, False, *[True] * 50]
 
 
 def test_the_asyncio_consumer_loses_nothing_when_it_is_cancelled(node: Node) -> None:

@@ -150,6 +150,12 @@ class LogScan(Scan):
         """Return the version vector, by actor id, of the events whose objects have been consumed."""
         return self._store.core.actors.to_ids(self._position)
 
+    def end_at(self, until: Clock) -> None:
+        """Leave out the events after a version vector, which has actor ids.  Call it before the first step."""
+        ids = self._store.core.actors.ids
+        self._end = {actor: min(seq, until.get(ids[actor], 0)) for actor, seq in self._end.items()}
+        self._actors = [actor for actor in self._actors if self._end[actor] > self._position.get(actor, 0)]
+
     def unread(self) -> int:
         """Return the number of events between the position and the end."""
         return sum(self._end[actor] - self._position.get(actor, 0) for actor in self._actors)
