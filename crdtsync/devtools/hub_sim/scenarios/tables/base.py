@@ -291,15 +291,17 @@ class Tables(Scenario):
 
         entity, column = conflict["entity"], conflict["field"]
         tag = tag_of(entity, conflict["key"])
+        steps = (step for step in steps_by_tag(self.databases).get(tag, ()) if step.by == "application")
+        edits = [(step.system, step.after[column]) for step in steps if step.after and step.alters(column)]
+
+        def parent_of(side: Mapping[str, Any]) -> Any:
+            """A parent that has been deleted since is known only to the database."""
+            return tag_of(PARENTS[entity], side["value"]) or dict(edits).get(side["system"])
+
         sides = {
-            tag_of(PARENTS[entity], side["value"]) if column == REFERENCE else side["value"]: side["system"]
-            for side in conflict["sides"]
+            parent_of(side) if column == REFERENCE else side["value"]: side["system"] for side in conflict["sides"]
         }
-        steps = steps_by_tag(self.databases).get(tag, ())
-        edited = [
-            step.after[column] for step in steps if step.by == "application" and step.after and step.alters(column)
-        ]
-        value = next((each for each in reversed(edited) if each in sides), list(sides)[-1])
+        value = next((each for _, each in reversed(edits) if each in sides), list(sides)[-1])
         return {"side": sides[value]}
 
     # -- checks
