@@ -10,10 +10,12 @@ from itertools import count
 import pytest
 
 import crdtsync
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sqlite import SQLite
 from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.selection import Selection
+from crdtsync.hub.rules.ids.translator import Translator
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
@@ -273,3 +275,34 @@ def test_rows_come_and_go_in_every_database_while_the_hub_is_killed(office, till
         process.start()
         until_all(databases, Database.orders, sorted((name, f"for {name}") for name in alive))
         until_names(databases, *alive)
+
+
+@pytest.mark.parametrize("is_read_first", [True, False])
+def test_a_new_row_takes_the_id_of_a_kept_record_that_is_not_back_yet(
+    hub, office, till, tmp_path, monkeypatch, is_read_first
+):
+    both = [office.create(), till.create()]
+    running = ready(hub(text := hub_file(*both)))
+    office.add("Ada")
+    until_names(both, "Ada")
+    copy(till.path, tmp_path / "backup")
+    lost = till.add("Ben")
+    until_names(both, "Ada", "Ben")
+    running.stop()
+    copy(tmp_path / "backup", till.path)
+    running = hub(text)
+    until(lambda: rows(running, state.OPEN_CONFLICTS))
+    (conflict,) = rows(running, state.OPEN_CONFLICTS)
+    open_tables, ids = Translator._open_tables, []
+
+    def insert_before_the_write(translator):
+        if translator.system.name == "till":
+            ids.extend(() if ids else [till.add("Cleo")])
+            if is_read_first and "Cleo" not in office.names():
+                raise Unavailable("The write has to wait.")
+        open_tables(translator)
+
+    monkeypatch.setattr(Translator, "_open_tables", insert_before_the_write)
+    actions.resolve(running.pipeline.state, conflict["id"], by="me", reason="Keep them.", side="hub")
+    until_names(both, "Ada", "Ben", "Cleo")
+    assert (ids, letters(running)) == ([lost], [])

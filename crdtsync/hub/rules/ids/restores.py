@@ -1,7 +1,7 @@
 """A restore or a truncation sets a database's counters back, so a new row can get the id of a row that it has removed.
 
 Such a row is paired with a key of its own.  The lost record then has no id there, and gets another if it is kept.
-A table that is only read never gets it back, so there its id can be taken long after the gap has been closed.
+Its id can be taken until it is written back, which is after the gap, and never in a table that is only read.
 
 A table that was emptied or replaced may also be reloaded with the same records.  There a row is the old record if its
 `match` fields are unchanged, or without those, most of its values.  The load may be an older dump, so a value that the
@@ -27,6 +27,7 @@ from crdtsync.hub.rules.ids.pairs import Pair, Pairs
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
+from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.pieces import Reference
@@ -43,6 +44,11 @@ def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
     kinds = {*(stored.kinds if stored else ()), *(gap.kind for gap in own)} & {"restored", "emptied"}
     is_replaced = (stored is not None and stored.is_replaced) or any(gap.is_replaced for gap in own)
     return {*kinds, "replaced"} if is_replaced else {*kinds}
+
+
+def has_lost_row(link: Link) -> bool:
+    """Return whether a system has lost a row of its own, and has not got it back since a person kept the record."""
+    return EXISTS in link.edits and EXISTS not in link.known
 
 
 def pair_newcomers(
@@ -68,7 +74,7 @@ def pair_newcomers(
         link = work.link(record := work.record(flow.entity, key := str(row.data.get(pairs.column))), prefix)
         columns = {name: column_of(path_of(config, flow, name) or "@") for name in fields_of(link.known | link.pending)}
         logged = {name: before[column] for name, column in columns.items() if column in before}
-        is_kept = not is_load and record.merged.exists and EXISTS in link.edits and EXISTS not in link.known
+        is_kept = not is_load and record.merged.exists and has_lost_row(link)
         if not ((is_kept or (kinds and (logged or link.known.get(EXISTS)))) and link.version < event.version):
             continue
         if is_kept:

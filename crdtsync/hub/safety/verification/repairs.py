@@ -69,6 +69,9 @@ class Repairs:
 
     def overrule(self, mismatches: list[Mismatch]) -> None:
         """Note what the system has as no edit, so that the hub's values stay and are written back."""
+        pipeline, flow = self._pipeline, self._side.flow
+        if self._side.route.two_way and any(each.event is None for each in mismatches):
+            pipeline.state.rows.put(state.WENT_BACK + flow.name, pipeline.clock.time())  # see `rules/ids/restores.py`
         self._rewind(mismatches)
         self.queue(each.key for each in mismatches)
 

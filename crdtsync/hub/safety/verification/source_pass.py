@@ -14,6 +14,7 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.ids.restores import has_lost_row
 from crdtsync.hub.rules.migrations import refills
 from crdtsync.hub.safety.verification.forgotten_rows import deleted_since_backup
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass, may_be_under_way
@@ -169,9 +170,11 @@ class SourcePass(Pass):
         A restore or a load sets a counter back, and only the log shows the insert.  See `rules/ids/restores.py`.
         """
         gap, config = self._job.gap, self._job.pipeline.config
-        if not (gap and gap.may_have_gone_back and is_local(config, self._flow.entity)):
+        if not is_local(config, self._flow.entity):
             return False
-        rows = (each.event for each in mismatches if each.link.exists and each.differences)
+        is_in_gap = gap is not None and gap.may_have_gone_back
+        lost = (each for each in mismatches if (is_in_gap and each.link.exists) or has_lost_row(each.link))
+        rows = (each.event for each in lost if each.differences)
         keys = [self._side.key(row) for row in rows if row is not None]
         return bool(keys) and holds_rows(config, self._flow) and self._lacks_row(*keys)
 
