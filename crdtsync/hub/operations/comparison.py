@@ -285,8 +285,13 @@ class Comparison:
             if side.expects(merged, link) and (not self._is_window or is_recent_and_open(side.flow, link, self.started))
         ]
         self._all_agreed &= not missing
-        in_place = set(self._in_place([each.key for each in missing]))
+        in_place = set(self._in_place([each.key for each in missing if not self.awaits_rename(each)]))
+        self.unjudged += sum(map(self.awaits_rename, missing))
         return [each for each in missing if each.link.synced < self.started and each.key in in_place]
+
+    def awaits_rename(self, mismatch: Mismatch) -> bool:
+        """Return whether the office has renamed the record, and the system's link has yet to follow."""
+        return self.side.route.link_prefix in mismatch.merged.stand_ins
 
     def _in_place(self, keys: list[str]) -> list[str]:
         """A row that the hub is moving can be under either key, and is not recognised under the new one yet."""

@@ -14,6 +14,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.own_forms import is_spelling
 from crdtsync.hub.mapping.sameness import is_stamp, same
 from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.store.links.edit import EXISTS, is_dated
 from crdtsync.hub.store.links.link import Link
 
@@ -32,6 +33,8 @@ class UnsentEdits:
     def editors(self, merged: Merged, link: Link) -> dict[str, str]:
         """Return the fields in which the system lacks such an edit, each with the system that has made it."""
         if not (self.are_possible and merged.exists and link.exists and link.outside is None):
+            return {}
+        if not is_merged(merged, self._flow.link, link):  # its own edit may be the later one
             return {}
         return {
             name: merged.winners[name].system

@@ -20,6 +20,11 @@ def as_taken(edits: Mapping[str, Edit]) -> dict[str, TakenEdit]:
     return {name: TakenEdit(edit.time, edit.share) for name, edit in edits.items()}
 
 
+def is_merged(merged: Merged, name: str, link: Link) -> bool:
+    """Return whether the record has taken all edits of the link with that name."""
+    return link.unmerged in ("", merged.inputs.get(name))
+
+
 def new_edits(link: Link, taken: Mapping[str, TakenEdit]) -> dict[str, Edit]:
     return {name: edit for name, edit in link.edits.items() if taken.get(name) != TakenEdit(edit.time, edit.share)}
 

@@ -14,6 +14,7 @@ the background within a budget.  After a gap, one runs at once and at full speed
 | `verifier`    | the task of one system: chooses the next flow, and watches epochs   |
 | `schedule`    | when a flow's next pass is due                                      |
 | `timing`      | how it waits for the changes that are in flight                     |
+| `late_changes` | finds those that a record's version does not show                  |
 | `source_pass` | judges the mismatches of a system that the hub reads                |
 | `target_pass` | those of a system that it only writes to                            |
 | `passes`      | what the two share                                                  |

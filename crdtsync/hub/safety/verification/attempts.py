@@ -19,8 +19,11 @@ class Attempts:
 
     def note(self, mismatch: Mismatch, *also: object) -> int:
         """Returns in how many passes before this one the difference was there.  `also` tells it from others too."""
-        fields = tuple((each.kind, each.field) for each in mismatch.differences)
-        return self._count(hash((mismatch.key, mismatch.merged.version, fields, *also)))
+        return self._count(_identity(mismatch, *also))
+
+    def is_known(self, mismatch: Mismatch) -> bool:
+        """Return whether the pass before this one has noted the difference."""
+        return _identity(mismatch) in self._before
 
     def note_refusal(self, key: str) -> int:
         """The same for a record whose write is a dead letter."""
@@ -31,6 +34,11 @@ class Attempts:
         if len(self._now) < REMEMBERED_MAX:
             self._now[identity] = passes + 1
         return passes
+
+
+def _identity(mismatch: Mismatch, *also: object) -> int:
+    fields = tuple((each.kind, each.field) for each in mismatch.differences)
+    return hash((mismatch.key, mismatch.merged.version, fields, *also))
 
 
 def is_worth_a_repair(passes: int) -> bool:

@@ -9,7 +9,9 @@ from crdtsync.hub.connector import Connector
 from crdtsync.hub.operations.comparison import Comparison, Mismatch
 from crdtsync.hub.operations.listing import Known, Listed
 from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.safety.verification.attempts import Attempts, is_worth_a_repair
+from crdtsync.hub.safety.verification.late_changes import LateChanges
 from crdtsync.hub.safety.verification.repairs import Repairs
 from crdtsync.hub.safety.verification.tally import Tally
 from crdtsync.hub.safety.verification.timing import Timing
@@ -45,6 +47,7 @@ class Job:
     memory: Memory
     gap: OpenGap | None
     report: Report  # of the pass before
+    late: LateChanges | None
 
 
 class Pass:
@@ -90,6 +93,22 @@ class Pass:
     def _may_repair(self, mismatch: Mismatch) -> bool:
         return self._flow.repair and not self._obstacle(mismatch)
 
+    def _overdue(self, mismatches: list[Mismatch], delivered_until: float) -> Steps[list[Mismatch]]:
+        """Return those that no change on its way to the system, or from there to the node that merges, can explain."""
+        old = [each for each in mismatches if not _may_be_under_way(each, delivered_until)]
+        old = [each for each in old if is_merged(each.merged, self._flow.link, each.link)]
+        if not old or (late := self._job.late) is None:
+            return old
+        if not (yield from self._timing.await_deliveries(late)):
+            old = list(filter(self._job.memory.attempts.is_known, old))
+        states = self._side.states(self._job.pipeline.state, [each.key for each in old])
+        return [
+            each
+            for each, (merged, _) in zip(old, states, strict=True)
+            if (merged.version, merged.exists) == (each.merged.version, each.merged.exists)
+            if not late.was_written(each.key)
+        ]
+
     def _deliver_again(self, mismatches: list[Mismatch]) -> None:
         """The system lacks the hub's state of these records.  They are drift until another pass shows otherwise."""
         again = []
@@ -104,6 +123,6 @@ class Pass:
         self.repairs.deliver(again)
 
 
-def may_be_under_way(mismatch: Mismatch, delivered_until: float) -> bool:
+def _may_be_under_way(mismatch: Mismatch, delivered_until: float) -> bool:
     """Whether a delivery may have reached the system only after it was read."""
     return bool(max(mismatch.merged.version / 1e6, mismatch.link.synced) + COMMIT_SLACK >= delivered_until)

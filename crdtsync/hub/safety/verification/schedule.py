@@ -94,7 +94,7 @@ class Schedule:
         self._confirmations = 0 if had_gap or self.purpose is Purpose.REGULAR else self._confirmations + 1
         if to_confirm and self._confirmations < (1 if self.every else CONFIRMATIONS_MAX):
             self.purpose = Purpose.CONFIRM_AT_FULL_SPEED if was_urgent else Purpose.CONFIRM
-            self.due = self._clock.time()
+            self.due = 0  # before the flows that are overdue, since this one is degraded until then
         else:
             self.purpose, self.due = Purpose.REGULAR, self._regular_turn(self._clock.time())
         self._failures = 0

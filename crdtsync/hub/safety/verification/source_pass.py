@@ -17,7 +17,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.restores import has_lost_row
 from crdtsync.hub.rules.migrations import refills
 from crdtsync.hub.safety.verification.forgotten_rows import deleted_since_backup
-from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass, may_be_under_way
+from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass
 from crdtsync.hub.safety.verification.questions import Questions
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.safety.verification.rollbacks import LoadedTable
@@ -65,6 +65,7 @@ class SourcePass(Pass):
         self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
 
     def run(self) -> Steps[Question | None]:
+        self._job.pipeline.follow_renames()
         if self._job.gap is not None:
             yield from self._finish_moves()
         yield from self._judge_listed()
@@ -136,7 +137,7 @@ class SourcePass(Pass):
     def _judge(self, suspects: _Suspects) -> Steps[None]:
         # A missed edit has no time, so a rival that came after it would lose without a question.
         yield from self._timing.catch_up(suspects.answered, with_rivals=self._side.route.exact)
-        undelivered, mismatches = [], self._compare_again(suspects.mismatches)
+        undelivered, lagging, mismatches = [], [], self._compare_again(suspects.mismatches)
         if self._may_have_reused_ids(mismatches):
             raise Abandoned  # the next pass lists such a row under its own key, and finds the lost record missing
         standings = self._comparison.standings(mismatches, has_gap=self._job.gap is not None)
@@ -148,16 +149,16 @@ class SourcePass(Pass):
                 undelivered.append(each)
             elif _has_later_state(each, suspects.asked) and not _has_unheard_field(each):
                 continue
-            elif self._lacks_answered_write(each, suspects.asked):
+            elif self._lacks_answered_write(each, suspects.asked) or self._has_lost_write(each, suspects.asked):
                 undelivered.append(each)
             elif not self._is_missed(each):
-                undelivered += [each] if self._is_undelivered(each, suspects) else []
+                lagging.append(each)
             elif self._side.leaves_out(each.event):
                 self._outside[each.key] = each
                 self._outside_rows[each.key] += 1
             else:
                 self._missed.append(each)
-        self._deliver_again(undelivered)
+        self._deliver_again(undelivered + (yield from self._overdue(lagging, suspects.delivered_until)))
         if self._is_load_unjudged and len(self._missed) > LOADED_ROWS_MAX:
             self._judge_load(None)
         if len(self._missed) > DEFERRED_MAX and not self._is_load_unjudged:
@@ -208,11 +209,11 @@ class SourcePass(Pass):
         awaited = (each for each in mismatch.differences if each.field in link.pending)
         return link.pending.get(EXISTS) is False or any(each.found == link.known.get(each.field) for each in awaited)
 
-    def _is_undelivered(self, mismatch: Mismatch, suspects: _Suspects) -> bool:
+    def _has_lost_write(self, mismatch: Mismatch, asked: float) -> bool:
         """A write from before the read that the row lacks was lost in the gap, even if later changes are under way."""
         link = mismatch.link
-        is_lost = self._job.gap is not None and bool(link.pending) and link.synced < suspects.asked
-        return is_lost or not may_be_under_way(mismatch, suspects.delivered_until)
+        is_lost = self._job.gap is not None and bool(link.pending) and link.synced < asked
+        return is_lost and not self._is_missed(mismatch)
 
     def _compare_again(self, mismatches: list[Mismatch]) -> list[Mismatch]:
         """A record that was renamed meanwhile is left to the next pass."""
@@ -220,7 +221,9 @@ class SourcePass(Pass):
         keys = {id(each.event): each.key for each in mismatches}  # by row, since one may get the record of another
         located = self._side.located(self._job.pipeline.state, rows)
         self._has_met_rename |= [key for key, _ in located] != [each.key for each in mismatches if each.event]
-        return self._comparison.compare([(key, event) for key, event in located if keys.get(id(event)) == key])
+        found = self._comparison.compare([(key, event) for key, event in located if keys.get(id(event)) == key])
+        self._has_met_rename |= any(map(self._comparison.awaits_rename, found))
+        return [each for each in found if not self._comparison.awaits_rename(each)]
 
     def _is_missed(self, mismatch: Mismatch) -> bool:
         return mismatch.event is not None and self._comparison.is_news(mismatch.key, mismatch.event, mismatch.link)
@@ -311,7 +314,7 @@ class SourcePass(Pass):
             keys += [each.key for each in mismatches if each.link.exists]
             unanswered += [each.key for each in mismatches if self._may_have_been_created(each)]
             undelivered = [each for each in mismatches if not (each.link.exists or self._may_have_been_created(each))]
-            self._deliver_again([each for each in undelivered if not may_be_under_way(each, self._delivered_at_start)])
+            self._deliver_again((yield from self._overdue(undelivered, self._delivered_at_start)))
             yield from self._rest(asked_system=False)
         if unanswered:
             self.repairs.assume_created(unanswered)
@@ -408,6 +411,8 @@ def _has_later_state(mismatch: Mismatch, asked: float) -> bool:
     """Whether the hub has heard of a later state of the record since the system was read."""
     link = mismatch.link
     if link.history is not None and link.synced >= asked:  # a write whose response has no version leaves the link's
+        return True
+    if link.pending.get(EXISTS) is False and link.synced > asked:  # the hub has deleted it, and awaits the echo
         return True
     return bool(link.version > _version_of(mismatch) and link.synced + WRITE_DATING_SLACK >= asked)
 

@@ -6,7 +6,7 @@ from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import Claims
-from crdtsync.hub.safety.verification.passes import Job, Pass, may_be_under_way
+from crdtsync.hub.safety.verification.passes import Job, Pass
 from crdtsync.hub.tasks.steps import Steps
 
 DELETIONS_MAX = 20_000  # that wait for the end of the listing, so that the gate judges them together
@@ -23,17 +23,17 @@ class TargetPass(Pass):
             self.tally.foreign += len(page.keyless)
             self._review_agreeing(page.keys, mismatches)
             ours = self._own(mismatches)
-            self._repair([each for each in ours if not _is_extra(each)], delivered_until)
+            yield from self._repair([each for each in ours if not _is_extra(each)], delivered_until)
             extras += [(each, delivered_until) for each in ours if _is_extra(each)]
             if len(extras) > DELETIONS_MAX:
-                self._delete(extras)
+                yield from self._delete(extras)
             yield from self._rest(asked_system=True)
-        self._delete(extras)
+        yield from self._delete(extras)
         self.tally.records -= self.tally.foreign
         yield from self._forget_departed()
         if not self._comparison.has_expiry:
             for mismatches in self._comparison.absent():
-                self._repair(mismatches, self._delivered_at_start)
+                yield from self._repair(mismatches, self._delivered_at_start)
                 yield from self._rest(asked_system=False)
 
     def _own(self, mismatches: list[Mismatch]) -> list[Mismatch]:
@@ -73,10 +73,10 @@ class TargetPass(Pass):
             self._claims.drop(key for key, (merged, _) in states if not merged.version)
             yield from self._rest(asked_system=False)
 
-    def _delete(self, extras: list[tuple[Mismatch, float]]) -> None:
+    def _delete(self, extras: list[tuple[Mismatch, float]]) -> Steps[None]:
         """It empties the list."""
         for delivered_until in {until for _, until in extras}:
-            self._repair([each for each, until in extras if until == delivered_until], delivered_until)
+            yield from self._repair([each for each, until in extras if until == delivered_until], delivered_until)
         extras.clear()
 
     def _obstacle(self, mismatch: Mismatch) -> str:
@@ -87,12 +87,13 @@ class TargetPass(Pass):
             return "The flow has `backfill = false`. `crdtsync hub backfill` writes all its records again."
         return super()._obstacle(mismatch)
 
-    def _repair(self, mismatches: list[Mismatch], delivered_until: float) -> None:
+    def _repair(self, mismatches: list[Mismatch], delivered_until: float) -> Steps[None]:
         if mismatches:
             self._timing.go_on()
+        overdue = {each.key for each in (yield from self._overdue(mismatches, delivered_until))}
         certain, uncertain = [], []
         for each in mismatches:
-            if may_be_under_way(each, delivered_until):
+            if each.key not in overdue:
                 # After a gap the target may also have lost it, and no change would send it again.
                 uncertain += [each] if self._job.gap else []
             elif not all(difference.adaptation for difference in each.differences):

@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable
 
 from crdtsync.hub.operations.reading import backlog
+from crdtsync.hub.safety.verification.late_changes import LateChanges
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.log_waits import LogWait
@@ -68,6 +69,14 @@ class Timing:
         self.go_on()
         if self._pace:
             self._pace.leave_out(self._worker.clock.monotonic() - began)
+
+    def await_deliveries(self, late: LateChanges) -> Steps[bool]:
+        """Return whether the flow has delivered all that is due now."""
+        began = self._worker.clock.monotonic()
+        has_delivered = yield from late.await_flow(self.go_on)
+        if self._pace:
+            self._pace.leave_out(self._worker.clock.monotonic() - began)
+        return has_delivered
 
     def delivered_until(self) -> float:
         """The time before which all changes have been delivered to the system."""

@@ -15,6 +15,7 @@ from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.safety.verification.late_changes import LateChanges
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
 from crdtsync.hub.safety.verification.schedule import Purpose, Schedule
 from crdtsync.hub.safety.verification.source_pass import SourcePass
@@ -314,9 +315,10 @@ class Verifier:
         others = (each for each in self._pipeline.config.flows_about(flow.entity) if each.system != flow.system)
         rivals = LogWait(self._pipeline, self.worker.context.progress, (self._pipeline.routes[f.name] for f in others))
         timing = Timing(self.worker, flow, self._source, schedule.delivery, rivals, go_on, pace)
+        late = LateChanges.of(self._pipeline, schedule.delivery) if gap is None else None  # a gap may hold the writes
         try:
-            connector, memory = self.worker.connector, schedule.memory
-            job = Job(self._pipeline, schedule.side, self._source, connector, timing, memory, gap, schedule.report)
+            connector, memory, report = self.worker.connector, schedule.memory, schedule.report
+            job = Job(self._pipeline, schedule.side, self._source, connector, timing, memory, gap, report, late)
             current = SourcePass(job) if flow.inbound else TargetPass(job)
             question = yield from current.run()
             current.retry_refused_writes()
@@ -335,6 +337,9 @@ class Verifier:
         except Exception as error:
             self.worker.disconnect()
             self._note_failure(schedule, self.worker.message_for(error))
+        finally:
+            if late is not None:
+                late.close()
 
     def _finish(self, schedule: Schedule, tally: Tally, question: Question | None, gap: OpenGap | None) -> None:
         flow, before = schedule.flow, schedule.report

@@ -108,6 +108,7 @@ class Delivery:
         self.dues, self.failures = parts.dues, parts.planner.failures
         self.size, self.is_ordered = flow.records_at_once, parts.is_ordered
         self.news = Signal()
+        self.on_written: Callable[[list[str]], None] | None = None  # it gets the keys, while a verification needs them
         self.is_new = True  # it has not had a turn since it was opened
         self.is_unfinished = False  # it needs another turn even without news
         self.was_left_out = False  # since it has last delivered all that was due: it was paused, or set apart
@@ -445,6 +446,8 @@ class Delivery:
         if self._spans:
             self._spans.end([item.write for item in items], results)
         self._measure(items, results, repeated)
+        if (on_written := self.on_written) is not None:
+            on_written([item.write.key for item, result in zip(items, results, strict=True) if result.status == "ok"])
         self.worker.succeeded()
         return outcome
 

@@ -1,0 +1,118 @@
+"""A change can take any time between two sites.  Verification tells it from drift."""
+
+import pytest
+
+from crdtsync.hub.operations.verify import verify_own
+from crdtsync.hub.safety.verification.source_pass import SourcePass
+from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from tests.hub.clock import clock
+
+pytestmark = pytest.mark.long
+
+CHANGES = {
+    "sale": "update products set stock = stock - 1 where id = 0",
+    "edit": "update products set name = 'Chai' where id = 0",
+    "insert": "insert into products values (7, 0, 'Chai')",
+    "delete": "delete from products where id = 0",
+    "key": "update products set id = 7 where id = 0",
+}
+each_change = pytest.mark.parametrize("change", CHANGES)
+
+
+def verified(shops):
+    """Return the state of the branch's products after a pass, and how many it has repaired."""
+    (row,) = verify_own(shops.hubs["leeds"].pipeline.state, "leeds.products.products", wait=60)
+    assert row["done"]
+    return row["state"], row["repaired"]
+
+
+def delay_deliveries(monkeypatch, delay):
+    deliver, until = DeliveryLoop._deliver_due, clock.monotonic() + delay
+
+    def deliver_late(loop, choose):
+        yield max(until - clock.monotonic(), 0)
+        return (yield from deliver(loop, choose))
+
+    monkeypatch.setattr(DeliveryLoop, "_deliver_due", deliver_late)
+
+
+def change_while_apart(shops, site, change):
+    shops.cluster.partition(["leeds"])
+    shops.run(site, CHANGES[change])
+    clock.sleep(8)
+
+
+@each_change
+def test_an_edit_that_the_office_has_yet_to_merge_is_no_drift(chain, change):
+    shops = chain("leeds")
+    change_while_apart(shops, "leeds", change)
+    assert verified(shops) == ("verified", 0)
+    shops.cluster.heal()
+    shops.agree()
+    assert verified(shops) == ("verified", 0)
+
+
+@pytest.mark.parametrize("one_way", [(), ("leeds",)], ids=["two-way", "one-way"])
+@pytest.mark.parametrize(("change", "delay"), [*((each, 8) for each in CHANGES), ("sale", 20)])
+def test_an_old_change_that_has_only_just_arrived_is_no_drift(chain, monkeypatch, change, one_way, delay):
+    shops = chain("leeds", one_way=one_way)
+    change_while_apart(shops, "office", change)
+    delay_deliveries(monkeypatch, delay)
+    shops.cluster.heal()
+    clock.sleep(6)
+    assert verified(shops) == ("verified", 0)
+    shops.agree()
+
+
+@pytest.mark.parametrize("change", ["edit", "delete"])
+def test_a_copy_is_repaired_without_the_office(chain, change):
+    shops = chain("leeds", one_way=["leeds"])
+    change_while_apart(shops, "leeds", change)
+    assert verified(shops) == ("verified", 1)
+    shops.agree()
+
+
+def test_a_row_that_the_hub_has_deleted_since_it_was_read_is_no_drift(chain, monkeypatch):
+    shops = chain("leeds")
+    deliver, judge, confirm = DeliveryLoop._deliver, SourcePass._judge, DeliveryLoop._confirm
+    passes = []
+
+    def deliver_late(*arguments):
+        yield 3
+        yield from deliver(*arguments)
+
+    def judge_before_the_echo(current, suspects):
+        passes.append((current, suspects))
+        yield 4
+
+    def confirm_and_judge(*arguments):
+        outcome = confirm(*arguments)
+        for current, suspects in passes if arguments[0]._worker.system == "leeds" else ():
+            assert list(judge(current, suspects)) == []
+            current._take_deferred()
+        return outcome
+
+    monkeypatch.setattr(DeliveryLoop, "_deliver", deliver_late)
+    monkeypatch.setattr(DeliveryLoop, "_confirm", confirm_and_judge)
+    monkeypatch.setattr(SourcePass, "_judge", judge_before_the_echo)
+    shops.run("office", CHANGES["delete"])
+    clock.sleep(1)
+    assert verified(shops) == ("verified", 0) and passes
+    shops.agree()
+
+
+def test_a_rename_that_arrives_during_a_pass_is_neither_an_insert_nor_a_deletion(chain, monkeypatch):
+    shops = chain("leeds")
+    change_while_apart(shops, "office", "key")
+    delay_deliveries(monkeypatch, 12)
+    judge = SourcePass._judge_listed
+
+    def judge_late(current):
+        shops.cluster.heal()
+        yield 6
+        yield from judge(current)
+
+    monkeypatch.setattr(SourcePass, "_judge_listed", judge_late)
+    assert verified(shops) == ("verified", 0)
+    shops.agree()
+    assert shops.run("office", "select id from products") == [(1,), (2,), (7,)]
