@@ -100,7 +100,7 @@ def test_a_return_to_the_key_of_a_quarantined_row_is_a_dead_letter(chain, cluste
     leeds.run("UPDATE card SET code = 12")
     restore()
     chain.start()
-    until(lambda: any("cannot return to leeds" in each for each in chain.letters()))
+    until(lambda: any("cannot be inserted in leeds" in each for each in chain.letters()))
     leeds.run("UPDATE card SET code = 13")
     clock.sleep(20)
     (attempts,) = (each["attempts"] for each in views.dead_letters(chain.store) if each["kind"] == "delivery")

@@ -240,7 +240,8 @@ class KeyReader:
             work.flush()
             places.finish_move(old_key, "")
             work.flush(atomic=True)
-        records = [each for each in places.records_at(old_key) if self._link(work, each).may_exist]
+        links = {each: self._link(work, each) for each in places.records_at(old_key)}
+        records = [each for each, link in links.items() if link.may_exist and not link.has_refused_creation]
         return self._likeliest(work, reading, records) if records else None
 
     def _change_key(

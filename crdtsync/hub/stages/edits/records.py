@@ -173,10 +173,10 @@ class RecordReader:
     def _was_never_taken(self, work: Work, record: Record, arrival: Arrival) -> bool:
         """Deleting a row that the flow has always skipped is no edit.  It is noted, so a late event cannot undo it."""
         flow, route = self._flow, self._route
-        if not (flow.where or flow.transform) or route.rules.history or flow.name in arrival.origin.filling:
+        if route.rules.history or flow.name in arrival.origin.filling:
             return False
         link = work.link(record, route.link_prefix)
-        if link.known:
+        if link.known or not (flow.where or flow.transform or link.has_refused_creation):
             return False
         link.observe(route.rules, {EXISTS: False}, arrival.version, arrival.time, own=True)
         record.dirty[route.link_prefix] = route.rules
@@ -194,17 +194,18 @@ class RecordReader:
 
     def _snapshot(self, work: Work, record: Record, reading: Reading) -> Snapshot | None:
         """None if it is left for verification.  Raises Invalid if it is refused, as by the entity's validation."""
+        if self._removals is not None:
+            self._removals.take_back_return(work, record, reading.arrival)
         if reading.values is None:
             return {EXISTS: False}
         link, arrival = work.link(record, self._route.link_prefix), reading.arrival
         snapshot = {**self._fields.seal(record.key, reading.values, link.known, record.merged.values), EXISTS: True}
         if self._removals is not None:
             self._removals.note_forgotten_return(work, record, snapshot, arrival)
+            self._removals.check_key(work, record, snapshot, arrival)
         if not (arrival.event.own or arrival.origin.attempts or arrival.origin.baseline):
             self._check_scale(link, arrival)
             self._check_revival(record, link, arrival)
-            if self._removals is not None:
-                self._removals.check_key(work, record, link)
         if self._validator.needed:
             self._validate(work, record, reading.values, snapshot, arrival.event.own)
         if arrival.event.own or not (self._route.exact or arrival.event.type == "insert"):

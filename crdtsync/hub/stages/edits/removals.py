@@ -23,6 +23,11 @@ def _is_elsewhere(record: Record, link: Link) -> bool:
     return link.is_removed and not link.known.get(EXISTS) and record.merged.exists
 
 
+def _is_backfill(arrival: Arrival) -> bool:
+    """Unlike verification, a backfill can be ahead of the log."""
+    return arrival.origin.baseline and arrival.event.correlation != verifications.CORRELATION
+
+
 class Removals:
     """Serves a flow that reads a table which the hub writes under a subset."""
 
@@ -78,10 +83,31 @@ class Removals:
             link.written = {name: Written() for name in values}
             link.written[EXISTS] = Written(True, True, merged.time_of(EXISTS), REMOVED)
 
-    def check_key(self, work: Work, record: Record, link: Link) -> None:
+    def take_back_return(self, work: Work, record: Record, arrival: Arrival) -> None:
+        """Mark a row as removed again if the application's change comes before the echo of the hub's insert.
+
+        Otherwise the application's row would pass for a new one, and add its counters a second time.
+        """
+        link = work.link(record, self._route.link_prefix)
+        if not link.is_returning or arrival.event.own or _is_backfill(arrival) or arrival.version < link.version:
+            return
+        gap = verifications.open_gap(work.state, self._flow.name)
+        if gap is None or not gap.has_unknown_writes or link.has_refused_creation:
+            link.take_removal(link.version)
+            record.dirty[self._route.link_prefix] = self._route.rules
+
+    def check_key(self, work: Work, record: Record, row: Snapshot, arrival: Arrival) -> None:
         """Raise Invalid if the application has used a key again, whose row it had entered and cannot see any more."""
-        if _is_elsewhere(record, link) and EXISTS in link.edits and keys_can_clash(work.state, self._route):
+        route, link, values = self._route, work.link(record, self._route.link_prefix), record.merged.values
+        if arrival.event.own or arrival.origin.attempts or not _is_elsewhere(record, link) or EXISTS not in link.edits:
+            return
+        if arrival.origin.baseline and (_is_backfill(arrival) or verifications.open_gap(work.state, self._flow.name)):
+            return  # it may be from before its removal, as in a restored database
+        if keys_can_clash(work.state, route):
+            lost = [name for name in row if route.rules.policies.get(name) == "sum" and row[name] != values.get(name)]
+            warning = f" That replaces its {', '.join(lost)} with the record's total, so then repeat its changes."
             raise Invalid(
                 f"{record.name} has left the subset of {self._flow.system}, which now has a new row with its key. "
                 "Delete that row and enter it under another key. If it is the same one, replay this event."
+                + (warning if lost else "")
             )

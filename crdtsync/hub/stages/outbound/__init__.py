@@ -32,7 +32,7 @@
 | `failures`         | the dead letters of writes that were rejected                             |
 | `retries`          | when to try those again whose cause can end by itself                     |
 | `subsets`          | makes the rows due that enter or leave a system's subset                  |
-| `taken_keys`       | refuses the return of a row whose key a quarantined row has               |
+| `taken_keys`       | refuses the insert of a row whose key a quarantined row has               |
 | `screened_dues`    | makes the records due whose verdict of `rules/privacy` has changed        |
 | `screened_changes` | applies that verdict to a flow that delivers every change                 |
 """

@@ -44,6 +44,7 @@ from crdtsync.hub.stages.outbound.scheduled import ScheduledLoop
 from crdtsync.hub.stages.outbound.screened_changes import ScreenedChanges
 from crdtsync.hub.stages.outbound.screened_dues import ScreenedRecords
 from crdtsync.hub.stages.outbound.subsets import Subset
+from crdtsync.hub.stages.outbound.taken_keys import TakenKeys
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.layout import joint_flows
@@ -119,7 +120,7 @@ class OutboundFlows:
         else:
             missing = MissingRows(flow.system, source.has_read_until) if route.two_way and route.exact else None
             if route.two_way:
-                planner = TwoWay(pipeline, route, source.slow_reads, missing, source.has_read_until, self._subset)
+                planner = self._two_way(pipeline, route, source, missing)
             else:
                 planner = OneWay(pipeline, route, checks_answers=flow.verify and flow.name not in source.verified)
             if dependents is not None and dependents.followed:
@@ -139,6 +140,13 @@ class OutboundFlows:
             parts.checks.append(partial(self._subset.reason_to_wait, worker))
             parts.chores.append(partial(self._subset.go_on_building, worker))
         return parts
+
+    def _two_way(self, pipeline: Pipeline, route: Route, source: Source, missing: MissingRows | None) -> TwoWay:
+        def has_read_rows(moment: float) -> bool:
+            return source.has_read_until(moment) and source.is_following(route.reading.flow)
+
+        taken_keys = TakenKeys(route, has_read_rows) if route.exact else None
+        return TwoWay(pipeline, route, source.slow_reads, missing, source.has_read_until, self._subset, taken_keys)
 
     def _add_group(self, flows: list[Delivery], *, is_joint: bool) -> None:
         first = flows[0]

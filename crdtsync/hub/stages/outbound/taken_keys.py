@@ -1,43 +1,56 @@
-"""Refuses the return of a record to a subset while a quarantined row has its key.
+"""Refuses the insert of a record whose key belongs to a row that the hub does not take, such as a quarantined one.
 
-An insert that finds a row is usually repeated until the hub has read that row.  A quarantined one waits for a person.
+An insert that finds a row is repeated until the hub has read that row.  If the log has passed that moment and the link
+has learnt nothing, the insert becomes a dead letter, which the hub keeps trying at a slower pace.
 """
 
 from __future__ import annotations
+
+from collections.abc import Callable
+from operator import attrgetter
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.stages.inbound.quarantine import letter_prefix
-from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EXISTS, time_of
+from crdtsync.hub.store.links.edit import Version
+
+REMEMBERED_MAX = 100_000  # rows.  One that is forgotten costs another wait for the log
 
 
-def refuse_blocked_returns(work: Work, route: Route, items: list[Item], results: list[Result]) -> None:
-    """Change the results of such inserts to `rejected`, and mark their rows as removed again."""
-    stale = {
-        item.write.key: index
-        for index, item in enumerate(items)
-        if results[index].status == "stale" and item.write.only_new and _was_removed(work, route, item.write.key)
-    }
-    if not stale:
-        return
-    for _, letter in work.state.rows.items(state.DEAD_LETTERS + letter_prefix(route.flow.system)):
-        if letter["flow"] == route.reading.flow.name and letter["key"] in stale:
-            record = work.record(route.flow.entity, letter["key"])
-            link = work.link(record, route.link_prefix)
-            link.take_removal(link.version)  # otherwise the row's next event would add its counters a second time
-            results[stale.pop(record.key)] = Result(
-                "rejected",
-                f"{record.name} cannot return to {route.flow.system}, where a row with its key is in quarantine as "
-                f"dead letter {letter['id']}. Resolve that letter, and then replay this one if it remains.",
-            )
+class TakenKeys:
+    """Serves one flow into a system with an exact log.  Only the task that writes the flow uses it."""
 
+    def __init__(self, route: Route, has_read_rows: Callable[[float], bool]) -> None:
+        """`has_read_rows` says whether the hub has been shown all rows that the table had at a time."""
+        self._route, self._has_read_rows = route, has_read_rows
+        self._found: dict[str, tuple[Version, float]] = {}  # by key, the link's version and when the row was found
 
-def _was_removed(work: Work, route: Route, key: str) -> bool:
-    """Return whether the system has entered the present record, and has lost its row without deleting it."""
-    record = work.record(route.flow.entity, key)
-    link = work.link(record, route.link_prefix)
-    has_entered = time_of(link.edits.get(EXISTS)) > record.merged.deleted_at and bool(link.edits[EXISTS].value)
-    return has_entered and link.known.get(EXISTS) is False
+    def refuse(self, work: Work, items: list[Item], results: list[Result]) -> None:
+        """Change the results of such inserts to `rejected`."""
+        if not self._found and "stale" not in map(attrgetter("status"), results):
+            return
+        if len(self._found) > REMEMBERED_MAX:
+            self._found.clear()
+        for index, item in enumerate(items):
+            if results[index].status == "stale" and item.write.only_new and not item.renamed_to:
+                results[index] = self._refusal(work, item.write.key) or results[index]
+            else:
+                self._found.pop(item.write.key, None)
+
+    def _refusal(self, work: Work, key: str) -> Result | None:
+        record = work.record(self._route.flow.entity, key)
+        link = work.link(record, self._route.link_prefix)
+        version, found_at = self._found.get(key, (None, 0.0))
+        if link.exists or version != link.version:
+            self._found[key] = link.version, work.clock.time()
+            return None
+        if not self._has_read_rows(found_at):
+            return None
+        if link.is_returning:
+            link.take_removal(link.version)  # otherwise a gap could make the row pass for the hub's own
+        reason = (
+            f"{record.name} cannot be inserted in {self._route.flow.system}, which has a row with its key that the hub "
+            "has not accepted. Resolve that row's dead letter if it has one, or give the row another key."
+        )
+        return Result("rejected", reason, curable=True)

@@ -36,7 +36,7 @@ from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
 from crdtsync.hub.stages.outbound.stamps import expect_stamps, take_stamps, take_unanswered_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
 from crdtsync.hub.stages.outbound.subsets import Subset
-from crdtsync.hub.stages.outbound.taken_keys import refuse_blocked_returns
+from crdtsync.hub.stages.outbound.taken_keys import TakenKeys
 from crdtsync.hub.stages.outbound.updates import Updates
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.intent import Creations, Intent
@@ -53,12 +53,13 @@ class TwoWay:
         missing: MissingRows | None = None,
         has_read_until: Callable[[float], bool] = lambda moment: True,
         subset: Subset | None = None,
+        taken_keys: TakenKeys | None = None,
     ) -> None:
         """`slow_reads` are those of the system, if it is being read.
 
-        `missing` and `has_read_until` are for a system with an exact log.  `subset` decides when rows may leave.
+        `missing`, `has_read_until` and `taken_keys` are for an exact log.  `subset` decides when rows may leave.
         """
-        self._has_read_until = has_read_until
+        self._has_read_until, self._taken_keys = has_read_until, taken_keys
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
@@ -349,8 +350,8 @@ class TwoWay:
         if self._missing is not None:
             self._missing.note(items, results, now)
         with self._pipeline.work() as work:
-            if self._members is not None:
-                refuse_blocked_returns(work, self._route, items, results)
+            if self._taken_keys is not None:
+                self._taken_keys.refuse(work, items, results)
             self._learn_spellings(work, items, results)
             note_unseen_fields(work, self._route, items)
             creations = self._pipeline.in_flight.creations[self._flow.entity].pop(self._route.link_prefix, None)

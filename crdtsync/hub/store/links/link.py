@@ -142,6 +142,17 @@ class Link(Struct, array_like=True):
         """Whether the hub has set out to delete the row only because the system may not have the record."""
         return self.was_deleted_by_hub and self.written[EXISTS].time == REMOVED
 
+    @property
+    def is_returning(self) -> bool:
+        """Whether the hub has set out to put a removed row back, and neither an answer nor an echo has confirmed it."""
+        written = self.written.get(EXISTS, Written())
+        return written.value is True and written.seen == REMOVED and not self.exists
+
+    @property
+    def has_refused_creation(self) -> bool:
+        """Whether a system with an exact log has refused the record, so that any row under its key is another one."""
+        return self.refused.get(EXISTS) is True and self.history is None and not self.exists
+
     def present(self, name: str) -> Any:
         """Return the value that the system has unless it has made an unread edit, or UNKNOWN."""
         return self.pending.get(name, self.known.get(name, UNKNOWN))
