@@ -27,6 +27,7 @@ from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.models import load_model
+from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.store.links.edit import Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
@@ -223,9 +224,9 @@ class Comparison:
     def _added_with_default(self) -> dict[str, str]:
         """The fields of the columns that a migration has given to a source, by column."""
         flow = self.side.flow
-        takes_all = (
-            flow.inbound and flow.all_columns and not (flow.table_like or flow.map or flow.transform or flow.where)
-        )
+        if flow.table_like and (self._connector.system.type != "sqlite" or is_created_by_hub(self._store, flow)):
+            return {}  # the hub has left those nulls, or the log has shown them
+        takes_all = flow.inbound and flow.all_columns and not (flow.map or flow.transform or flow.where)
         if not takes_all or (model := load_model(self._store, flow.system, flow.resource)) is None:
             return {}
         added = (each.name for each in model.table.columns if each.name in model.added_at and each.has_default)

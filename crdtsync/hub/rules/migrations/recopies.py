@@ -30,6 +30,10 @@ def table_row_key(flow: Flow) -> str:
     return state.TABLES + state.digest(flow.name, flow.first_resource)
 
 
+def is_created_by_hub(store: State, flow: Flow) -> bool:
+    return bool(store.rows.get(table_row_key(flow), {}).get("is_ours"))
+
+
 def is_yet_to_be_created(config: HubConfig, store: State, flow: Flow) -> bool:
     """Return whether a flow writes to another site, which has not reported a table for it."""
     return is_far_copy(config, flow, store) and not store.rows.get(table_row_key(flow), {}).get("columns")
@@ -81,7 +85,7 @@ def can_be_copied_again(config: HubConfig, store: State, flow: Flow) -> bool:
     if flow.system not in config.followed or not 0 < len(copies) == len(flows) - 1 or flow.table_like:
         return False
     copies = [each for each in copies if not is_yet_to_be_created(config, store, each)]
-    if not all(is_beside(each) or store.rows.get(table_row_key(each), {}).get("is_ours") for each in copies):
+    if not all(is_beside(each) or is_created_by_hub(store, each) for each in copies):
         return False
     holders = (each for each in config.entities.values() if flow.entity in each.foreign_keys.values())
     if flow.map or not policies_have_names(config, flow) or (is_local(config, flow.entity) and any(holders)):

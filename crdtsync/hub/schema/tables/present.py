@@ -79,6 +79,8 @@ class PresentTables:
         if is_in_doubt := self.is_unnoted(flow, table) or self._is_renaming(flow, known, columns):
             names += map(flow.column_for, known.columns)  # a write fails, rather than lose the value of a renamed one
             names = list(set(names) - returning_columns(self._store, flow, table))
+        elif known.columns and set(columns) - set(known.columns):
+            self._await_unlogged_values(flow)
         if not (flow.map or sql.transforms_out(flow)):
             mapper.table_columns = frozenset(names)
         if is_in_doubt:
@@ -89,6 +91,13 @@ class PresentTables:
             self._redeliveries.retry([flow])
         lost = sorted({*known.lost, *known.columns} - set(columns))
         msgspec.structs.replace(known, columns=columns, lost=lost, is_incomplete=False).save(self._store, flow)
+
+    def _await_unlogged_values(self, flow: Flow) -> None:
+        """SQLite's triggers lack a new column, so a write would destroy its values before the stream reports a gap."""
+        pipeline, route = self._pipeline, self._pipeline.routes[flow.name]
+        if route.two_way and pipeline.config.systems[self._system].type == "sqlite":
+            awaited = pipeline.in_flight.awaited_log
+            awaited[route.link_prefix] = max(awaited.get(route.link_prefix, 0), pipeline.clock.time())
 
     def is_unnoted(self, flow: Flow, table: TableDefinition | None) -> bool:
         return self._pipeline.routes[flow.name].two_way and is_unnoted(self._store, flow, table)

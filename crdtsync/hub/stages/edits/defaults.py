@@ -12,6 +12,9 @@ This holds only if both tables had the column when the row was inserted.  A migr
 
 Two databases may add a column at different times.  What a migration has filled in then loses to any other value.
 In a row that the hub has inserted, it also loses to a NULL that the original row has in spite of a default.
+
+SQLite logs a new column only once the hub has noticed it.  What the application writes until then is found without a
+time, and still beats another database's default.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ from crdtsync.hub.mapping.sameness import is_stamp, same
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.models import model_in
+from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.links.edit import (
     BLANK,
@@ -73,10 +77,13 @@ class Defaults:
             return
         for name in (name for name in edited if self._is_first_value(link, name, arrival)):
             column = _column_at(work, self._flow, name, creation.time)
-            if column is None or _column_at(work, creator, name, creation.time) is None:
+            if column is None:
                 continue
             value = arrival.event.data.get(column.name)
-            if is_copy and _may_be_default(column, value, creation.time, arrival.origin.received):
+            if _column_at(work, creator, name, creation.time) is None:
+                if is_copy and _is_constant_default(column, value):
+                    _mark_before_migration(work, record, link, name, column, creator)
+            elif is_copy and _may_be_default(column, value, creation.time, arrival.origin.received):
                 _mark_in_copy(record, link, name, column, value)
             elif not is_copy and _is_constant_default(column, value):
                 _mark_as_first_value(record, link, name)
@@ -93,12 +100,29 @@ class Defaults:
             # A framework may drop the default after it has used it.
             is_filled = edit.time <= INITIAL and _is_copy(link) and self._had_column_before(work, name, added_at)
             value = arrival.event.data.get(column.name)
-            if self._yields_to_original(work, record, link, name) and _may_be_default(
-                column, value, link.created_at, arrival.origin.received
-            ):
+            may_be_default = _may_be_default(column, value, link.created_at, arrival.origin.received)
+            if may_be_default and self._yields_to_original(work, record, link, name):
                 _mark_in_copy(record, link, name, column, value)
+            elif not may_be_default and self._fills_only_default(work, column) and self._is_unset(work, record, name):
+                edit.after = record.merged.time_of(name)
+                edit.time = max(edit.time, just_after(edit.after))
             elif is_filled or _is_constant_default(column, value):
                 _mark_as_first_value(record, link, name)
+
+    def _fills_only_default(self, work: Work, column: Column) -> bool:
+        """Return whether SQLite has added the column in place.  It cannot change a default without a rebuild."""
+        gap = verifications.open_gap(work.state, self._flow.name)
+        return column.dialect == "sqlite" and gap is not None and gap.is_log_whole
+
+    def _is_unset(self, work: Work, record: Record, field: str) -> bool:
+        """Return whether the record has only the default that a migration or its insert has given it."""
+        merged = record.merged
+        winner = merged.winners.get(field)
+        flow = self._readers.get(winner.system) if winner else None
+        if flow is None or merged.time_of(field) > max(INITIAL, merged.time_of(EXISTS)):
+            return False
+        column, _ = _added_column(work, flow, field)
+        return column is not None and _is_constant_default(column, merged.values.get(field))
 
     def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
         """Return whether the hub has copied the row from one in which only a user can have left the field NULL.
@@ -172,6 +196,16 @@ def _mark_in_copy(record: Record, link: Link, name: str, column: Column, value: 
         link.mark(name, Basis.NO_DEFAULT, BLANK)  # a third database without a default must not clear another's
     elif column.nullable and record.merged.deleted_at == NEVER:
         link.mark(name, Basis.DEFAULT, BLANK)
+    else:
+        _mark_as_first_value(record, link, name)
+
+
+def _mark_before_migration(work: Work, record: Record, link: Link, name: str, column: Column, creator: Flow) -> None:
+    """Mark a copy's default if the original row was inserted before the hub saw that column in its table."""
+    original, _ = _added_column(work, creator, name)
+    is_added_by_hub = is_created_by_hub(work.state, creator)
+    if original is not None and original.dialect == "sqlite" and original.has_default and not is_added_by_hub:
+        _mark_in_copy(record, link, name, column, link.known[name])  # only a user can have left the original NULL
     else:
         _mark_as_first_value(record, link, name)
 

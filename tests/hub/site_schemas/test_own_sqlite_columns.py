@@ -1,0 +1,34 @@
+"""An application adds a column to its SQLite table, and uses it before the hub has renewed the triggers."""
+
+import pytest
+
+from tests.hub.clock import clock
+
+pytestmark = pytest.mark.long
+MIGRATION = "ALTER TABLE sale ADD channel text DEFAULT 'shop'"
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["the office first", "the branch first"])
+def test_its_values_beat_the_default_of_the_database_that_migrated_first(sites, files, order):
+    both = files[:2]
+    early, late = both[::order]
+    for each in both:
+        each.run("CREATE TABLE sale (name text PRIMARY KEY)")
+    early.run("INSERT INTO sale VALUES ('first copy')")
+    sites.write_file(*both)
+    sites.start(*both)
+    sites.come_to_rest()
+    early.run("INSERT INTO sale VALUES ('early, before')")
+    late.run("INSERT INTO sale VALUES ('late, before')")
+    clock.sleep(2)
+    early.run(MIGRATION)
+    clock.sleep(10)
+    early.run("INSERT INTO sale (name) VALUES ('early, between')", "INSERT INTO sale VALUES ('web', 'web')")
+    late.run("INSERT INTO sale VALUES ('late, between')")
+    clock.sleep(2)
+    late.run(MIGRATION, "UPDATE sale SET channel = 'till' WHERE name <> 'web'")
+    late.run("INSERT INTO sale VALUES ('late, after', 'till'), ('null', NULL), ('shop', 'shop')")
+    clock.sleep(20)
+    others = [("null", None), ("shop", "shop"), ("web", "web")]
+    sites.have(both, "SELECT * FROM sale WHERE channel IS NOT 'till' ORDER BY name", others)
+    sites.come_to_rest()
