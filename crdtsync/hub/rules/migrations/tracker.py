@@ -33,6 +33,7 @@ from crdtsync.hub.rules.migrations.changes import (
 )
 from crdtsync.hub.rules.migrations.documents import as_kept
 from crdtsync.hub.rules.migrations.holds import Hold, HoldReader, Holds, Loss, Question, load_holds, store_holds
+from crdtsync.hub.rules.migrations.keyless_copies import KeylessCopies
 from crdtsync.hub.rules.migrations.losses import losses_by
 from crdtsync.hub.rules.migrations.lost_keys import Migration, SystemKeys, lost_after
 from crdtsync.hub.rules.migrations.models import (
@@ -111,6 +112,7 @@ class Tracker:
         self._screened: dict[str, frozenset[str]] = {}  # by resource, the columns that its events may have
         self.findings: dict[str, Any] | None = None  # the last look's `Findings`, if partitions read the system
         self.has_looked = False  # and has stored what it has found
+        self._keyless_copies = KeylessCopies(config, store)
         self.keys = SystemKeys(config, self._reader, system)
 
     # -- for the stream
@@ -127,7 +129,9 @@ class Tracker:
         return self.is_outdated or bool(self._changing)
 
     def is_look_due(self) -> bool:
-        """Return whether a person has answered since the last look, or is to be asked now."""
+        """Return whether a person has answered since the last look or is to be asked now, or a hold can end."""
+        if self.held and any(self._keyless_copies.has_ended(self.held.get(each.name), each) for each in self._flows):
+            return True
         has_answers = any(not questions.is_open(self._store, each) for each in self._questions)
         return has_answers or self._store.clock.time() >= self._ask_at
 
@@ -360,6 +364,7 @@ class Tracker:
             _replace_naming(look.namings, flow, naming)
             earlier = look.holds.held.get(flow.entity)
             hold = self._hold_for_new_copy(earlier, flow, changes, new)
+            hold = hold or self._keyless_copies.hold_after(earlier, flow, changes, look.now[new.name])
             if hold := outcomes.hold_after(earlier, old, new, flow, naming) or hold:
                 look.held[flow.entity] = hold
         for change in changes:

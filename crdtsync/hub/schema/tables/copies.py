@@ -109,6 +109,6 @@ class Copies:
     def note_altered(self, flow: Flow, field: str, types: tuple[Column, Column] | None = None) -> None:
         """A column was dropped, or converted between the `types`.  What is read from it next is no edit."""
         self.changed.append(flow)
-        if self.pipeline.routes[flow.name].two_way and not flow.map:
+        if self.pipeline.routes[flow.name].two_way and not (flow.map and types):
             tracker, now = self.worker.context.tracker(self.system), self.pipeline.clock.time()
             tracker.note_names(flow, lambda naming: naming.with_alteration(field, now, *(types or ())))

@@ -220,6 +220,13 @@ NEW_COPY = _define("new copy", "The table {subject} is about to be copied again.
 KEY = _define(
     "key", "The flow's key no longer tells the rows of {subject} apart.", Awaited.PERSON, None, Phase.NEEDS_PERSON
 )
+LOST_COLUMN = _define(
+    "lost column",
+    "The copy of {subject} has no key, and has lost a column that its source keeps.",
+    Awaited.PERSON,
+    None,
+    Phase.NEEDS_PERSON,
+)
 
 # -- among the flows into one database
 

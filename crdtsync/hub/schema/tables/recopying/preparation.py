@@ -14,6 +14,7 @@ from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.rules.migrations.keyless_copies import has_lost_column
 from crdtsync.hub.rules.migrations.values import survives
 from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.copies import Copies, successions
@@ -84,7 +85,7 @@ def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
         is_read = copies.worker.context.progress.streams.has_reached(flow.system, recopy.taken_at)
         if not is_read or (has_gap and look.store.clock.time() < recopy.taken_at + GAP_SECONDS):
             return False
-        if Undelivered(copies, likeness, switch, recopy).revert():
+        if Undelivered(copies, likeness, switch, recopy).revert() or has_lost_column(look.store, flow):
             recopy.losses.append(EDITS_LEFT_OUT)
         elif has_gap or _has_refused_edits(look, flow):
             recopy.losses.append(f"It may have edits that {flow.table_like} will not get.")
