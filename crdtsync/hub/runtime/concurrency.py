@@ -26,6 +26,7 @@ from crdtsync.hub.tasks.steps import Steps
 MARGIN = 30.0  # s beyond `failover_after`, for which a node may still write after its last heartbeat has got out
 RETURN_SECONDS = 600.0  # for which the rows of sites that have just met again may still be arriving
 REMOVE_EVERY = 5.0  # s
+WARNING_SECONDS = 3600.0  # after which the status says that copies pile up
 
 Beats = dict[str, dict[str, Any]]  # by node
 
@@ -52,7 +53,7 @@ class Concurrency:
 
     def run(self, worker: Worker) -> Steps[None]:
         self.look()
-        worker.details["warnings"] = self._warnings()
+        worker.details["warnings"] = self._warnings() + self._warnings_of_copies()
         with self._pipeline.work():  # which first joins the rows that have come late, also while no system is active
             pass
         if self._pipeline.clock.monotonic() >= self._removed_at + REMOVE_EVERY and not worker.stopping:
@@ -95,6 +96,21 @@ class Concurrency:
             f"Several nodes run the hub, and these systems have no `nodes`: {', '.join(names)}. During a partition, "
             "both sides would write to them. List three `nodes`, set `coordination`, or accept it with quorum = false."
         ]
+
+    def _warnings_of_copies(self) -> list[str]:
+        clock = self._pipeline.clock
+        if clock.monotonic() > self._sites_apart_at + REMOVE_EVERY:
+            return []
+        oldest = next(self._pipeline.committer.copies.pages(self._store.writer), None)
+        if oldest is None or oldest.time > clock.time() - WARNING_SECONDS or not self._is_any_absent():
+            return []
+        return [
+            "Sites that are out of reach may be merging by themselves, so the store keeps a copy of every changed "
+            "row, and grows. Watch its disk until they are back, or remove those that are gone for good."
+        ]
+
+    def _is_any_absent(self) -> bool:
+        return any(member["absent"] is not None for member in self._other_members().values())
 
     def remove_copies(self, now: float) -> None:
         pipeline, members = self._pipeline, self._other_members()
