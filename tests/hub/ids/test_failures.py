@@ -273,6 +273,8 @@ def test_rows_come_and_go_in_every_database_while_the_hub_is_killed(office, till
                 work()
     with closing(HubProcess(tmp_path, 0)) as process:
         process.start()
+        awaited = create(office)
+        until(lambda: awaited in till.names(), 120)
         until_all(databases, Database.orders, sorted((name, f"for {name}") for name in alive))
         until_names(databases, *alive)
 

@@ -209,10 +209,11 @@ def test_the_application_can_move_to_a_one_way_copy(database, connect):
     office.run(
         "CREATE SEQUENCE codes; CREATE SEQUENCE tickets",
         "CREATE TABLE orders (id serial PRIMARY KEY, customer text, code text DEFAULT 'A' || nextval('codes'))",
-        "INSERT INTO orders (customer) VALUES ('Eve'), ('Max'), ('gone'); DELETE FROM orders WHERE id = 3",
+        "INSERT INTO orders (customer) VALUES ('Eve'), ('Max')",
     )
     running = connect(office, copy)
     has(copy, "SELECT count(*) FROM orders", [(2,)])
+    office.run("SELECT nextval('orders_id_seq'), nextval('codes')")  # as an insert does that is rolled back
     office.run("SELECT setval('tickets', 70)")
     stands_at(copy, 70, "tickets")
     stands_at(copy, 3)
