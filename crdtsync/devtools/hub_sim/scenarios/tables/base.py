@@ -258,7 +258,11 @@ class Tables(Scenario):
         """A restored hub names the rows that it cannot know it has written, and that no source has any more."""
         if copy.is_locked or all(fault.kind != "hub restore" for fault in self.world.node_faults):
             return None
-        wanted = self.agreed_rows()
+        if (state := self.world.state()) is None:
+            return None
+        # The source may still have a row whose deletion in another database is on its way.
+        keys = (key for name in self.layout.tables for key in state.bucket.keys(f"{name}:"))
+        wanted = self.agreed_rows().keys() & {state.bucket.map(key).value.get("tag") for key in keys}
         with copy.transaction() as transaction:
             for name in reversed(self.layout.tables[self.layout.tables.index(table) :]):
                 for row in transaction.rows(name):
