@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from crdtsync.devtools.hub_sim.plan import Plan
 from crdtsync.devtools.hub_sim.runner import run
+from crdtsync.devtools.hub_sim.scenarios.shop.orders import Orders
 from tests.lengths import first_few
 
 PLANS = Path(__file__).with_name("plans")
@@ -147,3 +148,18 @@ def test_the_hubs_side_of_a_restored_table_discards_no_later_count():
 def test_a_first_copy_goes_on_from_a_standby_that_lacks_the_table_of_ids(order):
     """The standby gives a lost customer's id to a new one, whose order the scan must not give to the lost one."""
     assert_passes(replace(load("standby-lacks-the-table-of-ids"), order=order))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("last", ["order", "order_line"])
+def test_an_order_returns_whole_although_its_tables_are_answered_one_by_one(monkeypatch, last):
+    answer, postponed = Orders.answer, []
+
+    def answer_one_late(scenario, conflict):
+        if conflict["entity"] == last and len(postponed) < 3:
+            return postponed.append(conflict["kind"])
+        return answer(scenario, conflict)
+
+    monkeypatch.setattr(Orders, "answer", answer_one_late)
+    assert_passes(load("order-returns-without-its-lines"))
+    assert {"restore", "deletions"}.intersection(postponed)

@@ -236,6 +236,8 @@ class Verifier:
         gap = verifications.open_gap(self._store, flow.name)
         if gap is not None and not self._has_calmed_down(schedule, gap):
             return False
+        if self._source.gaps.awaits_other_answers(schedule.side.route):
+            return False
         if delivery is None or schedule.side.writer is None:
             return True
         if why_writes_wait(

@@ -26,6 +26,17 @@ SCANNED_AHEAD = state.ROOT + "scanned-ahead/"  # + system, while a scan may have
 MAY_LACK_SCANNED = "Another server has taken over, and may lack rows that a backfill had just read."
 
 
+def _document_parts(config: HubConfig, tables: Sequence[Route]) -> dict[str, list[Route]]:
+    """Return, by flow, the tables that are filled from the same documents as its own, such as orders and lines."""
+    found: dict[str, list[Route]] = {}
+    for link in {flow.link for flow in config.flows if flow.each}:
+        entities = {flow.entity for flow in config.flows_on(link) if flow.inbound and not flow.movements}
+        parts = [table for table in tables if table.flow.entity in entities]
+        for part in parts:
+            found.setdefault(part.flow.name, []).extend(parts)
+    return found
+
+
 class Gaps:
     """Of the inbound flows of one system.  `verified` names those that can be verified."""
 
@@ -48,6 +59,7 @@ class Gaps:
         has_failed = routes and heartbeats.has_failed_holder(store, config.systems[routes[0].flow.system])
         self.taken_over_at = self._started if has_failed else 0  # from a node that has failed
         self._written = [route.flow for route in routes if route.two_way and route.exact and route.flow.backfill]
+        self._document_parts = _document_parts(config, [route for route in routes if route.two_way and route.exact])
         self._moved_at = 0.0
         self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
         self._scan_key = SCANNED_AHEAD + (routes[0].flow.system if routes else "")
@@ -141,7 +153,22 @@ class Gaps:
         if report.question is None or report.question.gap != gap.id:
             return True
         # Each table's own pass carries an answer out.  Related flows wait for all, so an order returns with its lines.
-        return gap.hides_edits and bool(flow_conflicts.winner_of(self._store, report.question.conflict))
+        return bool(self._answer(route)) and not self.awaits_other_answers(route)
+
+    def awaits_other_answers(self, route: Route) -> bool:
+        """Return whether a table's kept rows wait for the answer about another part of the same documents."""
+        if route.flow.name not in self._document_parts or self._answer(route) in (None, "", route.flow.system):
+            return False
+        return any(self._answer(part) == "" for part in self._document_parts[route.flow.name])
+
+    def _answer(self, route: Route) -> str | None:
+        """Return the side that was chosen after a gap in the log, "" until then, or None without such a gap."""
+        if (gap := verifications.open_gap(self._store, route.flow.name)) is None or not gap.hides_edits:
+            return None
+        report = verifications.load_report(self._store, route.flow.name, route.fingerprint)
+        if report is None or report.question is None or report.question.gap != gap.id:
+            return ""
+        return flow_conflicts.winner_of(self._store, report.question.conflict)
 
     def _flows_of(self, resource: str) -> list[Flow]:
         return [flow for flow in self._flows if not resource or flow.resource in ("", resource)]
