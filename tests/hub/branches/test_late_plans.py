@@ -2,12 +2,14 @@
 
 import pytest
 
-from crdtsync.hub.connector import Result
-from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.connector import Result, Unavailable
+from crdtsync.hub.stages.outbound import flows
+from crdtsync.hub.stages.outbound.delivery import Delivery, FlowUnavailable
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.store.logs.boundaries import OPEN, OPEN_SECONDS
 from tests.hub.branches.chain import TABLES
 from tests.hub.clock import clock
+from tests.hub.helpers import until
 
 pytestmark = pytest.mark.long
 
@@ -134,6 +136,23 @@ def test_a_row_that_needs_another_attempt_takes_its_transaction_along(shops, mon
     shops.check_out("office", [0])
     shops.assert_right()
     assert not results
+
+
+def test_one_connection_that_hangs_sets_no_table_apart(shops, monkeypatch, before_writes):
+    monkeypatch.setattr(flows, "SLOW_SECONDS", 0.5)
+    send, errors = Delivery.send, [FlowUnavailable("leeds.lines.lines", Unavailable("The connection has timed out."))]
+
+    def fail_once(delivery, items):
+        if errors and delivery.flow.name == errors[0].flow:
+            raise errors.pop()
+        return send(delivery, items)
+
+    monkeypatch.setattr(Delivery, "send", fail_once)
+    before_writes("leeds", lambda: None)
+    order = shops.check_out("office")
+    until(lambda: shops.has("leeds", order))
+    shops.assert_right()
+    assert not errors
 
 
 def begin_checkout(shops):

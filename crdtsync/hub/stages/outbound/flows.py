@@ -56,7 +56,8 @@ from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 LANES_MAX = 4  # for the loops of one system and tier
 APART_LANES = 2  # for the flows of one system that are set apart
 FAILURES_MAX = 3  # of one flow in a row; fewer may be a deadlock or a lost connection
-SLOW_SECONDS = 5.0  # a failure that took so long, as on a locked table, sets the flow apart at once
+SLOW_SECONDS = 5.0  # a failure that took so long, as on a locked table, sets a flow with a window apart at once
+SLOW_FAILURES_MAX = 2  # for any other flow, so that one connection that hangs splits no transaction
 BLAMED_PAUSE_MAX = 1.0  # s for which the others wait with a flow that has failed
 JOINT = object()  # the pace of a partition's flows that are written in the main hub's rounds
 
@@ -229,7 +230,8 @@ class _SharedLoop:
         self._blamed[error.flow] = self._blamed[error.flow] + 1 if delivery.worker.failures else 1
         delay = delivery.worker.failed(error)
         was_slow = self.worker.clock.monotonic() >= self._loop.turn_began + SLOW_SECONDS
-        if self._blamed[error.flow] < FAILURES_MAX and not was_slow:
+        slow_max = SLOW_FAILURES_MAX if delivery.writes_present else 1
+        if self._blamed[error.flow] < (slow_max if was_slow else FAILURES_MAX):
             return min(delay, BLAMED_PAUSE_MAX)
         del self._blamed[error.flow]
         self._note_apart(delivery, is_apart=True)

@@ -29,8 +29,8 @@
 - A flow without a window plans under the lock that found its changes.  A later plan leaves out what has changed since.
 - Requests and retries are rewound to the cursors too, or a repair would be ahead of the rest of the copy.
 - A window takes a quarter of a large backlog, since rewinding reads the rest of the log each time.
-- A flow is left out only after three failures of its own or a slow one, so that the tables come back together after an
-  outage.
+- A flow is left out only after three failures of its own or fewer slow ones, so that the tables come back together
+  after an outage.
 - A first copy waits for those of its parents.  It begins in the log only if that has all records and few other changes,
   and the target has no rows.
 """
