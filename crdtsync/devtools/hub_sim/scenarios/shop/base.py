@@ -83,7 +83,7 @@ class ShopScenario(Scenario):
 
     patience = 40
     calm = 4  # longer than a late webhook takes
-    rests_for_restore = True  # nobody writes from before the ERP's restore until the hub has brought it in line
+    rests_for_restore = True  # the ERP gets no writes from before its restore until the hub has brought it in line
 
     def __init__(self, world: World, plan: Plan, schema: str) -> None:
         super().__init__(world, plan)
@@ -117,11 +117,21 @@ class ShopScenario(Scenario):
     def _write_waiting(self) -> None:
         """The database has one writer at a time."""
         while self._waiting and not (self._is_resting or (self.erp.is_locked and self.writes_to_erp(self._waiting[0]))):
-            action = self._waiting.popleft()
-            self.world.trace(f"{action.kind} {action.arguments}")
-            self.writers[action.kind](**action.arguments)
+            self._write(self._waiting.popleft())
         if self._waiting:
             self.world.later(REST_SECONDS if self._is_resting else LOCK_SECONDS, self._write_waiting)
+
+    def _write(self, action: Action) -> None:
+        self.world.trace(f"{action.kind} {action.arguments}")
+        self.writers[action.kind](**action.arguments)
+
+    def _write_in_shops(self) -> None:
+        """Shoppers and staff do not wait for the recovery of the ERP."""
+        action = next((each for each in self._waiting if not self.writes_to_erp(each)), None)
+        if self._is_resting and action is not None:
+            self._waiting.remove(action)
+            self._write(action)
+            self.world.later(self.world.random.choice(PAUSES), self._write_in_shops)
 
     @staticmethod
     def writes_to_erp(action: Action) -> bool:
@@ -164,6 +174,7 @@ class ShopScenario(Scenario):
         if kind == "restore":
             erp.restore(backup)
             self.note_restore()
+            self._write_in_shops()
         else:
             erp.lose_log()
             erp.come_up()
@@ -172,7 +183,7 @@ class ShopScenario(Scenario):
         self._incidents -= 1
 
     def _await_hub(self) -> Steps[None]:
-        """While nobody writes, wait until a hub has run without a gap or a problem for a while."""
+        """While the ERP rests, wait until a hub has run without a gap or a problem for a while."""
         calm = 0.0
         while self._is_resting and calm <= self.calm:
             yield REST_SECONDS
