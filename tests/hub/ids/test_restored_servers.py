@@ -67,3 +67,27 @@ def test_a_server_goes_back_to_before_its_table_of_ids(hub, office, kind):
         until_names(both, "Ada L", "Ben", "Cleo", "Dev")
         assert letters(running) == []
         running.stop()
+
+
+@pytest.mark.long
+def test_an_edited_row_with_its_unique_value_is_no_new_record(hub, office):
+    with PostgresServer() as server:
+        both = [office.create(), branch := Postgres("branch", server.dsn(server.create_database())).create()]
+        branch("CREATE UNIQUE INDEX ON customers (email)")
+        branch("INSERT INTO customers (name, email) VALUES ('Ada', 'ada@example.com')")
+        running = ready(hub(hub_file(*both)))
+        until_names(both, "Ada")
+        server.stop()
+        server.save()
+        server.start()
+        branch.add("Ben")
+        until_names(both, "Ada", "Ben")
+        running.stop()
+        server.restore()
+        branch("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+        branch("UPDATE customers SET name = 'Ada L'")
+        ids, running = office.ids(), hub(hub_file(*both))
+        answer(running, "branch", "restore")
+        until_names(both, "Ada L")
+        assert office.ids() == {"Ada L": ids["Ada"]}
+        running.stop()

@@ -27,7 +27,7 @@ NUMBERS = ("integer", "float", "decimal", "boolean")
 _TIME_NAME = re.compile(r"(?i:_at|_on|date|time|stamp)$|[a-z](At|On)$|^(?i:date_|(created|modified|updated)$)")
 _CREATED = re.compile(r"creat|insert|added|joined|registered|placed|applied|installed", re.IGNORECASE)
 _UPDATED = re.compile(r"updat|modif|changed|write|edited|touched", re.IGNORECASE)
-_SERIAL_NUMBER = re.compile(r".{0,23}\d")  # such as 1004 or SO-1004; a random token is longer
+SERIAL_NUMBER = re.compile(r".{0,23}\d")  # such as 1004 or SO-1004; a random token is longer
 
 
 class Table(NamedTuple):
@@ -133,7 +133,7 @@ class Digests:
 
     def _is_serial(self, places: list[int], texts: list[str | None]) -> bool:
         plain = (place for place in places if not (self.fields[place].parent or self.fields[place].is_time))
-        return any(_SERIAL_NUMBER.fullmatch(texts[place] or "") for place in plain)
+        return any(SERIAL_NUMBER.fullmatch(texts[place] or "") for place in plain)
 
 
 def cell(cells: bytes, place: int) -> bytes:

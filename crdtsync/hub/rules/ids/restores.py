@@ -9,8 +9,8 @@ record has had before counts as unchanged.  Without `match`, a row whose parent 
 load is new, however alike the two are: it is a line of a new order, for example.
 
 If the log is gone too, no insert shows a new row.  A row whose id is above those of all that the restore has kept is
-then new only if the record has never had its `match` fields, or without those, most of its values.  Any other row
-waits with the reverted ones for a person.
+then new only if the record has never had its `match` fields, or without those, neither a unique text of the row nor
+most of its values.  Any other row waits with the reverted ones for a person.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from crdtsync.hub.config.ids import IdColumns, column_of, id_columns, match_fiel
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
 from crdtsync.hub.rules.ids.pairs import Pair, Pairs
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
@@ -120,9 +121,16 @@ def _inserts(pairs: Pairs, events: Sequence[tuple[Event, Event]]) -> Iterator[tu
 
 
 def pair_unlogged_newcomers(
-    config: HubConfig, store: State, pairs: Pairs, pages: Iterable[Iterable[tuple[Event, Event]]]
+    config: HubConfig,
+    store: State,
+    pairs: Pairs,
+    pages: Iterable[Iterable[tuple[Event, Event]]],
+    unique: Collection[str],
 ) -> bool:
-    """`pages` have all rows of a restored table, each also with the hub's keys.  Returns whether it had a newcomer."""
+    """Return whether a restored table had a newcomer.
+
+    `pages` have all its rows, each also with the hub's keys.  `unique` are the columns that are unique by themselves.
+    """
     flow, highest_kept = pairs.flow, 0
     prefix, states = state.link_prefix(flow.entity, flow.link), dict[str, list[Snapshot]]()  # by the key of a record
     suspects, deleted = [], set[str]()
@@ -150,13 +158,20 @@ def pair_unlogged_newcomers(
         is_unchanged = likeness(config, flow, states[key], data)
         if all(is_unchanged.values()):
             break  # the restore has only reverted it, so it has kept the lower ids too
-        is_same = _is_same_row(config, flow, is_unchanged)
+        names = {column: data[column] for column in unique if _is_name(data.get(column))}
+        has_same_name = not flow.match_fields and any(likeness(config, flow, states[key], names).values())
+        is_same = has_same_name or _is_same_row(config, flow, is_unchanged)
         # In doubt, a row that may be a deleted one waits for a person.  One that may be a living record's is a
         # newcomer, since either answer would destroy one of two records.
         if is_same is False or (is_same is None and key not in deleted):
             found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
     pairs.add(found)
     return bool(found)
+
+
+def _is_name(value: Any) -> bool:
+    """Return whether a unique value names its row, as an e-mail address does.  A restore repeats serial numbers."""
+    return isinstance(value, str) and not SERIAL_NUMBER.fullmatch(value)
 
 
 def _add_earlier_states(store: State, flow: Flow, states: dict[str, list[Snapshot]]) -> None:

@@ -118,7 +118,10 @@ class Translator(Connector):
             if pairs is not None and pairs.table is not None:
                 pages = (page.events for page in self._inner.scan(table.flow, None))
                 both = (zip(events, self._reader.present(events), strict=True) for events in pages)
-                found |= restores.pair_unlogged_newcomers(self._config, self._store, pairs, both)
+                definition = self._inner.catalogue().table(table.flow.resource)
+                keys = definition.unique_keys if definition else ()
+                unique = {key[0] for key in keys if len(key) == 1} - {table.id, *table.references}
+                found |= restores.pair_unlogged_newcomers(self._config, self._store, pairs, both, unique)
         return found
 
     def _logged(self, page: Page) -> list[Event]:
