@@ -107,12 +107,17 @@ class Incidents:
 
     def _exists(self, record, truth):
         entity, _, key = record.partition(":")
+        if entity in (subsets := self._trial.subsets).tables:
+            return bool(subsets.rows_with(self._trial.oracle, entity, self._record(record)["tag"]))
         table, tag = self._locate({"entity": entity, "key": key})
         return any(row["tag"] == tag for row in truth[table.name])
 
     def _has_true_value(self, system, part, truth):
         if not (site := self._sites().get(system)):
             return False
+        if (entity := part["entity"]) in (subsets := self._trial.subsets).tables:
+            tag = self._record(f"{entity}:{part['key']}")["tag"]
+            return subsets.rows_with(site, entity, tag) == subsets.rows_with(self._trial.oracle, entity, tag)
         (table, tag), found = self._locate(part), rows.read(site, self._trial.schema)
         column = table.columns[part["field"] or "tag"]
         return rows.values_of(found, table, tag, column) == rows.values_of(truth, table, tag, column)

@@ -182,6 +182,9 @@ class Subsets:
 
     # -- the comparison
 
+    def rows_with(self, site, table, tag):
+        return [row for row in _read(site, f"SELECT {QUERIES[table][0].format(shop=self._column)}") if row[0] == tag]
+
     def wrong_rows(self, site):
         """Yield a sentence for each table that has other rows than the oracle selects for the site."""
         number = self._trial.sites.index(site)
