@@ -1,10 +1,14 @@
 """A change can take any time between two sites.  Verification tells it from drift."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 
 from crdtsync.hub.operations.verify import verify_own
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from tests.hub.branches.chain import OPENING, TABLES
 from tests.hub.clock import clock
 
 pytestmark = pytest.mark.long
@@ -116,3 +120,34 @@ def test_a_rename_that_arrives_during_a_pass_is_neither_an_insert_nor_a_deletion
     assert verified(shops) == ("verified", 0)
     shops.agree()
     assert shops.run("office", "select id from products") == [(1,), (2,), (7,)]
+
+
+def test_a_restore_deletes_no_offline_sale_without_a_question(chain, tmp_path):
+    shops = chain("leeds")
+    shops.check_out("leeds")
+    shops.agree()
+    with closing(sqlite3.connect(tmp_path / "leeds.db")) as database, closing(sqlite3.connect(":memory:")) as backup:
+        database.backup(backup)
+        shops.cluster.partition(["leeds"])
+        order = shops.check_out("leeds")
+        clock.sleep(3)
+        backup.backup(database)
+    clock.sleep(70)
+    shops.cluster.heal()
+    clock.sleep(45)
+    assert shops.has("office", order)
+    assert [each["kind"] for each in shops.conflicts()] == ["restore"] * len(TABLES)
+
+
+def test_a_rebuilt_table_has_not_undone_the_changes_that_it_never_got(chain):
+    shops = chain("leeds")
+    shops.hubs["leeds"].stop()
+    shops.run("office", "update products set name = 'Chai' where id = 0")
+    copy = f"create table new ({TABLES['products']})", "insert into new select * from products"
+    shops.run("leeds", *copy, "drop table products", "alter table new rename to products", CHANGES["sale"])
+    clock.sleep(2)
+    shops.start("leeds")
+    clock.sleep(10)
+    assert shops.conflicts() == []
+    shops.agree()
+    assert shops.run("office", "select stock, name from products where id = 0") == [(OPENING - 1, "Chai")]

@@ -6,6 +6,7 @@ import pytest
 
 from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
 from crdtsync.hub.operations import letters, views
+from crdtsync.hub.safety.verification.source_pass import SourcePass
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.subsets.chain import ANN, BOB, Chain, edit, holds, new_customer, new_sale
@@ -118,3 +119,33 @@ def test_a_return_to_the_key_of_a_quarantined_row_is_a_dead_letter(chain, cluste
     assert not ids("delivery")
     for each in office, leeds:
         has(each, "SELECT * FROM card", [("c", 7, 1)])
+
+
+@pytest.mark.parametrize("late", ["office", "york"])
+def test_a_forgotten_move_needs_no_answer(chain, cluster, caplog, monkeypatch, late):
+    run = SourcePass.run
+
+    def run_late(current):
+        yield 1 if current._flow.system == late else 0
+        return (yield from run(current))
+
+    office, leeds, york = chain.open(action="ON DELETE CASCADE")
+    leeds.run(new_customer("cy", 1), *new_sale("c1", "cy"))
+    sales = [f"b{number}" for number in range(2, 30)]  # a deletion with so many children would need an answer
+    office.run(*(f"INSERT INTO sale (name, customer_id) VALUES ('{each}', 2)" for each in sales))
+    holds(office, ANN, BOB, CY, *sales)
+    restore = back_up(chain, cluster)
+    office.run(edit("cy", "branch_id = 2"), edit("bob", "branch_id = 3"))
+    holds(york, CY)
+    stop_and_prune(chain, leeds)
+    office.run("DELETE FROM crdtsync_office_changes")
+    york.run("DELETE FROM crdtsync_york_changes")
+    monkeypatch.setattr(SourcePass, "run", run_late)
+    restore()
+    chain.start()
+    clock.sleep(20)
+    assert [each["reason"] for each in views.conflict_log(chain.store, status="open")] == []
+    assert "Records that are gone" not in caplog.text and chain.is_in_step()
+    holds(office, ANN, BOB, CY, *sales)
+    holds(leeds, ANN)
+    holds(york, CY)

@@ -82,7 +82,9 @@ class LoadedTable:
         if not link.exists:
             self._rows[key] = {**values, EXISTS: True}
             return
-        self._rows[key] = {each.field: values[each.field] for each in mismatch.differences if each.field in values}
+        # The load has not undone a change that the hub has yet to deliver.
+        differing = (each.field for each in mismatch.differences if each.field in values)
+        self._rows[key] = {name: values[name] for name in differing if values[name] != link.present(name)}
         # Sales go on changing a reverted counter, so a total that the record never had is no sign of a new row.
         telling = {name for name in values if self._side.route.rules.policies.get(name) != "sum"}
         if not telling and self._generates_keys:

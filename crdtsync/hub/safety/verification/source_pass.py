@@ -21,7 +21,9 @@ from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass
 from crdtsync.hub.safety.verification.questions import Questions
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.safety.verification.rollbacks import LoadedTable
+from crdtsync.hub.safety.verification.unmerged_edits import await_merges
 from crdtsync.hub.stages.edits import forgotten_increments
+from crdtsync.hub.stages.edits.removals import Removals
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
@@ -65,6 +67,7 @@ class SourcePass(Pass):
         self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
 
     def run(self) -> Steps[Question | None]:
+        yield from await_merges(self._job)
         self._job.pipeline.follow_renames()
         if self._job.gap is not None:
             yield from self._finish_moves()
@@ -323,13 +326,15 @@ class SourcePass(Pass):
             yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way
         # A shop dates the hub's writes in whole seconds, so one that seems a little older may be from during the pass.
         before = self._comparison.started - (1 if self._side.route.rules.history else 0)
-        vanished, doubtful = dict[str, Vanished](), dict[str, Vanished]()
+        vanished, doubtful, removed = dict[str, Vanished](), dict[str, Vanished](), dict[str, Vanished]()
         for some in chunks(keys, KEYS_AT_ONCE):
             for each in self._comparison.expected(some):
                 if each.link.exists and each.link.synced < before:
                     may_be_lost = self._questions.is_failover or self._has_whole_log or not each.link.synced
                     kind = doubtful if may_be_lost and each.link.pending.get(EXISTS) else vanished
+                    kind = removed if self._was_removed(each) else kind
                     kind[each.key] = Vanished(each.link.version, each.link.ref)
+        yield from self._take_removals(removed)
         for deletions in deleted_since_backup(self._job):
             refused = self.repairs.keys_with_refused_events  # a present row may have such a key, and no link
             self._forgotten |= {key: event for key, event in deletions.items() if key not in refused}
@@ -342,6 +347,18 @@ class SourcePass(Pass):
         if doubtful:
             self._left_filter = []
             yield from self._judge_missing(doubtful, LOST_OR_DELETED)
+
+    def _was_removed(self, mismatch: Mismatch) -> bool:
+        """Return whether the missing row has only left the system's subset, which needs no answer."""
+        writer = self._side.writer
+        if writer is None or not writer.flow.has_subset or self._questions.is_restore:
+            return False
+        return Removals(self._side.route).explains_absence(Work(self._job.pipeline.state), mismatch.link)
+
+    def _take_removals(self, removed: dict[str, Vanished]) -> Steps[None]:
+        for events in self._comparison.deletions(removed):
+            yield from self._rest(asked_system=not events)
+            self.repairs.take(events)
 
     def _may_have_been_created(self, mismatch: Mismatch) -> bool:
         """Whether a write that got no answer may have created the missing row, and the gap hides its deletion."""

@@ -62,6 +62,11 @@ class Removals:
             return False
         return arrival.may_be_unknown_write or self._may_have_forgotten_writes(work)
 
+    def explains_absence(self, work: Work, link: Link) -> bool:
+        """Return whether a row that verification does not find counts as removed, so that nothing is deleted."""
+        may_be_removed = link.is_removed or (not link.was_deleted_by_hub and self._may_have_forgotten_writes(work))
+        return may_be_removed and Members(work.state, self._flow.system).is_divided(self._flow.entity)
+
     def _may_have_forgotten_writes(self, work: Work) -> bool:
         gap = verifications.open_gap(work.state, self._flow.name)
         return gap is not None and (gap.at_takeover or gap.state_time > 0)

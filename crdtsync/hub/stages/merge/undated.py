@@ -125,8 +125,9 @@ class UndatedEdits:
         asked = self._conflicts.open_row(record, name) or {}
         is_asked = asked.get("kind") == "manual" and asked["policy"] == field.merge
         if self._basis(record, name, last) is Basis.FOUND:
-            if route.two_way:
-                return last.after
+            if route.two_way:  # a row that has just entered a subset has seen nothing, unlike the one that it equals
+                equal = (one for one in candidates if one.value == last.value)
+                return max([last.after, *(one.after for one in equal if self._basis(record, name, one) is Basis.FOUND)])
             report = verifications.load_report(self._conflicts.store, route.flow.name, route.fingerprint)
             return last.after if is_asked or report is None else max(last.after, report.finished or report.since)
         if is_asked and (route.rules.history or "incident" not in asked):  # earlier releases left no marks
