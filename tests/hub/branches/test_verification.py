@@ -7,9 +7,12 @@ import pytest
 
 from crdtsync.hub.operations.verify import verify_own
 from crdtsync.hub.safety.verification.source_pass import SourcePass
+from crdtsync.hub.safety.verification.target_pass import TargetPass
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from crdtsync.hub.tasks import budget
 from tests.hub.branches.chain import OPENING, TABLES
 from tests.hub.clock import clock
+from tests.hub.helpers import until
 
 pytestmark = pytest.mark.long
 
@@ -31,10 +34,10 @@ def verified(shops):
 
 
 def delay_deliveries(monkeypatch, delay):
-    deliver, until = DeliveryLoop._deliver_due, clock.monotonic() + delay
+    deliver, end = DeliveryLoop._deliver_due, clock.monotonic() + delay
 
     def deliver_late(loop, choose):
-        yield max(until - clock.monotonic(), 0)
+        yield max(end - clock.monotonic(), 0)
         return (yield from deliver(loop, choose))
 
     monkeypatch.setattr(DeliveryLoop, "_deliver_due", deliver_late)
@@ -151,3 +154,19 @@ def test_a_rebuilt_table_has_not_undone_the_changes_that_it_never_got(chain):
     assert shops.conflicts() == []
     shops.agree()
     assert shops.run("office", "select stock, name from products where id = 0") == [(OPENING - 1, "Chai")]
+
+
+def test_a_repair_is_confirmed_before_the_flows_that_are_overdue(chain, monkeypatch):
+    shops = chain("leeds", one_way=["leeds"])
+    run, entities = TargetPass.run, []
+
+    def run_slowly(current):
+        entities.append(current._flow.entity)
+        yield 3
+        yield from run(current)
+
+    monkeypatch.setattr(TargetPass, "run", run_slowly)
+    monkeypatch.setattr(budget, "SHARE", 1)
+    shops.run("leeds", CHANGES["edit"])
+    until(lambda: len(entities) >= 3, 60)
+    assert entities[:3].count("products") == 2  # one other pass may begin while the repair is being written
