@@ -3,7 +3,7 @@
 import pytest
 
 from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
-from crdtsync.devtools.hub_sim.scenarios.shop import orders_file, stock
+from crdtsync.devtools.hub_sim.scenarios.shop import catalogue, orders_file, stock
 from crdtsync.devtools.hub_sim.scenarios.shop.base import hub_file
 from crdtsync.devtools.hub_sim.systems import Database, Network
 from crdtsync.devtools.hub_sim.systems.shop import Shop
@@ -180,3 +180,22 @@ def test_a_shipment_with_the_id_of_one_that_the_erp_has_lost_is_another_shipment
 
 def test_an_order_that_the_erp_has_lost_returns_together_with_its_lines():
     assert_passes(load("order-returns-without-its-lines"))
+
+
+def test_an_order_brings_the_lines_that_were_refused_while_it_was_missing():
+    assert_passes(load("lines-are-refused-before-their-order-returns"))
+
+
+def test_the_hubs_change_of_a_sku_does_not_make_an_unread_edit_the_later_one(business):
+    business.start(catalogue.SCHEMA, catalogue.FLOWS)
+    business.hold("poll/woo", "verif")
+    business.site.edit("A", title="Earlier")
+    business.time.sleep(3)
+    business.hold("poll/woo", "verif", "out/woo", "writer/woo")
+    execute(business.erp, "UPDATE products SET sku = 'C', name = 'Later' WHERE sku = 'A'")
+    business.time.sleep(3)
+    business.hold("poll/woo", "verif")
+    business.until(lambda: "C" in business.site.products())
+    business.hold()
+    business.time.sleep(5)
+    assert business.site.products()["C"]["title"] == "Later"

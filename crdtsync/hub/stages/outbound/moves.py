@@ -28,6 +28,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.gate.gate import Gate
+from crdtsync.hub.stages.inbound.rereads import fetch
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, hand_over
@@ -272,6 +273,7 @@ class Mover:
         carried = [(rows, rows.expect(self._flow.entity, new_keys)) for rows in below]
         self._pipeline.state.node.sync()  # the moves, and the end of those that have freed their keys
         yield from self._replication.wait()
+        self._read_unseen_edits([item.write for item in batch.values()])
         results = yield from self._write(list(batch.values()))  # if it fails, the moves stay stored and are repeated
         self._worker.succeeded()
         with self._pipeline.work() as work:
@@ -288,6 +290,12 @@ class Mover:
             yield from self._await_echoes(list(done))
         if delay := max(result.retry_after or self._flow.backoff * (result.status == "retry") for result in results):
             yield delay
+
+    def _read_unseen_edits(self, writes: list[Write]) -> None:
+        """A shop dates a whole record by its last change, so an unread edit would get the time of the hub's move."""
+        refs = [write.ref for write in writes if write.previous and write.ref] if self._route.rules.history else []
+        if refs and self._worker.connector.can("fetch"):
+            self._source.take_fetched(self._flow, fetch(self._worker.connector, self._flow, refs))
 
     def _write(self, items: list[Item]) -> Steps[list[Result]]:
         """Send the items once the application holds none of their rows.  Raises Unavailable."""

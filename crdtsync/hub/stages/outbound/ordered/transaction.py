@@ -140,7 +140,10 @@ class Transaction(Batch):
             elements = self._compounds.elements(whole.flow.entity, created)
             for name, part in parts.items():
                 rows = part.due.rewinder.rows_of_parents if part.due.rewinder else None
-                added[name] += part.plan(elements.get(part.delivery.flow.entity, []), rows, force=False)
+                keys, force = elements.get(part.delivery.flow.entity, []), part.delivery.route.two_way
+                if force:  # a line that was refused while its order was missing has got no item so far
+                    part.keys -= set(keys).difference(item.write.key for item in part.items)
+                added[name] += part.plan(keys, rows, force=force)
         return added
 
     def _parent_keys(self, children: Items, is_wanted: Callable[[Delivery], bool]) -> dict[str, set[str]]:
