@@ -3,13 +3,20 @@
 import pytest
 
 from tests.hub.clock import clock
+from tests.hub.whole_databases.test_migrations import rebuild
 
 pytestmark = pytest.mark.long
 MIGRATION = "ALTER TABLE sale ADD channel text DEFAULT 'shop'"
+LATER_MIGRATIONS = {
+    "in place": lambda db: db.run(MIGRATION),
+    "rebuilt": lambda db: rebuild(db, "sale", "name text PRIMARY KEY, channel text DEFAULT 'shop'", "name, 'shop'"),
+    "rebuilt without a default": lambda db: rebuild(db, "sale", "name text PRIMARY KEY, channel text", "name, 'shop'"),
+}
 
 
+@pytest.mark.parametrize("way", LATER_MIGRATIONS)
 @pytest.mark.parametrize("order", [1, -1], ids=["the office first", "the branch first"])
-def test_its_values_beat_the_default_of_the_database_that_migrated_first(sites, files, order):
+def test_its_values_beat_the_default_of_the_database_that_migrated_first(sites, files, order, way):
     both = files[:2]
     early, late = both[::order]
     for each in both:
@@ -26,7 +33,8 @@ def test_its_values_beat_the_default_of_the_database_that_migrated_first(sites, 
     early.run("INSERT INTO sale (name) VALUES ('early, between')", "INSERT INTO sale VALUES ('web', 'web')")
     late.run("INSERT INTO sale VALUES ('late, between')")
     clock.sleep(2)
-    late.run(MIGRATION, "UPDATE sale SET channel = 'till' WHERE name <> 'web'")
+    LATER_MIGRATIONS[way](late)
+    late.run("UPDATE sale SET channel = 'till' WHERE name <> 'web'")
     late.run("INSERT INTO sale VALUES ('late, after', 'till'), ('null', NULL), ('shop', 'shop')")
     clock.sleep(20)
     others = [("null", None), ("shop", "shop"), ("web", "web")]

@@ -55,13 +55,15 @@ def test_the_column_returns_with_the_sources_values(site, kinds, rule, options, 
     has(source, ROWS, [(1, "x", 7), (2, "b", 4), (3, "c", 3)])
 
 
-MAPPED = """
+OTHER_TABLE = """
 [entities.customer]
 [[flows]]
 system = "branch"
 entity = "customer"
 resource = "customer"
 direction = "in"
+"""
+MAPPED = """
 [entities.item]
 [[flows]]
 system = "main"
@@ -79,18 +81,55 @@ map = { title = "name", volume = "size" }
 """
 
 
-def test_a_mapped_column_returns_with_the_sources_values(site, hub):
-    source, target = site.prepare(SQLITE, TWO_WAY, "CREATE TABLE item (id int PRIMARY KEY, name text, size int)")
+KEYED, KEYLESS = "id int PRIMARY KEY, name text, size int", "id int, name text, size int"
+MAPPED_KEYLESS = MAPPED.replace("map = {", 'key = "*"\nmap = { number = "id",')
+SELF_MIGRATING = MAPPED_KEYLESS + "follow_renames = true\n"
+FIRST_ROWS = [(1, "a", 1), (2, "b", 2)]
+DROP, ADD = "ALTER TABLE item DROP size", "ALTER TABLE item ADD size int"
+
+
+def start(site, hub, columns, flows="", *, both_migrate=False):
+    """Any `flows` replace those of `hub init`."""
+    source, target = site.prepare(SQLITE, TWO_WAY, f"CREATE TABLE item ({columns})", both_migrate=both_migrate)
     source.run("INSERT INTO item VALUES (1, 'a', 1), (2, 'b', 2)")
-    target.run("CREATE TABLE customer (id int PRIMARY KEY)")
-    site.running = hub(site.file.read_text().partition("\n[[flows]]")[0] + MAPPED)
-    has(target, ROWS, [(1, "a", 1), (2, "b", 2)])
+    text = site.file.read_text()
+    if flows:
+        target.run("CREATE TABLE IF NOT EXISTS customer (id int PRIMARY KEY)")
+        text = text.partition("\n[[flows]]")[0] + flows
+    site.running = hub(text)
+    has(target, ROWS, FIRST_ROWS)
     site.becomes_healthy()
-    target.run("UPDATE item SET name = 'x' WHERE id = 1", "ALTER TABLE item DROP size")
+    return source, target
+
+
+def both_keep(site, expected):
     clock.sleep(20)
-    for each in source, target:
-        has(each, ROWS, [(1, "x", 1), (2, "b", 2)])
+    for each in site.source, site.target:
+        has(each, "SELECT * FROM item ORDER BY id", expected)
     ends_well(site)
+
+
+def is_held(site):
+    return "has lost a column that its source keeps" in str(status_of(site.running)["problems"])
+
+
+@pytest.mark.parametrize("flows", [OTHER_TABLE + MAPPED, MAPPED], ids=["beside another table", "alone"])
+def test_a_mapped_column_returns_with_the_sources_values(site, hub, flows):
+    _, target = start(site, hub, KEYED, flows)
+    target.run("UPDATE item SET name = 'x' WHERE id = 1", DROP, "UPDATE item SET name = 'y' WHERE id = 2")
+    both_keep(site, [(1, "x", 1), (2, "y", 2)])
+
+
+@pytest.mark.parametrize("flows", ["", MAPPED], ids=["plain", "mapped"])
+@pytest.mark.parametrize("rule", ["", "NOT NULL DEFAULT 7"])
+def test_a_column_that_is_added_back_by_hand_gets_the_sources_values(site, hub, flows, rule):
+    source, target = start(site, hub, KEYED, flows, both_migrate=True)
+    target.run("UPDATE item SET size = 4 WHERE id = 2", "UPDATE item SET name = 'x' WHERE id = 1", DROP)
+    clock.sleep(20)
+    target.run(f"{ADD} {rule}")
+    both_keep(site, [(1, "x", 1), (2, "b", 4)])
+    target.run("UPDATE item SET size = 7 WHERE id = 2")
+    has(source, ROWS, [(1, "x", 1), (2, "b", 7)])
 
 
 @pytest.mark.parametrize("remedy", ["drop the column", "drop the table"])
@@ -116,3 +155,50 @@ def test_a_copy_without_a_key_waits_and_leaves_the_source_alone(site, remedy):
     for each in source, target:
         has(each, "SELECT * FROM item ORDER BY id", kept)
     ends_well(site)
+
+
+@pytest.mark.parametrize(
+    ("flows", "both_migrate"),
+    [(SELF_MIGRATING, True), (MAPPED_KEYLESS, False), (OTHER_TABLE + MAPPED_KEYLESS, False)],
+    ids=["not created by the hub", "alone", "beside another table"],
+)
+def test_a_mapped_copy_without_a_key_is_held_until_it_is_created_again(site, hub, flows, both_migrate):
+    source, target = start(site, hub, KEYLESS, flows, both_migrate=both_migrate)
+    for statement in DROP, ADD:
+        target.run(statement)
+        clock.sleep(20)
+        assert source.run(ROWS) == FIRST_ROWS
+        assert is_held(site)
+    target.run("DROP TABLE item")
+    if both_migrate:
+        clock.sleep(20)
+        target.run(f"CREATE TABLE item ({KEYLESS})")
+    answer(site, "hub")
+    both_keep(site, FIRST_ROWS)
+
+
+@pytest.mark.parametrize("follows_drops", [True, False])
+def test_a_copy_without_a_key_is_held_for_a_column_that_has_returned_to_the_source(site, hub, follows_drops):
+    site.follows_drops, site.follows_tables = follows_drops, False
+    source, target = start(site, hub, KEYLESS)
+    for statement in DROP, ADD, "UPDATE item SET size = id":
+        source.run(statement)
+        clock.sleep(20)
+    both_keep(site, FIRST_ROWS)
+    target.run(DROP)
+    clock.sleep(20)
+    assert source.run(ROWS) == FIRST_ROWS
+    assert is_held(site)
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["the source first", "the copy first"])
+def test_a_column_that_both_drop_from_a_table_without_a_key_needs_no_person(site, hub, order):
+    early, late = start(site, hub, KEYLESS, both_migrate=True)[::order]
+    early.run(DROP)
+    clock.sleep(20)
+    early.run("DELETE FROM item WHERE id = 1")
+    late.run("UPDATE item SET name = 'x' WHERE id = 2")
+    for each in early, late:
+        has(each, "SELECT id, name FROM item", [(2, "x")])
+    late.run(DROP)
+    both_keep(site, [(2, "x")])

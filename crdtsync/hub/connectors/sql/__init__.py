@@ -80,6 +80,13 @@ def used_columns(flow: Flow, columns: Collection[str]) -> set[str]:
     return {name for name in listed if name in columns}.union(*(used_by(path, columns) for path in paths))
 
 
+def fields_from(flow: Flow, columns: Collection[str]) -> list[str]:
+    """Return the fields that stand for these columns of a flow's table."""
+    if not flow.map:
+        return list(map(flow.first_name, columns))
+    return [field for field, path in flow.map.items() if any(name in columns for name in columns_in([path]))]
+
+
 def counter_columns(flows: Iterable[Flow], columns: Collection[str]) -> list[str]:
     """Return those of a table's columns whose values from before an update its flows need, in `Event.old`."""
     needed: set[str] = set()

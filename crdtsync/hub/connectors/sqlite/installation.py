@@ -46,7 +46,7 @@ class Installed(NamedTuple):
 
 
 class Installation:
-    """What the inbound flows need, and what the file has.  Raises Unavailable if no flow can be read."""
+    """What the inbound flows need, and what the file has.  Raises Unavailable if there is nothing to read."""
 
     def __init__(self, changes: ChangeTable, flows: Sequence[Flow]) -> None:
         self._changes, self._db, self._view = changes, changes.db, f"crdtsync_{changes.system}_tables"
@@ -55,7 +55,9 @@ class Installation:
         self.blocked: dict[str, str] = {}
         self.with_unique_keys = set(self._resources)  # the tables in which every flow's key is unique
         self.needed = self._needed(flows)
-        if self.blocked and not self.needed:
+        # A copy's lost column is filled again only after the stream has read the changes from before the drop.
+        copies = (flow.resource for flow in flows if flow.table_like)
+        if self.blocked and not self.needed and not any(map(self._db.has, copies)):
             raise Unavailable(next(iter(self.blocked.values())))
         query = "SELECT name, rowid, tbl_name, sql FROM sqlite_master WHERE type = 'trigger' AND name GLOB ?"
         self._installed = {name: Installed(*rest) for name, *rest in self._db.rows(query, f"{changes.name}:*")}

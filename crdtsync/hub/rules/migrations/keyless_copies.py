@@ -1,12 +1,16 @@
 """Holds a two-way copy without a key that has dropped a column which its model keeps.
 
 Its rows are known by their values, so they would replace the model's rows, which would lose that column's values.
+
+A table that the hub has not created may just be the first to get a migration, and a hold would double the rows that are
+updated until the model gets it too.  So it is held only if its `map` names the column, which stops the flow anyway.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 
+from crdtsync.hub.connectors import sql
 from crdtsync.hub.rules.migrations.changes import Change, Kind
 from crdtsync.hub.rules.migrations.holds import Hold, load_holds
 from crdtsync.hub.rules.migrations.models import TableModel, load_model
@@ -29,23 +33,24 @@ class KeylessCopies:
 
     def hold_after(self, earlier: Hold | None, flow: Flow, changes: Sequence[Change], now: TableModel) -> Hold | None:
         """Return the hold of a table that the flow reads.  A column that is added again is empty, and so ends none."""
-        if not (flow.is_keyless and flow.table_like) or flow.map:
+        if not flow.is_keyless or (reader := self._config.model_of(flow)) is None:
             return None
-        names = [each.name for each in changes if each.kind is Kind.COLUMN_DROPPED]
+        if not (flow.map or is_created_by_hub(self._store, flow)):
+            return None
+        if (model := load_model(self._store, reader.system, reader.resource)) is None:
+            return None
+        fields = set(sql.fields_from(flow, [each.name for each in changes if each.kind is Kind.COLUMN_DROPPED]))
+        if fields and self._is_following(flow):  # the hub itself drops a column whose name has returned to the model
+            fields -= set(sql.fields_from(reader, model.returned_columns))
         if earlier is not None and earlier.condition == conditions.LOST_COLUMN.name:
             if flow.entity in load_holds(self._store, flow.table_like).held:  # it is about to be copied again
                 return earlier
-            names += [*now.dropped_columns, *now.returned_columns]
-        lost = self._kept_by_model(flow, names)
-        if not (lost and is_created_by_hub(self._store, flow)):
+            fields.update(earlier.lost_fields)
+        if not (lost := _columns_of(fields, reader, model)):
             return None
         if (gap := verifications.open_gap(self._store, flow.name)) and "restored" in gap.kinds:
             return None  # verification asks about its rows
-        advice = (
-            f"Drop {', '.join(lost)} in {flow.table_like} too, or else save and drop the table in {flow.system}. "
-            "Once the hub has created it again, repeat the edits that it has had since the migration."
-        )
-        return Hold(conditions.LOST_COLUMN.name, now.name, advice)
+        return Hold(conditions.LOST_COLUMN.name, now.name, self._advice(flow, reader, lost), tuple(sorted(fields)))
 
     def has_ended(self, hold: Hold | None, flow: Flow) -> bool:
         """Return whether this is such a hold, and its cause is gone."""
@@ -54,10 +59,25 @@ class KeylessCopies:
         own = load_model(self._store, flow.system, hold.table)
         return own is not None and self.hold_after(hold, flow, (), own) is None
 
-    def _kept_by_model(self, flow: Flow, names: Iterable[str]) -> list[str]:
-        """The hub itself drops a column whose name has returned to the model, so that one is left out."""
-        reader = self._config.model_of(flow)
-        if reader is None or (model := load_model(self._store, reader.system, reader.resource)) is None:
-            return []
-        kept = {each.name for each in model.table.columns if not each.computed} - set(model.returned_columns)
-        return sorted(kept.intersection(reader.column_for(flow.first_name(name)) for name in names))
+    def _is_following(self, flow: Flow) -> bool:
+        """Return whether the hub is repeating a migration in the copy.  That lasts until the stream has seen a drop."""
+        revision = load_holds(self._store, flow.table_like).revisions.get(flow.entity, 0)
+        followed = load_holds(self._store, flow.system).followed.get(flow.entity, 0)
+        return followed < revision and is_created_by_hub(self._store, flow)
+
+    def _advice(self, flow: Flow, reader: Flow, lost: Sequence[str]) -> str:
+        maps = " and from each `map`" if flow.map or reader.map else ""
+        if is_created_by_hub(self._store, flow) or not flow.follow_renames:
+            creation = "Once the hub has created it again,"
+        else:
+            creation = "Once the status says that it is missing, create it again, empty and with all columns. Then"
+        return (
+            f"Drop {', '.join(lost)} in {flow.table_like} too{maps}, or else save and drop the table in {flow.system}. "
+            f"{creation} repeat the edits that it has had since the migration."
+        )
+
+
+def _columns_of(fields: Collection[str], reader: Flow, model: TableModel) -> list[str]:
+    """Return the columns in which the model still stores these fields."""
+    stored = (each.name for each in model.table.columns if not each.computed)
+    return sorted(name for name in stored if any(field in fields for field in sql.fields_from(reader, [name])))

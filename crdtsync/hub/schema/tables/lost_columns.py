@@ -1,8 +1,8 @@
 """Prepares the return of a column that a two-way copy has dropped, while its model still has it.
 
-The hub adds such a column again.  Its links have to forget the former values first, or the empty column would read as
-an edit of every row.  They do so once the log has no more rows from before the drop.  By then a table without a key is
-held instead; see `rules/migrations/keyless_copies.py`.
+The hub adds such a column again if it has created the table, and otherwise a person may.  The links have to forget the
+former values first, or the empty column would read as an edit of every row.  They do so once the log has no more rows
+from before the drop.  By then a table without a key is held instead; see `rules/migrations/keyless_copies.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.look import Look
-from crdtsync.hub.spec import Flow
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -29,7 +28,7 @@ class LostColumns:
         earlier, self._noticed_at = self._noticed_at, {}
         for each in look.present():
             flow, known = each.flow, Known.load(look.store, each.flow)
-            if not (known.lost and known.is_ours and look.config.two_way(flow)):
+            if not (known.lost and look.config.two_way(flow)):
                 continue
             if fields := [field for field in known.lost if flow.column_for(field) in each.names().values()]:
                 look.likenesses.remove(each)
@@ -39,15 +38,7 @@ class LostColumns:
                 since = self._noticed_at[key] = earlier.get(key, look.store.clock.time())
                 if not has_read_until(look.copies.worker.context, flow.system, since):
                     continue
-            for field in () if flow.is_keyless else _mapped(flow, fields):
+            for field in () if flow.is_keyless else sql.fields_from(flow, list(map(flow.column_for, fields))):
                 look.copies.note_altered(flow, field)
-                log.info("%s: fills the field %s of %s again", flow.system, field, flow.resource)
+                log.info("%s: fills the field %s of %s once it is back", flow.system, field, flow.resource)
             replace(known, lost=[]).save(look.store, flow)
-
-
-def _mapped(flow: Flow, first_names: list[str]) -> list[str]:
-    """Return the fields that the flow reads from these columns."""
-    if not flow.map:
-        return first_names
-    columns = set(map(flow.column_for, first_names))
-    return [field for field, path in flow.map.items() if not columns.isdisjoint(sql.columns_in([path]))]

@@ -19,11 +19,12 @@ time, and still beats another database's default.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.mapping.sameness import is_stamp, same
@@ -56,6 +57,21 @@ class Defaults:
         """`routes` are those of its entity, and `writer` is the one that writes its table."""
         self._route, self._flow, self._writer = route, route.flow, writer
         self._readers = {each.flow.system: each.flow for each in routes if each.flow.inbound and each.exact}
+
+    def assume_in_returned_columns(self, work: Work, record: Record, link: Link, row: Mapping[str, Any]) -> None:
+        """Keep the default of a lost column that a person has added again from replacing the record's value.
+
+        Call it during a gap, before the row is compared.  `schema/tables/lost_columns.py` has emptied the known value.
+        """
+        flow = self._flow
+        model = model_in(work.cached, flow.system, flow.resource) if flow.table_like and link.exists else None
+        if model is None or not model.returned_columns or is_created_by_hub(work.state, flow):
+            return
+        for name in sql.fields_from(flow, model.returned_columns):
+            is_lost = link.known.get(name) is None and record.merged.values.get(name) is not None
+            is_replaceable = self._route.rules.policies.get(name, "lww") == "lww"
+            if is_lost and is_replaceable and is_filled_in(work, flow, name, row.get(name)):
+                link.assume(name, row.get(name))
 
     def backdate(
         self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str], *, is_baseline: bool
@@ -101,28 +117,31 @@ class Defaults:
             is_filled = edit.time <= INITIAL and _is_copy(link) and self._had_column_before(work, name, added_at)
             value = arrival.event.data.get(column.name)
             may_be_default = _may_be_default(column, value, link.created_at, arrival.origin.received)
+            may_be_unlogged = not may_be_default and self._has_lacked_triggers(work, column)
             if may_be_default and self._yields_to_original(work, record, link, name):
                 _mark_in_copy(record, link, name, column, value)
-            elif not may_be_default and self._fills_only_default(work, column) and self._is_unset(work, record, name):
+            elif may_be_unlogged and self._replaces_default(work, record, name, value):
                 edit.after = record.merged.time_of(name)
                 edit.time = max(edit.time, just_after(edit.after))
             elif is_filled or _is_constant_default(column, value):
                 _mark_as_first_value(record, link, name)
 
-    def _fills_only_default(self, work: Work, column: Column) -> bool:
-        """Return whether SQLite has added the column in place.  It cannot change a default without a rebuild."""
+    def _has_lacked_triggers(self, work: Work, column: Column) -> bool:
+        """Return whether SQLite has just altered the table, in place or by a rebuild."""
         gap = verifications.open_gap(work.state, self._flow.name)
-        return column.dialect == "sqlite" and gap is not None and gap.is_log_whole
+        return column.dialect == "sqlite" and gap is not None and (gap.is_log_whole or gap.is_replaced)
 
-    def _is_unset(self, work: Work, record: Record, field: str) -> bool:
-        """Return whether the record has only the default that a migration or its insert has given it."""
+    def _replaces_default(self, work: Work, record: Record, field: str, value: Any) -> bool:
+        """Return whether the record has only the default of a migration or its insert, and the value is another."""
         merged = record.merged
         winner = merged.winners.get(field)
         flow = self._readers.get(winner.system) if winner else None
         if flow is None or merged.time_of(field) > max(INITIAL, merged.time_of(EXISTS)):
             return False
         column, _ = _added_column(work, flow, field)
-        return column is not None and _is_constant_default(column, merged.values.get(field))
+        if column is None or _is_constant_default(column, value):  # a rebuild can fill it in without declaring it
+            return False
+        return _is_constant_default(column, merged.values.get(field))
 
     def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
         """Return whether the hub has copied the row from one in which only a user can have left the field NULL.

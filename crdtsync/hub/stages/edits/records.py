@@ -275,6 +275,7 @@ class RecordReader:
         recovery = Recovery(work, route, self._writer, record, arrival, gap) if gap and has_rivals else None
         if recovery is not None:
             snapshot = recovery.prepare(snapshot)
+            self._defaults.assume_in_returned_columns(work, record, link, snapshot)
         is_forgotten = gap and gap.state_time and event.own and route.two_way and arrival.version >= link.version
         forgotten = self._take_forgotten_writes(work, record, snapshot, arrival) if is_forgotten else []
         baseline = self._is_baseline(record, link, arrival)
