@@ -14,6 +14,7 @@ from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.stages.core.restores import RESTORED
+from crdtsync.hub.stages.inbound.gaps import SCANNED_AHEAD
 from tests.hub.helpers import ready, until
 from tests.hub.identity.support import all_conflicts, confirm, conflicts, questions, until_healthy
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, errors, hub_file, until_names
@@ -93,6 +94,7 @@ def copying(hub, erp, copy):
     erp("INSERT INTO customers (name) VALUES ('Ada')")
     running = ready(hub(one_way(erp, copy)))
     until_names([copy], "Ada")
+    until(lambda: not running.pipeline.state.rows.get(SCANNED_AHEAD + erp.name))  # the log has come as far as the scan
     return running
 
 
