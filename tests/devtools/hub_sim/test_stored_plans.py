@@ -163,3 +163,13 @@ def test_an_order_returns_whole_although_its_tables_are_answered_one_by_one(monk
     monkeypatch.setattr(Orders, "answer", answer_one_late)
     assert_passes(load("order-returns-without-its-lines"))
     assert {"restore", "deletions"}.intersection(postponed)
+
+
+@pytest.mark.long
+def test_a_record_that_only_a_cut_off_node_had_is_verified_when_it_returns():
+    assert_passes(load("successor-closes-a-gap"))
+
+
+@pytest.mark.long
+def test_a_row_of_another_nodes_first_copy_does_not_outlast_its_record_unasked():
+    assert_passes(load("two-nodes-make-a-first-copy"))

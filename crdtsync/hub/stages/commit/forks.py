@@ -16,9 +16,11 @@ from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records import rivals
 from crdtsync.hub.records.rivals import Rivals
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.reunion import reunite
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.copies import Copies, Head
 from crdtsync.hub.store.state import State
 
@@ -32,8 +34,8 @@ NewUnit = Callable[[], AbstractContextManager[Work]]
 class Forks:
     """Use it under the pipeline's lock."""
 
-    def __init__(self, store: State, copies: Copies, mergers: Mapping[str, Merger]) -> None:
-        self._store, self._copies, self._mergers = store, copies, mergers
+    def __init__(self, store: State, copies: Copies, mergers: Mapping[str, Merger], config: HubConfig) -> None:
+        self._store, self._copies, self._mergers, self._config = store, copies, mergers, config
 
     def join(self, heads: Mapping[str, Head], new_unit: NewUnit) -> None:
         """If the other nodes' heads show a fork, join its records.  After a failure, the next call starts again."""
@@ -46,6 +48,9 @@ class Forks:
                 )
                 for some in chunks(found.items(), RECORDS_AT_ONCE):
                     self._reunite(new_unit, entity, dict(some))
+                # This node may have closed a gap without the records that only the other had.
+                for flow in self._config.flows_about(entity):
+                    verifications.ensure_pass(self._store, flow)
         self._copies.note_joined(fork)
 
     def _reunite(self, new_unit: NewUnit, entity: str, found: Rivals) -> None:

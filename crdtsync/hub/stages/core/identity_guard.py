@@ -23,7 +23,7 @@ from crdtsync.hub.stages.core import restores
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats
-from crdtsync.hub.store.logs.verifications import GapKind
+from crdtsync.hub.store.logs.verifications import GapKind, ensure_pass
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -190,10 +190,8 @@ class Guard:
 
         It has then lost the writes whose echoes were unread.  The next regular pass finds those, if there is one.
         """
-        for flow in self._flows:
-            has_regular_passes = flow.verify_every is None or flow.verify_every > 0
-            if flow.inbound and flow.verify and not has_regular_passes and self._pipeline.config.two_way(flow):
-                self._store.rows.put(state.VERIFY_REQUESTS + flow.name, self._pipeline.clock.unique_id())
+        for flow in filter(self._pipeline.config.two_way, self._flows):
+            ensure_pass(self._store, flow)
 
     # -- the mark
 

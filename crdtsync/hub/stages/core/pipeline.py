@@ -90,7 +90,7 @@ class Pipeline:
         self.layouts = layouts
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
         self.switches = {entity: Switch(self.state, merger) for entity, merger in self.mergers.items()}
-        self._forks = Forks(self.state, self.committer.copies, self.mergers)
+        self._forks = Forks(self.state, self.committer.copies, self.mergers, config)
         self._notices = RenameNotices(self.state, self.routes)
         self.in_flight = WritesInFlight()
         self.applications = Applications(config.flows, self.clock)

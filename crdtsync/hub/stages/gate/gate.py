@@ -299,7 +299,9 @@ class Gate:
         survey = decisions.survey
         if write.deleted:
             is_news = self._version_of_change(write) / 1e6 > survey.time and (cause == "event" or write.erase)
-            if claim.status != "foreign" or not is_news or self._exists(write.key):
+            # A row that waits for a person may come from another node's first copy, so the question stays.
+            may_be_own = claim.status == "held" and not self._pipeline.layouts.standing.alone
+            if not (claim.status == "foreign" or may_be_own) or not is_news or self._exists(write.key):
                 decisions.results[write.key] = Result()
                 decisions.claims |= {write.key: FOREIGN} if claim.status == "held" else {}
                 return

@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.gate_policy import Cause
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.state import State
@@ -150,6 +151,12 @@ def note_logged_rows(store: State, flow: str) -> None:
     """The log shows rows that are loaded into the flow's table.  Hold the pipeline's lock."""
     if (gap := open_gap(store, flow)) is not None:
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, has_logged_rows=True)))
+
+
+def ensure_pass(store: State, flow: Flow) -> None:
+    """Request a pass over a source that has no regular ones."""
+    if flow.inbound and flow.verify and flow.verify_every == 0:
+        store.rows.put(state.VERIFY_REQUESTS + flow.name, store.clock.unique_id())
 
 
 def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
