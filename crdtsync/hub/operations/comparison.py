@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from typing import Any, Literal, NamedTuple
 
+from msgspec.structs import replace
 from xxhash import xxh3_64_digest
 
 from crdtsync.hub.commerce.orders.deleted import is_recent_and_open, may_show_deletions
@@ -28,6 +29,7 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
+from crdtsync.hub.stages.edits.recovery import unechoed_updates
 from crdtsync.hub.store.links.edit import Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
@@ -218,7 +220,14 @@ class Comparison:
         A null usually equals a field that the hub has never seen.  But a copy fills such a field with its default.
         """
         unseen = (column for column, field in self._added_with_default.items() if link.has_never_seen(field))
-        return self.side.is_news(key, event, link) or any(event.data.get(each, "") is None for each in unseen)
+        if self.side.is_news(key, event, link) or any(event.data.get(each, "") is None for each in unseen):
+            return True
+        return self._has_undone_update(key, event, link)
+
+    def _has_undone_update(self, key: str, event: Event, link: Link) -> bool:
+        """Return whether a row looks unchanged only because the application has undone a delivery in a gap."""
+        updates = {} if event.version is None else unechoed_updates(self._store, self.side.route, link, event.version)
+        return bool(updates) and self.side.is_news(key, event, replace(link, known=link.known | updates))
 
     @cached_property
     def _added_with_default(self) -> dict[str, str]:

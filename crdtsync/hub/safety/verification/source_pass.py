@@ -25,6 +25,7 @@ from crdtsync.hub.safety.verification.unmerged_edits import await_merges
 from crdtsync.hub.stages.edits import forgotten_increments
 from crdtsync.hub.stages.edits.removals import Removals
 from crdtsync.hub.store.links.edit import EXISTS, Version
+from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
 
@@ -65,6 +66,8 @@ class SourcePass(Pass):
         self._is_load_unjudged = job.gap is not None and job.gap.loaded_at > 0
         self._newcomers: set[str] = set()  # see `rollbacks.Finding`
         self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
+        self._unanswered_at = _time_of_hidden_delivery(job)
+        self._maybe_sent: set[str] = set()  # the keys that this delivery may have had
 
     def run(self) -> Steps[Question | None]:
         yield from await_merges(self._job)
@@ -76,6 +79,7 @@ class SourcePass(Pass):
             raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
         yield from self._judge_absent()
         yield from self._review_forgotten_increments()
+        self._review_unanswered_increments()
         for key, differences in self._comparison.incurable.items():
             self.tally.add_incurable(key, differences[0])
         if self._job.gap is not None and self._comparison.unjudged:
@@ -101,6 +105,15 @@ class SourcePass(Pass):
                 with pipeline.work() as work:
                     forgotten_increments.review(work, route, gap, counters)
 
+    def _review_unanswered_increments(self) -> None:
+        pipeline, writer, sent_at = self._job.pipeline, self._side.writer, self._unanswered_at
+        if writer is None or not sent_at:
+            return
+        delivery = forgotten_increments.UnansweredDelivery(pipeline.state, self._side.route, writer, sent_at)
+        for keys in chunks(sorted(self._maybe_sent | delivery.changed_keys()), KEYS_AT_ONCE):
+            with pipeline.work() as work:
+                delivery.review(work, keys)
+
     def _lacks_row(self, *keys: str) -> bool:
         """Whether any of them has none.  The `keys` are those of the rows, and not of their records."""
         connector, route = self._job.connector, self._side.route
@@ -124,6 +137,8 @@ class SourcePass(Pass):
         for page, mismatches, delivered_until in self._listed():
             if page.keyless:
                 self.tally.add_drift(len(page.keyless), f"{page.keyless[0]} Correct it, or leave it out with `where`.")
+            if self._unanswered_at:
+                self._maybe_sent.update(each.key for each in mismatches)
             if mismatches:
                 waiting.append(_Suspects(mismatches, page.asked, self._clock.time(), delivered_until))
             while waiting and (len(waiting) > WAITING_PAGES_MAX or self._timing.has_caught_up(waiting[0].answered)):
@@ -407,6 +422,16 @@ class SourcePass(Pass):
             tally.add_repaired(len(keys) - len(left))
             for each in left:
                 tally.add_drifted(each, self._obstacle(each) or UNCONFIRMED.format(system=flow.system))
+
+
+def _time_of_hidden_delivery(job: Job) -> float:
+    """Return when a flow with counters sent a delivery whose outcome a new gap hides, or 0."""
+    gap, writer, question = job.gap, job.side.writer, job.report.question
+    if gap is None or writer is None or gap.is_log_whole or gap.is_only_of_table or gap.may_have_gone_back:
+        return 0
+    if question is not None and question.gap == gap.id:
+        return 0
+    return StoredNumbers(job.pipeline.state, writer.flow.system).unanswered_at(writer.flow.name)
 
 
 def _has_link(mismatch: Mismatch) -> bool:

@@ -16,7 +16,7 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `reused_keys`          | recognises a new row under a deleted record's key in a backfill   |
 | `recovery`             | marks what a gap of the log has hidden, for the merge to compare  |
 | `echoes`               | dates the writes that the hub knows only from their echoes        |
-| `forgotten_increments` | casts doubt on a counter whose increment only an echo shows       |
+| `forgotten_increments` | casts doubt on a counter whose changes may have cancelled out     |
 | `defaults`             | dates a column's default so that it loses to a user's value       |
 | `openings`             | separates a sum's value at the start from the changes of it       |
 | `slow_reads`           | leaves out of a poll what the hub has replaced since it began     |

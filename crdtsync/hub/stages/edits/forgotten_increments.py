@@ -1,21 +1,23 @@
-"""Casts doubt on a counter whose increment a restored hub knows only from its echo.
+"""Casts doubt on a counter that looks unchanged after a lost log, although changes in it may have cancelled out.
 
-The increment has come from another system.  If that has lost its log, its row need not show the change, since the
-increments that it has got itself may cancel it.  The echo is then the only trace, so it is noted for the other systems'
-verification, which knows whether their logs were whole.
+- A restored hub knows an increment only from its echo.  The row of the system that it has come from need not show it.
+  So the echo is noted for the other systems' verification, which knows whether their logs were whole.
+- A delivery has got no answer.  Either it was not applied, or the application has made the opposite change.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import NEVER, UNKNOWN, Snapshot, next_edit
+from crdtsync.hub.store.links.edit import NEVER, UNKNOWN, Snapshot, moved, next_edit, number_in
 from crdtsync.hub.store.links.marks import Basis, Mark
 from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.store.state import State
 
@@ -40,19 +42,61 @@ def noted(store: State, route: Route) -> Iterator[list[str]]:
 
 
 def review(work: Work, route: Route, gap: OpenGap, counters: Iterable[list[str]]) -> None:
-    """End their notes.  After a lost log, each gets a found change of zero, unless the row has shown another."""
+    """End their notes.  After a lost log, each is in doubt."""
     for key, name in counters:
         work.late[_prefix(route) + state.digest(key, name)] = None
-        record = work.record(route.flow.entity, key)
-        link = work.link(record, route.link_prefix)
-        is_found = name in link.marks and link.marks[name].time > gap.state_time
-        if gap.is_log_whole or is_found or record.merged.open_conflict(name) or link.known.get(name) is None:
-            continue
-        value = link.known[name]
-        edit = link.edits[name] = next_edit("sum", link.edits.get(name), value, value, work.clock.time(), NEVER)
-        link.marks[name] = Mark(Basis.FOUND, edit.time, edit.value)
-        record.dirty[route.link_prefix] = route.rules
-        record.touch([name])
+        if not gap.is_log_whole:
+            _doubt(work, route, work.record(route.flow.entity, key), name, gap.state_time)
+
+
+class UnansweredDelivery:
+    """Finds the counters that were due when a delivery was sent whose answer and echo are both lost."""
+
+    def __init__(self, store: State, route: Route, writer: Route, sent_at: float) -> None:
+        self._log, self._route, self._sent_at = ChangeLog(store), route, sent_at
+        counters = (name for name, policy in route.rules.policies.items() if policy == "sum")
+        self._names = set(filter(writer.mapper.sends, counters))
+        self._later: dict[str, Snapshot] = defaultdict(dict)  # by key, what other systems have added since
+        self._versions: dict[str, int] = {}  # by key, the last change that this includes
+        self._read_until = sent_at
+
+    def changed_keys(self) -> set[str]:
+        """Return the keys of the records that may have been due, even if their rows agree with them now."""
+        self._read_log()
+        return set(self._later)
+
+    def _read_log(self) -> None:
+        flow = self._route.flow
+        for _, _, committed, change in self._log.entries(flow.entity, since=self._read_until):
+            is_new = committed > self._sent_at and change.version > self._versions.get(change.key, 0)
+            if is_new and change.system != flow.system:
+                self._versions[change.key] = change.version
+                added, old, new = self._later[change.key], change.old or {}, change.new or {}
+                for name in self._names & new.keys():
+                    added[name] = moved(added.get(name), number_in(old.get(name)), number_in(new[name]))
+            self._read_until = committed
+
+    def review(self, work: Work, keys: list[str]) -> None:
+        """Cast doubt on each counter that lacks more than the later changes explain."""
+        self._read_log()
+        for record in work.records(self._route.flow.entity, keys):
+            link, totals = work.link(record, self._route.link_prefix), record.merged.values
+            for name in sorted(self._names & totals.keys()) if record.merged.exists and link.exists else ():
+                if not link.has(name, moved(totals[name], self._later[record.key].get(name), 0)):
+                    _doubt(work, self._route, record, name, self._sent_at)
+
+
+def _doubt(work: Work, route: Route, record: Record, name: str, since: float) -> None:
+    """Give a counter a found change of zero, unless its row has shown another since that time."""
+    link = work.link(record, route.link_prefix)
+    is_found = name in link.marks and link.marks[name].time > since
+    if is_found or record.merged.open_conflict(name) or link.known.get(name) is None:
+        return
+    value = link.known[name]
+    edit = link.edits[name] = next_edit("sum", link.edits.get(name), value, value, work.clock.time(), NEVER)
+    link.marks[name] = Mark(Basis.FOUND, edit.time, edit.value)
+    record.dirty[route.link_prefix] = route.rules
+    record.touch([name])
 
 
 def _prefix(route: Route) -> str:

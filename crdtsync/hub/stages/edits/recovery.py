@@ -3,7 +3,7 @@
 That is so after a lost log, a restore of the database or of the hub, a failover, and a time in which the hub file has
 left the table out.  A field is *hidden* from then until its row has shown it once.  After that, the log is believed.
 
-- A delivery that was answered is in the row, even if its echo is lost.
+- A delivery that was answered is in the row, even if its echo is lost.  So a return to the earlier value is an edit.
 - A hidden value that agrees with the record is no edit.  For a restored hub, an update that shows it is still a side.
 - Any other hidden difference is an edit with the mark FOUND.  `merge/undated.py` compares it with the other sides.
 - An echo shows the whole row, so its hidden differences are left for the next update or for verification.
@@ -27,16 +27,38 @@ from crdtsync.hub.store.links.edit import (
     TICK,
     UNKNOWN,
     Snapshot,
+    Version,
     is_dated,
     moved,
     next_edit,
     time_of,
 )
-from crdtsync.hub.store.links.link import Written
+from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.links.marks import Basis, Mark
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.logs.verifications import OpenGap
+from crdtsync.hub.store.state import State
+
+
+def unechoed_updates(store: State, route: Route, link: Link, version: Version) -> Snapshot:
+    """Return the values that a row had certainly got by a version, and whose echoes an open gap has swallowed."""
+    gap = verifications.open_gap(store, route.flow.name) if link.pending_versions else None
+    if gap is None or not _has_lost_only_log(gap):
+        return {}
+    if verifications.is_compared(store, route.flow.name, route.fingerprint, gap):
+        return {}
+    is_unseen = link.synced <= max(gap.since, gap.lost_at)
+    return {
+        name: value
+        for name, value in link.pending.items()
+        if name in link.pending_versions and not link.is_written_after(name, version)
+        if is_unseen or (name in link.versions and route.rules.policies.get(name) == "sum")
+    }
+
+
+def _has_lost_only_log(gap: OpenGap) -> bool:
+    return not (gap.is_log_whole or gap.may_lack_deliveries or gap.may_have_gone_back)
 
 
 class Recovery:
@@ -58,6 +80,7 @@ class Recovery:
         self._is_unseen |= gap.at_takeover and arrival.origin.kind == "scan"
         self._is_new_row = not link.known.get(EXISTS)
         self._may_be_copy = gap.at_takeover
+        self._unechoed = unechoed_updates(work.state, route, link, arrival.version)
         self._hidden: set[str] = set()
         self._doubted: set[str] = set()  # the fields whose first values may be from the hub
         self._unexplained: Snapshot = {}  # the counters that may hold unknown deliveries, as the gap has left them
@@ -72,6 +95,7 @@ class Recovery:
                 self._take({EXISTS: True})
                 link.pending = {}
             return snapshot
+        self._take_unechoed_deletion()
         if self._event.type == "insert" and self._arrival.origin.kind != "scan":
             return snapshot
         names = [name for name in snapshot if version >= link.versions.get(name, link.version)]
@@ -96,6 +120,16 @@ class Recovery:
                 self._prepare_value(name, snapshot[name])
         self._note_restated(unchanged)
         return snapshot
+
+    def _take_unechoed_deletion(self) -> None:
+        """Make a row new that follows an answered deletion.  Unless the log shows its insert, a person decides."""
+        link, arrival, merged = self._link, self._arrival, self._record.merged
+        is_deleted = link.pending.get(EXISTS) is False and not (merged.exists or link.is_removed)
+        is_later = arrival.version >= link.version and (arrival.origin.kind == "scan" or self._event.type == "insert")
+        if is_deleted and is_later and self._is_unseen and _has_lost_only_log(self._gap) and not self._event.own:
+            link.observe(self._route.rules, {EXISTS: False}, link.version, arrival.time, own=True)
+            self._record.dirty[self._route.link_prefix] = self._route.rules
+            self._is_new_row = self._may_be_copy = True
 
     def _note_restated(self, unchanged: list[str]) -> None:
         """Note the hidden fields that an update may have set back, after a delivery of which no trace is left."""
@@ -167,7 +201,8 @@ class Recovery:
         is_counter = self._policy(name) == "sum"
         if name == EXISTS or name not in link.known or value == link.present(name):
             return True
-        if value == link.known[name] and not (is_counter and self._may_be_reverted and self._is_delivered(name)):
+        may_be_cancelled = name in self._unechoed or (self._may_be_reverted and self._is_delivered(name))
+        if value == link.known[name] and not (is_counter and may_be_cancelled):
             return True
         if (name in self._hidden and (gap.at_takeover or is_counter)) or (is_counter and self._may_be_reverted):
             return False
@@ -192,7 +227,8 @@ class Recovery:
 
     def _prepare_value(self, name: str, value: object) -> None:
         link, merged = self._link, self._record.merged
-        if value == link.known.get(name, UNKNOWN) or (self._is_new_row and not merged.exists):
+        is_unchanged = value == link.known.get(name, UNKNOWN) and name not in self._unechoed
+        if is_unchanged or (self._is_new_row and not merged.exists):
             return
         if self._is_delivered(name) and (value == link.pending[name] or not self._gap.may_lack_deliveries):
             self._take({name: link.pending[name]})

@@ -125,7 +125,7 @@ class Numbers:
         if flow.name not in self._attempts:
             self._attempts[flow.name] = _Attempt(flow, writer, self._series.last, bool(self._series.hub))
             writer.sending.add(flow.name)
-            self._note_outcome(flow, is_known=False)
+        self._note_outcome(flow, is_known=False)
 
     def note_confirmed(self, flow: Flow) -> None:
         """The results of all that the flow has sent are stored."""

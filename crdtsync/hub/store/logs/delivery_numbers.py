@@ -46,10 +46,14 @@ class StoredNumbers:
 
     def lacks_results(self, flow: str) -> bool:
         """Return whether the last delivery of a flow with counters may have been applied without a stored result."""
-        return bool(self._rows.get(self._sending + flow))
+        return self.unanswered_at(flow) > 0
+
+    def unanswered_at(self, flow: str) -> float:
+        """Return the time at which such a delivery was sent, or 0."""
+        return float(self._rows.get(self._sending + flow, 0))
 
     def note_sending(self, flow: str, *, lacks_results: bool) -> None:
-        self._rows.put(self._sending + flow, lacks_results)
+        self._rows.put(self._sending + flow, self._store.clock.time() if lacks_results else 0)
 
     @property
     def has_noted_mismatch(self) -> bool:

@@ -1,0 +1,112 @@
+"""An application undoes a delivery whose echo is lost, so its row looks as if nothing had happened."""
+
+import pytest
+
+from crdtsync.hub import Unavailable
+from crdtsync.hub.safety.verification.source_pass import SourcePass
+from tests.hub.losses.site import execute, rows
+from tests.hub.losses.test_recovery import ENTITIES, FLOWS, STOCK, rename, sell, totals, until_quantity
+from tests.lengths import first_few
+
+
+@pytest.fixture
+def pair(site):
+    erp, branch = site.database("erp", STOCK), site.database("branch", STOCK)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100), ('2', 'Desk', 100)")
+    site.start(FLOWS, entities=ENTITIES)
+    return erp, branch
+
+
+def deliver_without_echo(site, pair, statement):
+    """Run a statement in the first database, and stop the hub once the second has answered its delivery."""
+    erp, branch = pair
+    branch.log_delay = 60
+    execute(erp, statement)
+    site.wait(1)
+    assert rows(branch) == rows(erp)
+    site.stop()
+    branch.log_delay = 0
+
+
+@pytest.mark.parametrize("later", first_few([0, -1, 5]))
+def test_a_return_that_cancels_an_answered_increment_counts(site, pair, later):
+    erp, branch = pair
+    deliver_without_echo(site, pair, "UPDATE items SET quantity = 99 WHERE id = '1'")
+    sell(branch, -1)
+    sell(erp, later)
+    branch.lose_log()
+    site.start(FLOWS, entities=ENTITIES)
+    until_quantity(site, pair, 100 - later)
+
+
+def test_a_field_that_is_set_back_after_an_answered_delivery_is_an_edit(site, pair):
+    _, branch = pair
+    deliver_without_echo(site, pair, "UPDATE items SET name = 'Torch'")
+    rename(branch, "Lamp")
+    branch.lose_log()
+    site.start(FLOWS, entities=ENTITIES)
+    until_quantity(site, pair, 100)
+    assert [[row[1] for row in rows(each)] for each in pair] == [["Lamp", "Torch"]] * 2
+
+
+@pytest.mark.parametrize("side", first_few(["branch", "erp"]))
+@pytest.mark.parametrize("row", first_few([("1", "Lamp", 100), ("1", "Rug", 7)]))
+def test_a_row_that_is_inserted_after_an_answered_deletion_is_asked_about(site, pair, row, side):
+    erp, branch = pair
+    deliver_without_echo(site, pair, "DELETE FROM items WHERE id = '1'")
+    execute(branch, f"INSERT INTO items VALUES {row}")
+    branch.lose_log()
+    site.start(FLOWS, entities=ENTITIES)
+    assert (row in rows(erp), row in rows(branch)) == (False, True)
+    site.answer(side)
+    site.wait(10)
+    assert rows(erp) == rows(branch) == [row] * (side == "branch") + [("2", "Desk", 100)]
+    assert not site.status()
+
+
+@pytest.mark.long
+def test_a_delivery_that_a_failover_has_lost_is_no_edit(site, pair):
+    erp, branch = pair
+    deliver_without_echo(site, pair, "UPDATE items SET name = 'Torch', quantity = 99 WHERE id = '1'")
+    branch.fail_over(lost=1)
+    site.start(FLOWS, entities=ENTITIES)
+    until_quantity(site, pair, 99)
+    assert rows(erp)[0][1] == rows(branch)[0][1] == "Torch"
+
+
+def test_a_return_that_may_have_cancelled_an_unanswered_increment_is_asked_about(site, pair):
+    erp, branch = pair
+
+    def lose(call):
+        if call.server is branch and call.commits and rows(branch)[0][2] == 99:
+            site.network.after_call = lambda call: None
+            sell(branch, -1)
+            execute(erp, "UPDATE items SET quantity = 50 WHERE id = '2'")  # which was never sent, so it is certain
+            branch.lose_log()
+            raise Unavailable("The connection was lost.")
+
+    site.network.after_call = lose
+    sell(erp, 1)
+    assert totals(site) == {"erp": 99, "branch": 100, "sum": 99}
+    site.answer("branch")
+    until_quantity(site, pair, 100)
+    assert rows(branch)[1][2] == 50
+
+
+@pytest.mark.long
+def test_a_logged_insert_after_a_deletion_without_an_echo_creates_the_record_again(site, pair, monkeypatch):
+    erp, branch = pair
+    deliver_without_echo(site, pair, "DELETE FROM items WHERE id = '1'")
+    branch.lose_log()
+    run = SourcePass.run
+
+    def insert_before_the_pass(source_pass):
+        monkeypatch.setattr(SourcePass, "run", run)
+        execute(branch, "INSERT INTO items VALUES ('1', 'Lamp', 100)")
+        yield 1
+        return (yield from run(source_pass))
+
+    monkeypatch.setattr(SourcePass, "run", insert_before_the_pass)
+    site.start(FLOWS, entities=ENTITIES)
+    until_quantity(site, pair, 100)
+    assert rows(erp) == rows(branch) == [("1", "Lamp", 100), ("2", "Desk", 100)]
