@@ -179,8 +179,11 @@ class Numbers:
             stored.compare(fenced.before, committed, term if knows_all_terms else None)
         if stored.has_noted_mismatch:
             self._mismatch_at = self._source.unread_moment()
-        for flow in self._flows if self._mismatch_at else self._with_unread_writes(attempts, fenced):
+        unread = self._with_unread_writes(attempts, fenced)
+        for flow in self._flows if self._mismatch_at else unread:
             self._source.await_log(flow)
+        for flow in (each.flow for each in attempts if each.flow not in unread):
+            self._note_outcome(flow, is_known=flow.name not in self._attempts)  # the database lacks that delivery
         self._go_on_after(hub, fenced)
         del self._unanswered[: len(attempts)]
         self._is_starting = False
