@@ -226,7 +226,11 @@ class Tables(Scenario):
         )
         if is_kept:
             self._decisions.deletions.setdefault(record["tag"], self.world.clock.time())
-        return is_kept
+        # The answer has also kept the rows that the application had deleted before the hub connected.
+        return is_kept or any(
+            step.by == "application" and step.after is None and step.missed_at is not None and not step.is_undone
+            for step in steps_by_tag({system: database}).get(record["tag"], ())
+        )
 
     def correct(self, letter: Mapping[str, Any], state: State) -> None:
         """The limit: "a database deletes a parent, while another gives it a child", and the cascade misses the child.
