@@ -159,11 +159,22 @@ class Catalogue(ShopScenario):
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """After a gap or a restore, the hub asks which of two values is the later one.  The operator knows."""
         if conflict["kind"] in ("restore", "deletions"):
-            return {"side": "hub" if conflict["kind"] == "restore" else conflict["sides"][0]["system"]}
+            return {"side": "hub" if conflict["kind"] == "restore" else self._lost_or_deleted(conflict)}
         if conflict["kind"] != "manual":
             return None
         edits = self._edits[int(conflict["key"].partition("-")[0])]
         return {"value": next(edit.value for edit in reversed(edits) if edit.field == conflict["field"])}
+
+    def _lost_or_deleted(self, conflict: Mapping[str, Any]) -> str:
+        """A product can also be missing because the hub's insert has never arrived."""
+        system, skus = conflict["sides"][0]["system"], conflict["effects"][0]["examples"]
+        deleted = [sku for sku in skus if any(each.value is False for each in self._edits[int(sku.partition("-")[0])])]
+        if deleted == list(skus):
+            return str(system)
+        if (state := self.world.state()) is not None:
+            for sku in deleted:
+                state.bucket.delete(f"product:{sku}")
+        return "hub"
 
     # -- the oracle
 
