@@ -29,7 +29,7 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
-from crdtsync.hub.stages.edits.recovery import unechoed_updates
+from crdtsync.hub.stages.edits.recovery import doubtful_updates, unechoed_updates
 from crdtsync.hub.store.links.edit import Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
@@ -178,10 +178,22 @@ class Comparison:
                 differences = [each for each in differences if (each.field, each.found) not in waiting.items()]
             if differences or self.is_news(key, event, link):
                 found.append(Mismatch(key, event, differences, merged, link))
+            elif lost := self._lost_increments(event, link):
+                found.append(Mismatch(key, event, lost, merged, link))
             if unsent := side.unsent_edits(self._store, key, event, merged, link):
                 self._unsent[key], has_doubts = unsent, True
             has_doubts |= omissions is not None and omissions.note(key, event, merged, link)
         return found, has_doubts
+
+    def _lost_increments(self, event: Event, link: Link) -> list[Difference]:
+        """Return what an unchanged row lacks although it agrees with its record.  The next increment would be wrong."""
+        route = self.side.route
+        updates = {} if event.version is None else doubtful_updates(self._store, route, link, event.version)
+        return [
+            Difference("differing", name, link.known[name], total)
+            for name, total in updates.items()
+            if route.rules.policies.get(name) == "sum" and link.known.get(name, total) != total
+        ]
 
     def standings(self, mismatches: list[Mismatch], *, has_gap: bool) -> list[Standing]:
         """Return for each whether its difference counts.  `has_gap`: the flow has an open gap."""

@@ -6,13 +6,14 @@ from urllib.parse import urlsplit
 import pytest
 
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connector import Page, Unavailable
 from crdtsync.hub.stages.inbound.streams import PageReader
 from crdtsync.hub.store.logs.delivery_numbers import PER_TERM
 from tests.hub.clock import clock
 from tests.hub.connectors.test_old_values import SYSTEMS
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
+from tests.hub.servers import mysql, postgres
 from tests.hub.servers.commit_relay import CommitRelay
 from tests.hub.whole_databases.databases import Postgres, has, status_of
 
@@ -226,3 +227,33 @@ def test_another_loop_goes_on_after_the_fence_while_the_late_transaction_is_stil
     until(lambda: sites.relay.has_delivered)
     assert sites.relay.is_refused
     sites.have(99)
+
+
+@long
+@pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
+def test_a_return_in_a_lost_log_counts_although_a_delivery_has_cancelled_it(sites, kind, request, monkeypatch):
+    sites.prepare(kind, verify="true").start()
+    sites.sell()
+    sites.have(99)
+    sites.become_healthy()
+    clock.sleep(1)
+    apply = PageReader._apply
+
+    def skip_branch(reader, method, page, position):
+        return apply(reader, method, Page() if reader._system == "branch" else page, position)
+
+    with monkeypatch.context() as patches:
+        patches.setattr(PageReader, "_apply", skip_branch)
+        sites.branch.run("UPDATE stock SET quantity = quantity + 1")
+        sites.sell()
+        has(sites.branch, QUANTITY, [(99,)])
+        sites.running.stop()
+    if kind == "sqlite":
+        sites.branch.run("DELETE FROM crdtsync_branch_changes")
+    elif kind == "postgres":
+        postgres.drop_slots(sites.branch.url)
+    else:
+        mysql.purge_log(request.getfixturevalue("mariadb_server").url())
+    sites.start(99)
+    sites.sell()
+    sites.have(98)

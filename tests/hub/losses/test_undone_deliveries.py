@@ -39,6 +39,34 @@ def test_a_return_that_cancels_an_answered_increment_counts(site, pair, later):
     until_quantity(site, pair, 100 - later)
 
 
+@pytest.mark.parametrize("is_failover", first_few([False, True]))
+def test_a_return_just_before_an_increment_is_not_taken_for_rounding(site, pair, is_failover):
+    erp, branch = pair
+    branch.log_delay = 60
+    sell(branch, -1)
+    sell(erp, 1)
+    site.wait(1)
+    assert rows(branch)[0][2] == 100
+    site.stop()
+    branch.log_delay = 0
+    if is_failover:
+        branch.fail_over(lost=2)
+    else:
+        branch.lose_log()
+    site.start(FLOWS, entities=ENTITIES)
+    until_quantity(site, pair, 99 if is_failover else 100)
+
+
+@pytest.mark.long
+def test_an_increment_that_a_failover_has_lost_is_not_taken_back(site, pair):
+    erp, branch = pair
+    deliver_without_echo(site, pair, "UPDATE items SET quantity = 99 WHERE id = '1'")
+    branch.fail_over(lost=1)
+    sell(erp, -1)
+    site.start(FLOWS, entities=ENTITIES)
+    until_quantity(site, pair, 100)
+
+
 def test_a_field_that_is_set_back_after_an_answered_delivery_is_an_edit(site, pair):
     _, branch = pair
     deliver_without_echo(site, pair, "UPDATE items SET name = 'Torch'")

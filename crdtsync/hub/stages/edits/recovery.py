@@ -44,8 +44,16 @@ from crdtsync.hub.store.state import State
 def unechoed_updates(store: State, route: Route, link: Link, version: Version) -> Snapshot:
     """Return the values that a row had certainly got by a version, and whose echoes an open gap has swallowed."""
     gap = verifications.open_gap(store, route.flow.name) if link.pending_versions else None
-    if gap is None or not _has_lost_only_log(gap):
-        return {}
+    return _answered_before(store, route, link, version, gap) if gap and _has_lost_only_log(gap) else {}
+
+
+def doubtful_updates(store: State, route: Route, link: Link, version: Version) -> Snapshot:
+    """Return the answered values without an echo that a failover or a restore may have taken from a row."""
+    gap = verifications.open_gap(store, route.flow.name) if link.pending_versions else None
+    return _answered_before(store, route, link, version, gap) if gap and gap.may_lack_deliveries else {}
+
+
+def _answered_before(store: State, route: Route, link: Link, version: Version, gap: OpenGap) -> Snapshot:
     if verifications.is_compared(store, route.flow.name, route.fingerprint, gap):
         return {}
     is_unseen = link.synced <= max(gap.since, gap.lost_at)

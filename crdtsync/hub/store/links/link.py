@@ -378,6 +378,9 @@ class Link(Struct, array_like=True):
 
     def rewind(self, rules: Rules, snapshot: Snapshot) -> None:
         """Take what the system has, or nothing if it lacks the record, as no edit.  Its earlier edits stay."""
+        for name in self.pending.keys() & self.written.keys():
+            if rules.policies.get(name) == "sum":  # without an echo, the answer's total is not known to be a rounding
+                self.written[name].stored = self.written[name].value
         # If the record returns, only the change of a sum or a union counts.
         totals = {name: value for name, value in self.known.items() if rules.policies.get(name) in ACCUMULATING}
         self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
