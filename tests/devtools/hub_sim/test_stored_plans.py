@@ -173,3 +173,8 @@ def test_a_record_that_only_a_cut_off_node_had_is_verified_when_it_returns():
 @pytest.mark.long
 def test_a_row_of_another_nodes_first_copy_does_not_outlast_its_record_unasked():
     assert_passes(load("two-nodes-make-a-first-copy"))
+
+
+@pytest.mark.long
+def test_a_second_connection_after_a_restore_takes_no_unread_edit_for_a_new_row():
+    assert_passes(load("takeover-precedes-the-answer-to-a-restore"))

@@ -120,6 +120,24 @@ def _inserts(pairs: Pairs, events: Sequence[tuple[Event, Event]]) -> Iterator[tu
         shown[key] = None if event.deleted else {**(before or {}), **row.data}
 
 
+def _search_key(table: IdColumns) -> str:
+    return f"{state.IDS}{table.flow.entity}/searched/{state.digest(table.flow.link)[:8]}"
+
+
+def needs_search(store: State, table: IdColumns) -> bool:
+    """Return whether a table may have unlogged newcomers.  A second search would take unread edits for new rows."""
+    if not table.is_read or setbacks(store, table, ()) - {"replaced"} != {"restored"}:
+        return False
+    gap = verifications.open_gap(store, table.reader)
+    return gap is not None and store.rows.get(_search_key(table)) != gap.id
+
+
+def note_search(store: State, table: IdColumns) -> None:
+    """Note that the log has all further newcomers, until the table's next gap."""
+    if (gap := verifications.open_gap(store, table.reader)) is not None:
+        store.rows.put(_search_key(table), gap.id)
+
+
 def pair_unlogged_newcomers(
     config: HubConfig,
     store: State,

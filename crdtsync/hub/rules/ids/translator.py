@@ -98,23 +98,25 @@ class Translator(Connector):
                 self._tables.watch()
                 blocked = page.blocked
             may_have_gone_back = any(gap.kind in ("restored", "failover") for gap in page.gaps)
-            if may_have_gone_back or (is_first and any(self._restored_tables())):
+            if may_have_gone_back or (is_first and any(self._unsearched_tables())):
                 page = dataclasses.replace(page, backlog=Backlog(1))  # so that scans wait for the newcomers' keys
             yield dataclasses.replace(page, events=self._logged(page)) if page.events else page
             # A restored database can be scanned only once the position after its gap is stored.
-            if (is_first or page.gaps) and self._pair_unlogged_newcomers():
-                yield Page(gaps=[Gap(restores.NEWCOMERS, "restored")])  # so that verification starts again
+            if is_first or page.gaps:
+                tables = list(self._unsearched_tables())
+                if self._pair_unlogged_newcomers(tables):
+                    yield Page(gaps=[Gap(restores.NEWCOMERS, "restored")])  # so that verification starts again
+                for table in tables:
+                    restores.note_search(self._store, table)
             is_first = False
 
-    def _restored_tables(self) -> Iterator[tuple[str, IdColumns]]:
-        for entity, table in self._tables.local.items():
-            if table.is_read and restores.setbacks(self._store, table, ()) - {"replaced"} == {"restored"}:
-                yield entity, table
+    def _unsearched_tables(self) -> Iterator[IdColumns]:
+        return (table for table in self._tables.local.values() if restores.needs_search(self._store, table))
 
-    def _pair_unlogged_newcomers(self) -> bool:
+    def _pair_unlogged_newcomers(self, tables: list[IdColumns]) -> bool:
         found = False
-        for entity, table in self._restored_tables():
-            pairs = self._tables.pairs(entity) if self._tables.db.has_table(table.flow.resource) else None
+        for table in tables:
+            pairs = self._tables.pairs(table.flow.entity) if self._tables.db.has_table(table.flow.resource) else None
             if pairs is not None and pairs.table is not None:
                 pages = (page.events for page in self._inner.scan(table.flow, None))
                 both = (zip(events, self._reader.present(events), strict=True) for events in pages)
