@@ -213,6 +213,12 @@ class Places:
             if move.to:
                 self.put(move.to, replace(self.get(move.to), awaits=""))
 
+    def drop_stale_reservation(self, key: str) -> None:
+        """Free a key that awaits a move which a node has planned while it was cut off, and its successor has not."""
+        place = self.get(key)
+        if place.awaits and ((move := self.get(place.awaits).move) is None or move.to != key):
+            self.put(key, replace(place, awaits=""))
+
     def finish_move(self, location: str, to: str) -> None:
         """Whatever was under a key is under `to` now, or has been deleted if that is empty."""
         doomed, records = self.get(location).doomed, self.records_at(location)

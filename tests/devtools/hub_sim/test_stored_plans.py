@@ -178,3 +178,8 @@ def test_a_row_of_another_nodes_first_copy_does_not_outlast_its_record_unasked()
 @pytest.mark.long
 def test_a_second_connection_after_a_restore_takes_no_unread_edit_for_a_new_row():
     assert_passes(load("takeover-precedes-the-answer-to-a-restore"))
+
+
+@pytest.mark.long
+def test_a_move_that_only_a_cut_off_node_has_planned_blocks_no_key():
+    assert_passes(load("cut-off-node-reserves-a-key"))

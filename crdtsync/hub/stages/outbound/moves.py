@@ -151,6 +151,7 @@ class Mover:
     def _look_at(self, work: Work, key: str, walked: set[str]) -> Item | None:
         """The write for the system's row under a key, if that can move now."""
         places = Places(work, self._route)
+        places.drop_stale_reservation(key)
         place = places.get(key)
         if place.location and not place.is_taken:
             self.notice([place.location])
