@@ -84,6 +84,7 @@ class WorkerContext:
 
     def __init__(self, config: HubConfig, store: State, stats: Stats) -> None:
         self.config, self.store, self.stats = config, store, stats
+        self.started = store.clock.time()  # a reload keeps it
         self.backpressure, self.progress, self.witnesses = Backpressure(), Progress(), Witnesses(store.clock)
         self.schema_changes: Counter[str] = Counter()  # by system, how often the hub has changed its schema
         self.connections: Counter[str] = Counter()  # by system, how often a task has connected to it

@@ -15,10 +15,12 @@ from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.rules.migrations.lost_keys import OutdatedCascade
 from crdtsync.hub.rules.migrations.tracker import Tracker
+from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.worker import WAKE, Worker
+from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.stages.inbound.routine_deletions import transaction_of
+from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.steps import Steps
 
@@ -34,19 +36,34 @@ class OutdatedCascades:
         self._entities = {flow.resource: flow.entity for flow in flows}
         self._is_database = pipeline.config.systems[system].type in DATABASES
         self._patient_until = self._clock.monotonic() + STARTING_SECONDS
+        self._looked_at: set[str] = set()  # the systems whose looks other nodes have reported
         self._last: tuple[str, Counter[str]] = "", Counter()  # a transaction, with its deletions by entity
 
     def await_looks(self, page: Page, worker: Worker) -> Steps[None]:
         """The others may have been migrated while the hub was stopped.  One that is down must not stop this stream."""
-        if not self._is_database or self._clock.monotonic() >= self._patient_until:
+        if not self._is_database:
             return
         own = worker.context.tracker(self._system)
-        for name in own.keys.others:
-            other = worker.context.tracker(name)
-            if not other.has_looked and own.keys.may_cascade_to(map(self._entity_of, self._deletions(page))):
-                worker.waits.note(conditions.STREAM.about(name))
-                while not (other.has_looked or worker.stopping) and self._clock.monotonic() < self._patient_until:
-                    yield WAKE / 4
+        worker.details[heartbeats.HAS_LOOKED] = own.has_looked
+        if not self._is_patient or not own.keys.may_cascade_to(map(self._entity_of, self._deletions(page))):
+            return
+        while self._is_patient and not worker.stopping and (awaited := self._awaited_systems(worker.context)):
+            worker.waits.note(conditions.STREAM.about(min(awaited)))
+            yield WAKE / 4
+
+    @property
+    def _is_patient(self) -> bool:
+        return self._clock.monotonic() < self._patient_until
+
+    def _awaited_systems(self, context: WorkerContext) -> set[str]:
+        """Return the other databases that no node has looked at.  Just after a start, any site may seem to be away."""
+        others = (name for name in context.tracker(self._system).keys.others if name not in self._looked_at)
+        awaited = {name for name in others if not context.tracker(name).has_looked}
+        if self._clock.time() >= context.started + STARTING_SECONDS:
+            awaited = {name for name in awaited if not is_away(context.config, context.store, name)}
+        if awaited:
+            self._looked_at |= heartbeats.ask_for_looks(context.store, awaited, context.started)
+        return awaited - self._looked_at
 
     def screen(self, page: Page, tracker: Tracker) -> Page:
         """Return the page without the deletions that wait.  Call it for each page, in order."""

@@ -18,6 +18,7 @@ AWAITED_SECONDS = 60  # for which a hub that has fallen silent makes the databas
 TAKEOVER_TIMES = 4  # `failover_after`, within which a node that is cut off has given its roles up
 OLD_HUB_SECONDS = 24 * 3600  # after its last heartbeat, for which a hub of an earlier release is expected back
 NEWS_WANTED = state.ROOT + "news-wanted/"  # + system: the time up to which its hub should report its reading
+HAS_LOOKED = "has_looked"  # in the details of a stream: it has stored what migrations did before its start
 
 Beat = dict[str, Any]
 Beats = dict[str, Beat]  # by node
@@ -56,6 +57,22 @@ def ask_for_news(store: State, system: str, moment: float) -> None:
         beats = store.rows.items(state.HEARTBEATS)
         if any(beat.get("rests") and system in beat["roles"] for _, beat in beats):
             store.rows.put(NEWS_WANTED + system, moment)
+
+
+def ask_for_looks(store: State, systems: set[str], since: float) -> set[str]:
+    """Return the systems whose tables another node has looked at, according to a heartbeat from after a time.
+
+    A resting hub whose heartbeat is older is asked for a new one.
+    """
+    looked_at = set()
+    for node, beat in store.rows.items(state.HEARTBEATS):
+        for system in systems.intersection(beat["roles"]) if node != store.node.name else ():
+            if beat["time"] < since:
+                if beat.get("rests") and store.rows.get(NEWS_WANTED + system, 0) < since:
+                    store.rows.put(NEWS_WANTED + system, since)
+            elif beat["workers"].get(f"stream/{system}", {}).get(HAS_LOOKED):
+                looked_at.add(system)
+    return looked_at
 
 
 def adopt_former_cluster(store: State) -> None:
