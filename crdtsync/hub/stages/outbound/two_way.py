@@ -17,7 +17,7 @@ from crdtsync.hub.records.merged import WHOLE_RECORD, Merged, is_parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
-from crdtsync.hub.records.unmerged import with_unmerged_edits
+from crdtsync.hub.records.unmerged import is_merged, with_unmerged_edits
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.extension import Levels, extension_of
 from crdtsync.hub.rules.privacy.dependents import Dependents
@@ -121,13 +121,10 @@ class TwoWay:
                 waiting.add(record.key)
             elif record.merged.exists and link.exists and link.refused.get(EXISTS) is not False:
                 leaving.append(record.key)
-                are_merged &= self._is_merged(record.merged, link)
+                are_merged &= is_merged(record.merged, self._flow.link, link)
         if leaving and self._subset is not None:
             waiting |= self._subset.postpone_removals(self._flow, leaving, are_merged=are_merged)
         return [key for key in keys if key not in waiting]
-
-    def _is_merged(self, merged: Merged, link: Link) -> bool:
-        return link.unmerged in ("", merged.inputs.get(self._flow.link))
 
     @property
     def _expects_stamps(self) -> bool:
@@ -229,7 +226,7 @@ class TwoWay:
 
     def _with_own_edits(self, record: Record, seen: Merged, link: Link) -> Merged | None:
         """Return what can be written without undoing an edit that another node has yet to merge, if anything."""
-        if self._is_merged(record.merged, link):
+        if is_merged(record.merged, self._flow.link, link):
             return seen
         has_deleted = EXISTS in link.edits and not link.edits[EXISTS].value
         if self._members and not has_deleted and (isinstance(seen, Withheld) or (link.is_removed and not link.exists)):
