@@ -24,7 +24,7 @@ from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, PAREN
 from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.world import World
-from crdtsync.hub.operations import letters, status, views
+from crdtsync.hub.operations import letters, status, verify, views
 from crdtsync.hub.rules.ids.first_pairs import WENT_BACK
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from crdtsync.hub.stages.merge.undated import UNDELETED
@@ -242,6 +242,8 @@ class Tables(Scenario):
         table = letter["entity"]
         if self._is_about_reused_key(letter) and not self._has_row_of(letter):
             letters.drop(state, [letter["id"]])
+            if any(flow["verification"]["drift"] for flow in status.status(state)["flows"] if flow["verification"]):
+                verify.verify_own(state, letter["system"], wait=0)  # the letter has kept its row from being repaired
         if not self._is_healed or letter["kind"] != "delivery" or table not in PARENTS:
             return
         record = state.bucket.get(f"{table}:{letter['key']}")
