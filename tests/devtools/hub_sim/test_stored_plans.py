@@ -183,3 +183,8 @@ def test_a_second_connection_after_a_restore_takes_no_unread_edit_for_a_new_row(
 @pytest.mark.long
 def test_a_move_that_only_a_cut_off_node_has_planned_blocks_no_key():
     assert_passes(load("cut-off-node-reserves-a-key"))
+
+
+@pytest.mark.long
+def test_a_line_that_the_shop_has_removed_goes_however_late_a_restored_hub_dates_its_row():
+    assert_passes(load("found-line-is-dated-after-its-removal"))

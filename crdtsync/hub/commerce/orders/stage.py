@@ -308,7 +308,9 @@ def _changes(document: Document, arrival: Arrival, flow: Flow, records: _Records
     ]
     if records.is_complete:
         # A line that was found in a database may have been inserted there in the second of its removal.
-        latest = replace(arrival, time=max(arrival.time, arrival.time // 1 + END_OF_SECOND))
+        # A restored hub can date its insert even later, but a fresh read shows that the order lacks it now.
+        read_at = origin.received if origin.kind in ("poll", "scan") else 0
+        latest = replace(arrival, time=max(arrival.time, arrival.time // 1 + END_OF_SECOND, read_at))
         gone = {key: latest if digest == FOUND else arrival for key, digest in listed.digests.items()}
         readings += [_reading(dated, flow, key, None) for key, dated in gone.items() if key not in digests]
     # An erasure needs the keys of all records that may still exist.
