@@ -240,3 +240,20 @@ def test_the_version_of_a_schema_changes_with_each_migration_and_nothing_else(pa
 def test_which_types_are_wider(old, wider, other):
     assert holds_all_of(wider, old)
     assert not holds_all_of(other, old)
+
+
+@long
+@WAYS
+def test_the_sequence_of_an_identity_gets_its_new_name_after_a_swap_or_a_rename(copied, options):
+    insert = "INSERT INTO ticket (text) VALUES ('a')"
+    table = "CREATE TABLE ticket (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, text text)"
+    source, target, running = copied(options, more=f"{table}; {insert}")
+    swap = """CREATE TABLE staging (LIKE ticket INCLUDING ALL); ALTER SEQUENCE staging_id_seq AS int;
+        INSERT INTO staging OVERRIDING SYSTEM VALUE SELECT * FROM ticket;
+        SELECT setval('staging_id_seq', nextval('ticket_id_seq'));
+        DROP TABLE ticket; ALTER TABLE staging RENAME TO ticket"""
+    for migration in (swap, 'ALTER SEQUENCE staging_id_seq RENAME TO "No. ""1"" 100%"'):
+        source.run(migration, insert)
+        in_step(source, target, running)
+        (target if options else source).run(insert)
+        in_step(source, target, running)

@@ -14,6 +14,7 @@ from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.schema import dropping
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
+from crdtsync.hub.connectors.postgres.schema.relations import SQL_NAME
 from crdtsync.hub.connectors.postgres.schema.writing import VALIDATION, SchemaWriter
 from crdtsync.hub.connectors.sql import ddl, quote, quoted
 from crdtsync.hub.kit.alterations import Alterations, counting
@@ -21,7 +22,7 @@ from crdtsync.hub.kit.catalogue import Column, ForeignKey, ObjectId, SchemaObjec
 
 DIGEST = "SELECT concat(count(*), ':', sum(hashtextextended(ROW(t.*)::text, 0))) FROM {} t"
 NUMBERS, TIMES = ("integer", "float", "decimal"), ("date", "datetime")
-LAST_NAME = re.compile(r'(?:"(?:[^"]|"")*"|[^." ]+)$')
+LAST_NAME = re.compile(f"{SQL_NAME}$")
 
 
 class PostgresAlterations(Alterations):

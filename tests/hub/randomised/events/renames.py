@@ -53,7 +53,8 @@ def swap_table(trial, dice, table, _):
 
 def _postgres_swap(trial, dice, table, edits):
     """Return one transaction.  The keys keep the names that they have got in the new table."""
-    old, new, names = quoted(table.name), quoted(dice.name("staging")), quoted(*alterations.stored_columns(table))
+    staging = dice.name("staging")
+    old, new, names = quoted(table.name), quoted(staging), quoted(*alterations.stored_columns(table))
     statements = [
         f"LOCK TABLE {old}",
         f"CREATE TABLE {new} (LIKE {old} INCLUDING ALL)",
@@ -68,6 +69,8 @@ def _postgres_swap(trial, dice, table, edits):
         )
         continuation = f"SELECT setval(pg_get_serial_sequence('{new}', 'id'), nextval('{sequence}'))"
         statements.append(f"ALTER SEQUENCE {sequence} OWNED BY {new}.id" if is_serial else continuation)
+        if not is_serial:  # LIKE makes it a bigint with the old bounds, which even a restored dump does not reproduce
+            statements.append(f"ALTER SEQUENCE {staging}_id_seq AS {table.columns['id'].type.declared(POSTGRES)}")
     statements += [f"DROP TABLE {old}", f"ALTER TABLE {new} RENAME TO {old}", *alterations.triggers_of(trial, table)]
     return ["; ".join(statements)]
 

@@ -6,6 +6,7 @@ NOT NULL and the identity are objects of their own, which follow once they can.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
@@ -41,6 +42,8 @@ RELATIONS = f"""
         ARRAY(SELECT {COLUMN} FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
             WHERE attrelid = x.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum) AS columns
     FROM pg_class x WHERE relkind IN ('r', 'p') AND relpersistence != 't' AND {queries.IS_USERS} ORDER BY x.oid"""
+SQL_NAME = r'(?:"(?:[^"]|"")*"|[^." ]+)'
+IDENTITY_SEQUENCE = re.compile(rf"AS IDENTITY \(SEQUENCE NAME ((?:{SQL_NAME}\.)?({SQL_NAME})) ")
 
 
 class Relation(Struct):
@@ -119,6 +122,12 @@ def _identity(relation: Relation, column: Attribute) -> str:
     return f"{relation.altering(column)} ADD GENERATED {column.identity} AS IDENTITY ({column.sequence})"
 
 
+def identity_sequence(statement: str) -> tuple[str, str]:
+    """Return the sequence's name in a statement that adds an identity, with its schema and without it."""
+    qualified, name = IDENTITY_SEQUENCE.findall(statement)[-1]
+    return qualified, name
+
+
 def _unlike_parents(relation: Relation, column: Attribute, parents: list[Relation]) -> Iterator[str]:
     inherited = [each for parent in parents if (each := parent.column(column.name))]
     if not column.generated and any(each.default != column.default for each in inherited):
@@ -151,8 +160,10 @@ def _column(relation: Relation, column: Attribute, parents: list[Relation]) -> I
         entry.definition, entry.waits, entry.needs = "", True, [address]
         entries.append(entry)
     if column.sequence:
-        entry = Entry(f"identity/{address}", "identity", column.name, [_identity(relation, column)])
-        entry.definition, entry.needs = column.identity, [f"null/{address}"]
+        statement = _identity(relation, column)
+        _, sequence = identity_sequence(statement)
+        entry = Entry(f"identity/{address}", "identity", column.name, [statement])
+        entry.definition, entry.needs = f"{column.identity} {sequence}", [f"null/{address}"]
         entry.replace = [f"{altering} SET GENERATED {column.identity}"]
         entries.append(entry)
     for entry in entries:

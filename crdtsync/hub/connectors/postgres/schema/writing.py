@@ -18,7 +18,7 @@ from crdtsync.hub.connectors.postgres.database import Database, Transaction, rea
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.schema import dropping, reading, rights
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
-from crdtsync.hub.connectors.postgres.schema.relations import default_change
+from crdtsync.hub.connectors.postgres.schema.relations import default_change, identity_sequence
 from crdtsync.hub.connectors.postgres.sessions import PostgresSession, open_session
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import literal, quote
@@ -299,7 +299,16 @@ def _creation(wanted: PostgresObject) -> list[str]:
 def _changes_in_place(wanted: PostgresObject, present: PostgresObject) -> list[str]:
     if present.definition == f"{wanted.definition} NOT VALID":  # adding it again would lock its tables for the check
         return [present.drop.replace(" DROP CONSTRAINT ", " VALIDATE CONSTRAINT ", 1)]
+    if wanted.id.kind == "identity":
+        return [*wanted.replace, *_sequence_renaming(wanted, present)]
     return _column_changes(wanted, present) if wanted.attribute else list(wanted.replace)
+
+
+def _sequence_renaming(wanted: PostgresObject, present: PostgresObject) -> list[str]:
+    """The sequence of an identity has another name after a rename, or once a new table has replaced its own."""
+    sequence, old = identity_sequence(present.statements[0])
+    _, new = identity_sequence(wanted.statements[0])
+    return [f"ALTER SEQUENCE {sequence} RENAME TO {new}"] if new != old else []
 
 
 def _column_changes(wanted: PostgresObject, present: PostgresObject) -> list[str]:
