@@ -155,7 +155,7 @@ def note_logged_rows(store: State, flow: str) -> None:
 
 def ensure_pass(store: State, flow: Flow) -> None:
     """Request a pass over a source that has no regular ones."""
-    if flow.inbound and flow.verify and flow.verify_every == 0:
+    if flow.inbound and flow.verify and flow.verify_every is not None and not flow.verify_every:
         store.rows.put(state.VERIFY_REQUESTS + flow.name, store.clock.unique_id())
 
 
