@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 FENCED = "The database has refused the number of a delivery, as after a takeover or a restore. The hub plans it again"
+
+Reserve = Callable[[Mapping[int, int]], int]  # see `DeliveryNumbers.fence`
 
 
 class DeliveryNumber(NamedTuple):
@@ -46,8 +48,11 @@ class DeliveryNumbers(Protocol):
 
     sender: Sender  # the hub sets it before it writes
 
-    def fence(self, hub: str, writers: int, reserve: Callable[[int], int]) -> Fenced | None:
+    def read(self, hub: str) -> dict[int, int] | None:
+        """Return a hub's numbers by writer, or None if the database cannot store any."""
+
+    def fence(self, hub: str, writers: int, reserve: Reserve) -> Fenced | None:
         """Keep all earlier numbers of a hub from being committed.  Returns None if the database cannot store any.
 
-        `reserve` takes the highest number that the database has, and returns the one to replace all with.
+        `reserve` takes the database's numbers before they change, and returns the one to replace all with.
         """

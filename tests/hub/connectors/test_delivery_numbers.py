@@ -20,17 +20,18 @@ def sell(connector, least, number):
 
 
 def fence(connector):
-    return connector.delivery_numbers().fence(MARK.hub, 2, lambda highest: highest + 100)
+    return connector.delivery_numbers().fence(MARK.hub, 2, lambda found: max(found.values()) + 100)
 
 
 def test_only_a_new_number_is_committed(stock, kind):
     site, connector = stock(kind, direction="both")
-    assert fence(connector) is None
+    assert fence(connector) is None and connector.delivery_numbers().read(MARK.hub) is None
     connector.leave_mark(MARK)
     assert fence(connector) == Fenced({0: 0, 1: 0}, {0: 100, 1: 100})
     sell(connector, 100, 101)
     with pytest.raises(Unavailable, match="refused the number"):
         sell(connector, 100, 101)
+    assert connector.delivery_numbers().read(MARK.hub) == {0: 101, 1: 100}
     assert fence(connector) == Fenced({0: 101, 1: 100}, {0: 201, 1: 201})
     late, after_a_lost_one = (101, 102), (202, 203)
     for numbers in late, after_a_lost_one:

@@ -1,12 +1,14 @@
 """A two-way flow plans nothing while the outcome of an earlier delivery is unknown."""
 
-from contextlib import closing
+from contextlib import closing, contextmanager
 from urllib.parse import urlsplit
 
 import pytest
 
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Page, Unavailable
+from crdtsync.hub.connectors.sql import delivery_numbers
+from crdtsync.hub.connectors.sqlite.delivery_numbers import SQLiteNumbers
 from crdtsync.hub.stages.inbound.streams import PageReader
 from crdtsync.hub.store.logs.delivery_numbers import PER_TERM
 from tests.hub.clock import clock
@@ -229,10 +231,9 @@ def test_another_loop_goes_on_after_the_fence_while_the_late_transaction_is_stil
     sites.have(99)
 
 
-@long
-@pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
-def test_a_return_in_a_lost_log_counts_although_a_delivery_has_cancelled_it(sites, kind, request, monkeypatch):
-    sites.prepare(kind, verify="true").start()
+@contextmanager
+def unread_branch(sites, monkeypatch):
+    """Bring both databases to 99, keep the hub from reading the branch's further changes, and stop it at the end."""
     sites.sell()
     sites.have(99)
     sites.become_healthy()
@@ -244,16 +245,67 @@ def test_a_return_in_a_lost_log_counts_although_a_delivery_has_cancelled_it(site
 
     with monkeypatch.context() as patches:
         patches.setattr(PageReader, "_apply", skip_branch)
+        yield
+        sites.running.stop()
+
+
+def lose_log(branch, kind, request):
+    if kind == "sqlite":
+        branch.run("DELETE FROM crdtsync_branch_changes")
+    elif kind == "postgres":
+        postgres.drop_slots(branch.url)
+    else:
+        mysql.purge_log(request.getfixturevalue("mariadb_server").url())
+
+
+@long
+@pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
+def test_a_return_in_a_lost_log_counts_although_a_delivery_has_cancelled_it(sites, kind, request, monkeypatch, caplog):
+    sites.prepare(kind, verify="true").start()
+    with unread_branch(sites, monkeypatch):
         sites.branch.run("UPDATE stock SET quantity = quantity + 1")
         sites.sell()
         has(sites.branch, QUANTITY, [(99,)])
-        sites.running.stop()
-    if kind == "sqlite":
-        sites.branch.run("DELETE FROM crdtsync_branch_changes")
-    elif kind == "postgres":
-        postgres.drop_slots(sites.branch.url)
-    else:
-        mysql.purge_log(request.getfixturevalue("mariadb_server").url())
+    lose_log(sites.branch, kind, request)
     sites.start(99)
     sites.sell()
     sites.have(98)
+    assert GONE_BACK not in caplog.text
+
+
+@long
+@pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
+def test_a_delivery_that_is_lost_with_its_number_and_the_log_is_repeated(sites, kind, request, monkeypatch, caplog):
+    sites.prepare(kind, verify="true").start()
+    with unread_branch(sites, monkeypatch):
+        numbers = sites.branch.run("SELECT CAST(system_name AS char(12)), counter FROM crdtsync_hubs WHERE counter < 0")
+        sites.sell()
+        sites.have(98)
+    sites.branch.run("UPDATE stock SET quantity = 99")
+    for writer, number in numbers:
+        sites.branch.run(f"UPDATE crdtsync_hubs SET counter = {number} WHERE system_name = '{writer}'")
+    lose_log(sites.branch, kind, request)
+    sites.start(98)
+    sites.sell()
+    sites.have(97)
+    assert caplog.text.count(GONE_BACK) == 1
+
+
+def test_a_fence_without_an_answer_does_not_hide_a_number_that_has_gone_back(sites, monkeypatch, caplog):
+    sites.prepare("sqlite", verify="true").start()
+    sites.running.stop()
+    sites.branch.run("UPDATE crdtsync_hubs SET counter = counter + 1 WHERE counter < 0")
+    fence = SQLiteNumbers.fence
+
+    def lose_answer(numbers, *arguments):
+        with numbers._database.writing() as db:
+            delivery_numbers.fence(db.rows, *arguments)
+        if numbers._database.file_name.endswith(sites.branch.path.name):
+            monkeypatch.setattr(SQLiteNumbers, "fence", fence)
+        raise Unavailable("The connection was lost.")
+
+    monkeypatch.setattr(SQLiteNumbers, "fence", lose_answer)
+    sites.start()
+    sites.sell()
+    sites.have(99)
+    assert caplog.text.count(GONE_BACK) == 1

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnector
 from crdtsync.hub import Unavailable
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from tests.hub.losses.site import execute, rows
@@ -138,3 +139,26 @@ def test_a_logged_insert_after_a_deletion_without_an_echo_creates_the_record_aga
     site.start(FLOWS, entities=ENTITIES)
     until_quantity(site, pair, 100)
     assert rows(erp) == rows(branch) == [("1", "Lamp", 100), ("2", "Desk", 100)]
+
+
+@pytest.mark.parametrize(
+    "statement", first_few(["UPDATE items SET name = 'Torch', quantity = 99", "DELETE FROM items WHERE id = '2'"])
+)
+@pytest.mark.parametrize("is_running", first_few([False, True]))
+def test_a_restore_that_looks_like_a_lost_log_reverts_nothing(site, pair, statement, is_running, monkeypatch):
+    monkeypatch.setattr(DatabaseConnector, "postpones_mark", lambda *_, **__: True)  # a newer mark would show it
+    erp, branch = pair
+    backup, branch.log_delay = branch.back_up(), 60
+    execute(erp, statement)
+    site.wait(1)
+    assert rows(branch) == (expected := rows(erp))
+    if not is_running:
+        site.stop()
+    branch.restore(backup)
+    branch.lose_log()
+    branch.log_delay = 0
+    if not is_running:
+        site.start(FLOWS, entities=ENTITIES)
+    site.wait(30)
+    assert rows(erp) == rows(branch) == expected
+    assert not site.status()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import pymysql
 from pymysql.constants import ER
@@ -10,7 +10,7 @@ from pymysql.constants import ER
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.database import DENIED, Database, Ignoring, error_number, unavailable_on_error
 from crdtsync.hub.connectors.sql import delivery_numbers
-from crdtsync.hub.kit.delivery_numbers import FENCED, DeliveryNumber, Fenced, Sender
+from crdtsync.hub.kit.delivery_numbers import FENCED, DeliveryNumber, Fenced, Reserve, Sender
 
 # MySQL has no IF outside stored programs.  This fails unless a row has changed, and the server skips what follows.
 REQUIRE_ROW = "SET @crdtsync_numbered = (SELECT 1 UNION ALL SELECT 1 FROM DUAL WHERE ROW_COUNT() != 1)"
@@ -24,7 +24,12 @@ class MySQLNumbers:
     def __init__(self, db: Database) -> None:
         self._db, self.sender = db, Sender()
 
-    def fence(self, hub: str, writers: int, reserve: Callable[[int], int]) -> Fenced | None:
+    def read(self, hub: str) -> dict[int, int] | None:
+        with unavailable_on_error(), Ignoring(ER.NO_SUCH_TABLE, *DENIED):
+            return delivery_numbers.read(self._db.texts, hub)
+        return None
+
+    def fence(self, hub: str, writers: int, reserve: Reserve) -> Fenced | None:
         with unavailable_on_error(), Ignoring(ER.NO_SUCH_TABLE, *DENIED):
             return delivery_numbers.fence(self._db.texts, hub, writers, reserve)
         return None

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, suppress
 from psycopg2 import errors
 
 from crdtsync.hub.connectors.sql import delivery_numbers, literal
-from crdtsync.hub.kit.delivery_numbers import FENCED, DeliveryNumber, Fenced, Sender
+from crdtsync.hub.kit.delivery_numbers import FENCED, DeliveryNumber, Fenced, Reserve, Sender
 
 MAY_RUN_BLOCKS = "SELECT 1 FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')"
 
@@ -23,7 +23,12 @@ class PostgresNumbers:
     def __init__(self, query: delivery_numbers.Query, on_error: Callable[[], AbstractContextManager[None]]) -> None:
         self._query, self._on_error, self.sender = query, on_error, Sender()
 
-    def fence(self, hub: str, writers: int, reserve: Callable[[int], int]) -> Fenced | None:
+    def read(self, hub: str) -> dict[int, int] | None:
+        with self._on_error(), suppress(errors.UndefinedTable, errors.InsufficientPrivilege):
+            return delivery_numbers.read(self._query, hub)
+        return None
+
+    def fence(self, hub: str, writers: int, reserve: Reserve) -> Fenced | None:
         with self._on_error(), suppress(errors.UndefinedTable, errors.InsufficientPrivilege):
             if self._query(MAY_RUN_BLOCKS):
                 return delivery_numbers.fence(self._query, hub, writers, reserve)

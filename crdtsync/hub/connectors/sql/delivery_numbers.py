@@ -14,7 +14,7 @@ from typing import Any
 from crdtsync.hub.connector import Problem, Unavailable
 from crdtsync.hub.connectors.sql import literal
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
-from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Fenced
+from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Fenced, Reserve
 from crdtsync.hub.spec import Flow
 
 PREFIX = "deliveries/"  # + a writer, in place of a system's name
@@ -44,7 +44,7 @@ def read(query: Query, hub: str) -> dict[int, int] | None:
     return numbers if len(numbers) < len(rows) else None
 
 
-def fence(query: Query, hub: str, writers: int, reserve: Callable[[int], int]) -> Fenced | None:
+def fence(query: Query, hub: str, writers: int, reserve: Reserve) -> Fenced | None:
     """Carry out `DeliveryNumbers.fence`.  It replaces only a number that it has read, so it misses no commit."""
     before: dict[int, int] = {}
     value = -1
@@ -55,7 +55,7 @@ def fence(query: Query, hub: str, writers: int, reserve: Callable[[int], int]) -
         if not (unfenced := {writer: last for writer, last in found.items() if last != value}):
             return Fenced(before, found)
         before |= unfenced
-        value = reserve(max(found.values()))
+        value = reserve(found)
         for writer, last in found.items():
             update = f"UPDATE {TABLE} SET counter = {-value:d} WHERE {_row(hub, writer)} AND counter = {-last:d}"
             query(update if last else insert_sql(hub, writer, value))

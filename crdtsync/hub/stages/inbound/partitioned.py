@@ -15,6 +15,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.inbound.lost_deliveries import with_lost_deliveries
 from crdtsync.hub.stages.inbound.streams import PageReader
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.fetchers import is_shared, outlet_name
@@ -91,6 +92,9 @@ class ParcelReader(PageReader):
         if parcel.findings is not None:
             tracker.take_findings(parcel.findings)
         page = dataclasses.replace(parcel.page, events=tracker.screen(parcel.page.events))
+        if page.gaps:  # a partition numbers its own deliveries
+            page = with_lost_deliveries(page, self._store, self._system, worker)
+            worker.disconnect()
         if page.blocked is not None:  # before its gaps, so that nothing verifies a table that is held
             self._note_blocked(worker, {flow: why for flow, why in page.blocked.items() if flow in self._flows})
         if page.events and self._transactions is not None:

@@ -24,6 +24,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.inbound.lost_deliveries import with_lost_deliveries
 from crdtsync.hub.stages.inbound.outdated_cascades import OutdatedCascades
 from crdtsync.hub.stages.inbound.rereads import read_again
 from crdtsync.hub.stages.inbound.transactions import WholeTransactions
@@ -259,7 +260,8 @@ class PageReader:
         return f"{state.POSITIONS}{self._system}/{method}"
 
     def _own_part(self, page: Page, read_until: float | None, worker: Worker) -> Page:
-        return page if self._dispatcher is None else self._dispatcher.dispatch(page, read_until, worker)
+        own = page if self._dispatcher is None else self._dispatcher.dispatch(page, read_until, worker)
+        return with_lost_deliveries(own, self._store, self._system, worker)
 
     def _apply(self, method: Method, page: Page, position: Any) -> Any:
         """Returns the stored position."""

@@ -14,8 +14,9 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import NamedTuple
 
 from crdtsync.hub.config.checks import connector_can
@@ -27,7 +28,7 @@ from crdtsync.hub.stages.core import restores
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.inbound.source import Source
-from crdtsync.hub.store.logs.delivery_numbers import PER_TERM, StoredNumbers
+from crdtsync.hub.store.logs.delivery_numbers import GONE_BACK, PER_TERM, StoredNumbers
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
@@ -173,7 +174,8 @@ class Numbers:
     def _fence(self, connector: Connector) -> None:
         hub, attempts, stored = self._hub_id(), list(self._unanswered), self._stored
         committed, term = stored.committed(hub), stored.term
-        fenced = connector.delivery_numbers().fence(hub, len(self._writers), self._reserve) if hub else None
+        reserve = partial(self._reserve, committed)
+        fenced = connector.delivery_numbers().fence(hub, len(self._writers), reserve) if hub else None
         if fenced is not None:
             knows_all_terms = self._is_starting and self._pipeline.layouts.standing.alone
             stored.compare(fenced.before, committed, term if knows_all_terms else None)
@@ -188,7 +190,9 @@ class Numbers:
         del self._unanswered[: len(attempts)]
         self._is_starting = False
 
-    def _reserve(self, highest: int) -> int:
+    def _reserve(self, committed: Mapping[int, int], found: Mapping[int, int]) -> int:
+        self._stored.compare(found, committed, None)  # now, since the fence erases the sign of a restore
+        highest = max(found.values(), default=0)
         self._reserved = self._stored.begin_term(max(highest, self._series.last))
         return self._reserved
 
@@ -220,7 +224,7 @@ class Numbers:
         if (mismatch := self._stored.mismatch) == "unknown":
             restores.note_restore(self._pipeline, self._system, worker.context.witnesses.state_time)
         elif mismatch:
-            gap = Gap(f"{self._system} lacks the hub's last delivery, as after a failover or a restore.", "failover")
+            gap = Gap(GONE_BACK.format(system=self._system), "failover")
             self._source.gaps.note(gap, is_backfilled=False, read_until=self._pipeline.clock.time())
         self._stored.forget()
         self._mismatch_at = None

@@ -10,8 +10,13 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 PER_TERM = 10**9  # a number is its term times this, plus its place in the term.  A fence has the place 0
+GONE_BACK = "{system} lacks the hub's last delivery, as after a failover or a restore."
 
 Mismatch = Literal["", "gone back", "unknown"]
+
+
+def has_gone_back(found: Mapping[int, int], committed: Mapping[int, int]) -> bool:
+    return any(found.get(writer, 0) < number for writer, number in committed.items())
 
 
 class StoredNumbers:
@@ -70,7 +75,7 @@ class StoredNumbers:
 
         `term` is None if another node may have begun a term of which this one has not heard.
         """
-        if any(found.get(writer, 0) < number for writer, number in committed.items()):
+        if has_gone_back(found, committed):
             self._rows.put(self._mismatch, "gone back")
         elif committed and term is not None and max(found.values()) // PER_TERM > term:
             self._rows.put(self._mismatch, "unknown")
