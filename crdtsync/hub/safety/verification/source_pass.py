@@ -176,6 +176,8 @@ class SourcePass(Pass):
                 self._outside_rows[each.key] += 1
             else:
                 self._missed.append(each)
+                # A failover may have lost the row's deletion, which only a pass without the gap repeats.
+                self.repairs.has_queued |= self._questions.is_failover and each.link.pending.get(EXISTS) is False
         self._deliver_again(undelivered + (yield from self._overdue(lagging, suspects.delivered_until)))
         if self._is_load_unjudged and len(self._missed) > LOADED_ROWS_MAX:
             self._judge_load(None)
