@@ -42,6 +42,9 @@ class Sender:
         """Call it before a write whose commit is out of the connection's hands, and may not store the numbers."""
         return self.numbers
 
+    def note_stored(self, numbers: Sequence[DeliveryNumber]) -> None:
+        """Call it with delegated numbers once it is certain that the database has committed them."""
+
 
 class DeliveryNumbers(Protocol):
     """What `CanTransact.delivery_numbers` returns."""

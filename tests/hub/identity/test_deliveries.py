@@ -275,15 +275,19 @@ def test_a_return_in_a_lost_log_counts_although_a_delivery_has_cancelled_it(site
 
 @long
 @pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
-def test_a_delivery_that_is_lost_with_its_number_and_the_log_is_repeated(sites, kind, request, monkeypatch, caplog):
-    sites.prepare(kind, verify="true").start()
+@pytest.mark.parametrize("entity", ["", "partitions = 2"])
+def test_a_delivery_that_is_lost_with_its_number_is_repeated(sites, kind, entity, request, monkeypatch, caplog):
+    sites.prepare(kind, verify="true", entity=entity).start()
     with unread_branch(sites, monkeypatch):
-        numbers = sites.branch.run("SELECT CAST(system_name AS char(12)), counter FROM crdtsync_hubs WHERE counter < 0")
+        numbers = sites.branch.run("SELECT hub, system_name, counter FROM crdtsync_hubs WHERE counter < 0")
         sites.sell()
         sites.have(98)
     sites.branch.run("UPDATE stock SET quantity = 99")
-    for writer, number in numbers:
-        sites.branch.run(f"UPDATE crdtsync_hubs SET counter = {number} WHERE system_name = '{writer}'")
+    for *names, number in numbers:
+        hub, writer = (name.decode() if isinstance(name, bytes) else name for name in names)
+        sites.branch.run(
+            f"UPDATE crdtsync_hubs SET counter = {number} WHERE hub = '{hub}' AND system_name = '{writer}'"
+        )
     lose_log(sites.branch, kind, request)
     sites.start(98)
     sites.sell()

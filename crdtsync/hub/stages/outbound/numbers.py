@@ -66,6 +66,9 @@ class _Writer(Sender):
     def committing(self) -> Iterator[Sequence[DeliveryNumber]]:
         yield (numbers := self._take())
         self.applied = self.taken
+        self.note_stored(numbers)
+
+    def note_stored(self, numbers: Sequence[DeliveryNumber]) -> None:
         with self._series.lock:
             for number in numbers:
                 self.least = max(self.least, number.value)

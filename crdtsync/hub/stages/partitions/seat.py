@@ -21,6 +21,8 @@ from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.partitions.inlet import WAIT_SECONDS
 
+NUMBERED = "numbered"  # the `reason` of a commit that has stored the partitions' numbers.  Earlier releases store none
+
 
 class Request(NamedTuple):
     """`working`: ask again.  `planned`: it has read its records.  `leave`: it has nothing for this transaction.
@@ -53,6 +55,7 @@ class Round:
         self.requests: queue.SimpleQueue[Request] = queue.SimpleQueue()
         self.replies: queue.SimpleQueue[list[Result] | Outcome] = queue.SimpleQueue()
         self.is_over = False  # for this partition
+        self.has_stored_numbers = False
 
     def planned(self) -> None:
         self.requests.put(Request("planned"))
@@ -73,6 +76,7 @@ class Round:
             raise TransactionRefused(reply.reason)
         if reply.kind == "failed":
             raise Unavailable(reply.reason)
+        self.has_stored_numbers = reply.reason == NUMBERED
         return []
 
     def _next_reply(self) -> list[Result] | Outcome:
@@ -122,6 +126,8 @@ class JointConnector(Connector):
             yield
             numbers = self.delivery_numbers().sender.delegate() if self.can("delivery_numbers") else ()
             self._round.ask(Request("commit", json.dumps(numbers) if numbers else ""))
+            if numbers and self._round.has_stored_numbers:
+                self.delivery_numbers().sender.note_stored(numbers)
         except Unavailable:
             self._round.leave("fail")
             raise

@@ -21,10 +21,21 @@ from crdtsync.hub.stages.outbound.writer import ITEM_ERRORS
 from crdtsync.hub.stages.partitions.dispatcher import PATIENCE_SECONDS
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.remote import Participant
-from crdtsync.hub.stages.partitions.seat import Outcome, Request
+from crdtsync.hub.stages.partitions.seat import NUMBERED, Outcome, Request
 from crdtsync.support.threads import ThreadPool
 
 ANOTHER_FAILED = "A partition could not do its part of the transaction."
+
+
+class _JointSender(Sender):
+    """Holds the partitions' numbers for one transaction, and knows whether that has stored them."""
+
+    has_stored = False
+
+    @contextmanager
+    def committing(self) -> Iterator[Sequence[DeliveryNumber]]:
+        yield self.numbers
+        self.has_stored = bool(self.numbers)
 
 
 class JointWriter:
@@ -123,8 +134,10 @@ class JointWriter:
         def ask(seat: Participant, results: list[Result] | None) -> Future[Request]:
             return pool.submit(lambda: self._awaited(seat, round_id, seat.answer(round_id, results)))
 
+        sender = _JointSender()
         try:
-            return Outcome("committed"), self._serve(seats, ask)
+            has_sent = self._serve(seats, ask, sender)
+            return Outcome("committed", NUMBERED if sender.has_stored else ""), has_sent
         except errors.Closed:
             raise
         except TransactionRefused as error:
@@ -136,16 +149,18 @@ class JointWriter:
             return Outcome("failed", self.worker.message_for(error)), True
 
     def _serve(
-        self, seats: list[Participant], ask: Callable[[Participant, list[Result] | None], Future[Request]]
+        self,
+        seats: list[Participant],
+        ask: Callable[[Participant, list[Result] | None], Future[Request]],
+        sender: Sender,
     ) -> bool:
         """Carry out requests until every partition has asked to commit, or has left."""
         pending, has_begun = {ask(seat, None): seat for seat in seats}, False
-        numbers: list[DeliveryNumber] = []
         with ExitStack() as transaction:
             while pending:
                 future = wait(pending, return_when=FIRST_COMPLETED).done.pop()
                 seat, request = pending.pop(future), future.result()
-                numbers += request.numbers
+                sender.numbers = [*sender.numbers, *request.numbers]
                 if request.kind == "abort":
                     raise TransactionRefused("Another partition has given up the transaction.")
                 if request.kind == "write":
@@ -153,7 +168,7 @@ class JointWriter:
                         resources = [flow.resource for flow in self._flows.values()]
                         if self._before_write is not None:
                             self._before_write(self.worker.connector, resources, defers=False)
-                        transaction.enter_context(self._transaction(numbers))
+                        transaction.enter_context(self._transaction(sender))
                         has_begun = True
                     pending[ask(seat, self._carry_out(request))] = seat
         return has_begun
@@ -169,15 +184,16 @@ class JointWriter:
             raise TransactionRefused(str(error)) if self._gives_way else error from None
 
     @contextmanager
-    def _transaction(self, numbers: list[DeliveryNumber]) -> Iterator[None]:
-        """It commits the `numbers` that the partitions have added by then, so that each of them can fence it."""
+    def _transaction(self, sender: Sender) -> Iterator[None]:
+        """It commits the numbers that the partitions have added by then, so that each of them can fence it."""
         connector = self.worker.connector
-        with ExitStack() as stack:
-            if connector.can("delivery_numbers"):
-                connector.delivery_numbers().sender = Sender(numbers)
-                stack.callback(numbers.clear)
+        if connector.can("delivery_numbers"):
+            connector.delivery_numbers().sender = sender
+        try:
             with connector.transaction():
                 yield
+        finally:
+            sender.numbers = ()
 
 
 def _end(seat: Participant, round_id: str, outcome: Outcome) -> None:
