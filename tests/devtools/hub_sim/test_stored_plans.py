@@ -188,3 +188,23 @@ def test_a_move_that_only_a_cut_off_node_has_planned_blocks_no_key():
 @pytest.mark.long
 def test_a_line_that_the_shop_has_removed_goes_however_late_a_restored_hub_dates_its_row():
     assert_passes(load("found-line-is-dated-after-its-removal"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "name",
+    [
+        "new-row-takes-a-kept-id",
+        "later-move-has-a-deleted-parent",
+        "order-is-answered-before-its-lines",
+        "leftover-is-still-in-the-source",
+        "edited-row-keeps-its-unique-text",
+        "rename-dates-an-unread-edit",
+        "kept-row-was-deleted-unlogged",
+        "missing-product-has-never-arrived",
+        "dropped-letter-leaves-drift",
+        "address-is-wrong-from-the-start",
+    ],
+)
+def test_all_systems_have_the_truth_after_truthful_answers(name):
+    assert_passes(load(name))

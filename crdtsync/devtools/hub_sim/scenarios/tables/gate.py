@@ -63,7 +63,9 @@ class Gate(base.Tables):
 
     def carry_out(self, kind: str, arguments: Mapping[str, Any]) -> None:
         system = arguments["system"]
-        if kind == "wrong address":
+        if kind == "wrong address" and "identity" not in self.databases[system].methods_called:
+            self.afterwards(1, Action(0, kind, dict(arguments)))  # the first database that a hub meets is the system
+        elif kind == "wrong address":
             self._strangers.append(stranger := Database(self.world.network, self.layout.ddl(system)))
             self._add_customer(stranger, STRANGER, 1)
             self.world.network[system] = stranger
