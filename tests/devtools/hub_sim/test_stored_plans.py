@@ -208,3 +208,8 @@ def test_a_line_that_the_shop_has_removed_goes_however_late_a_restored_hub_dates
 )
 def test_all_systems_have_the_truth_after_truthful_answers(name):
     assert_passes(load(name))
+
+
+@pytest.mark.long
+def test_a_first_copy_does_not_end_with_the_keys_of_a_page_that_was_put_back():
+    assert_passes(load("page-is-put-back-before-a-move"))

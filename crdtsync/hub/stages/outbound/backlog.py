@@ -181,6 +181,7 @@ class ChangedRows:
         with self._pipeline.lock:
             self._follower.hand(keys)
             self._handed = len(self._follower.handed)
+        self._more = True  # they are taken without a read, so the flow has not caught up after them
 
     def take(self) -> Keys | None:
         self._follower.spread_pages()
