@@ -5,7 +5,6 @@ The hub may ask nothing after that, and what it has shown beside the chosen answ
 """
 
 import json
-from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal, InvalidOperation
@@ -64,15 +63,15 @@ class Incidents:
     def _delete_forgotten_rows(self, notices):
         """Follow the advice about a one-way copy's rows that a restored hub has forgotten, and their source deleted.
 
-        Without a key, such a row is deleted together with the others of its tag, which verification writes again.
+        A row whose key the source has changed is one of them.
+        Such a row is deleted together with the others of its tag, which verification writes again.
         """
         trial = self._trial
         truth, order = rows.read(trial.oracle, trial.schema), list(trial.schema)
         for notice in sorted(notices, key=lambda each: -order.index(self._table(each["entity"]).name)):
             site, table = self._sites()[notice["flow"].partition(".")[0]], self._table(notice["entity"])
             assert site not in trial.writers
-            tags = Counter(row["tag"] for row in site.read(table, ["tag"]))
-            surplus = sorted(tags - Counter(row["tag"] for row in truth[table.name]))
+            surplus = rows.surplus_tags(table, truth, rows.read(site, trial.schema))
             trial.journal.note(site.name, f"-- {notice['reason']} The operator deletes {surplus}.")
             if surplus:
                 site.run(Delete(table, surplus).sql(site))

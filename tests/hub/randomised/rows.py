@@ -37,6 +37,17 @@ def values_of(tables, table, tag, column):
     return [None if each is None else read(each) for each in shown]
 
 
+def surplus_tags(table, expected, found):
+    """Return the tags of the found rows that are not expected at all, or only under another key."""
+    columns = [table.columns[name] for name in table.key if table.columns[name].is_predictable]
+
+    def identities(tables):
+        readers = [(each.name, _reader(each, tables, is_exact=False)) for each in columns]
+        return Counter((row["tag"], *(read(row[name]) for name, read in readers)) for row in tables[table.name])
+
+    return sorted({tag for tag, *_ in identities(found) - identities(expected)})
+
+
 def _table_differences(table, columns, expected, found, reader, is_exact):
     def by_tag(tables):
         readers, rows = [(each.name, reader(each, tables, is_exact)) for each in columns], defaultdict(Counter)

@@ -68,6 +68,17 @@ def test_rows_are_compared_by_their_tags_and_along_their_references(found, diffe
     assert next(rows.differences(SCHEMA, expected, tables(found), is_exact=False), None) == difference
 
 
+def test_a_row_under_a_former_key_is_surplus_but_one_with_an_old_value_is_not():
+    table = Table("tree", SCHEMA["tree"].columns, key=("size",))
+
+    def tables(*some):
+        return {"tree": [dict(zip(("tag", "size", "parent"), row, strict=True)) for row in some]}
+
+    expected = tables(("moved", 1, None), ("edited", 2, None), ("missing", 3, None))
+    found = tables(("moved", 4, None), ("edited", "2", 7), ("deleted", 5, None))
+    assert rows.surplus_tags(table, expected, found) == ["deleted", "moved"]
+
+
 def test_shrinking_keeps_only_the_steps_that_a_failure_needs():
     *_, last = shrunk(Plan.of(0), lambda plan: {2, 17, 30} <= {step.number for step in plan.steps})
     assert last == Plan.of(0).only({2, 17, 30})
