@@ -7,6 +7,7 @@ import pytest
 
 from crdtsync.hub import Unavailable
 from crdtsync.hub.operations import actions, views
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.pii import MASK
 from tests.hub.losses.site import execute, flow, rows
 
@@ -175,3 +176,24 @@ def test_a_side_follows_a_write_that_was_under_way_when_the_question_opened(site
     depot.log_delay = 0
     site.wait(3)
     assert results(site.question(), "depot") == [("items:1", "name", "Alison")]
+
+
+def test_the_question_about_a_loaded_dump_stays_when_later_edits_settle_most_of_its_rows(site):
+    """A person who is just answering it would be asked again."""
+    erp, branch = start_pair(site)
+    execute(erp, "INSERT INTO items VALUES ('3', 'Alice', 30)")
+    site.wait(3)
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET name = 'Alicia'")
+    site.wait(3)
+    erp.restore(backup)
+    question = site.question()
+    execute(branch, "UPDATE items SET name = 'Alison' WHERE id <> '1'")
+    site.wait(3)
+    verifications.note_gap(site.store, question["flow"], "lost", "The table was created.", is_replaced=True)
+    site.until(lambda: results(site.question(), "hub") == [("items:1", "name", "Alicia")])
+    assert site.question()["id"] == question["id"]
+    site.answer("hub")
+    site.wait(5)
+    site.until(lambda: not site.status())
+    assert rows(erp) == rows(branch) == [("1", "Alicia", 10), ("2", "Alison", 20), ("3", "Alison", 30)]

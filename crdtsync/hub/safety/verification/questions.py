@@ -256,11 +256,16 @@ class Questions:
             return is_answered and not self.answer and earlier.gap == self._gap_id
         if earlier.offer and self._offer and not earlier.offer.is_like(self._offer):
             return False
-        if self._load is not None and 2 * held < earlier.records:  # it was asked early in the load
+        if self._load is not None and 2 * held < earlier.records and self._was_asked_early_in_load(row):
             return False
         if self._digest or earlier.missing:  # with other records, the wait begins again
             return self._digest == earlier.missing
         return held <= earlier.records + self._flow.deletes_max and (row["kind"] == "restore") == self.is_restore
+
+    def _was_asked_early_in_load(self, conflict: flow_conflicts.Row) -> bool:
+        """Return whether most of its missing rows have come since.  Edits that settle reverted rows do not count."""
+        deletions = (each for each in conflict.get("effects", ()) if each["action"] == "delete")
+        return any(each["system"] == STORE and 2 * self._vanished.rows < each["rows"] for each in deletions)
 
     def _open(self, passes_at: float, always: str) -> str:
         flow, system, why = self._flow, self._flow.system, self._verdict.reason
