@@ -23,6 +23,7 @@ class Incident:
     seen: set = field(default_factory=set)  # the ids of the question's parts at the last look
     is_answered: bool = False
     promised: list = field(default_factory=list)  # the results that were shown beside the chosen answers
+    unwanted: dict = field(default_factory=dict)  # by record, (site, table, tag) of a deleted row that an answer keeps
 
 
 class Incidents:
@@ -40,6 +41,8 @@ class Incidents:
     def attend(self):
         """Answer the hub's question once it is complete."""
         incident, hub = self.open, self._trial.hub
+        if incident:
+            self._delete_unwanted_rows()
         if not incident or not (parts := hub.conflicts()):
             return
         if notices := [each for each in parts if each["kind"] == "gap" and "that no source has" in each["reason"]]:
@@ -59,6 +62,14 @@ class Incidents:
             done = hub.command("conflicts", "resolve", part["id"], answer, "--reason", "test", "--wait", 60)
             assert done.code == 0 or part["id"] not in (each["id"] for each in hub.conflicts()), done
         incident.is_answered = True
+
+    def _delete_unwanted_rows(self):
+        """One answer covers both a table's lost rows and its deleted ones.  Delete the latter again, each once."""
+        for record, (site, table, tag) in list(self.open.unwanted.items()):
+            if site.read(table, ["tag"], [tag]):
+                self._trial.journal.note(site.name, f"-- The operator deletes {tag} again, which an answer has kept.")
+                site.run(Delete(table, [tag]).sql(site))
+                del self.open.unwanted[record]
 
     def _delete_forgotten_rows(self, notices):
         """Follow the advice about a one-way copy's rows that a restored hub has forgotten, and their source deleted.
@@ -90,7 +101,12 @@ class Incidents:
             system = part["sides"][0]["system"]
             has_lost = incident.restored is self._sites()[system] and not incident.goes_back
             if LOST_OR_DELETED in part["why"]:
-                has_lost |= any(self._exists(each["record"], truth) for each in sides["hub"]["results"])
+                records = [each["record"] for each in sides["hub"]["results"]]
+                deleted = [record for record in records if not self._exists(record, truth)]
+                has_lost |= deleted != records
+                for record in deleted if has_lost and part["entity"] not in self._trial.subsets.tables else ():
+                    table, tag = self._locate({"entity": part["entity"], "key": record.partition(":")[2]})
+                    incident.unwanted[record] = self._sites()[system], table, tag
             name = "hub" if has_lost else system
         elif part["policy"] == "sum":
             table, tag = self._locate(part)
@@ -101,7 +117,7 @@ class Incidents:
         else:
             name = next((name for name in sides if self._has_true_value(name, part, truth)), None)
             assert name, f"No answer leads to the truth: {json.dumps(part)}"
-        incident.promised += sides[name]["results"]
+        incident.promised += [each for each in sides[name]["results"] if each["record"] not in incident.unwanted]
         return f"--side={name}"
 
     def _exists(self, record, truth):

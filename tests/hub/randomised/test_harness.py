@@ -1,10 +1,14 @@
 """The parts of the randomised test that could weaken it unnoticed."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.randomised import rows
 from tests.hub.randomised.column_types import AMOUNT, ID, TAG
 from tests.hub.randomised.events.registry import EVENTS
+from tests.hub.randomised.incidents import Incidents
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import KINDS, Setup
@@ -77,6 +81,24 @@ def test_a_row_under_a_former_key_is_surplus_but_one_with_an_old_value_is_not():
     expected = tables(("moved", 1, None), ("edited", 2, None), ("missing", 3, None))
     found = tables(("moved", 4, None), ("edited", "2", 7), ("deleted", 5, None))
     assert rows.surplus_tags(table, expected, found) == ["deleted", "moved"]
+
+
+def test_the_operator_deletes_once_what_an_answer_has_kept_beside_lost_rows(monkeypatch):
+    trial, site = Mock(**{"subsets.tables": (), "hub.conflicts.return_value": []}), Mock(kind="sqlite")
+    incidents = Incidents(trial)
+    monkeypatch.setattr(incidents, "_sites", lambda: {"copy": site})
+    monkeypatch.setattr(incidents, "_table", lambda entity: Table(entity, SCHEMA["tree"].columns, key=("tag",)))
+    results = [{"record": "tree:lost"}, {"record": "tree:deleted"}]
+    sides = [{"system": name, "results": results} for name in ("copy", "hub")]
+    part = {"entity": "tree", "key": "", "incident": True, "why": LOST_OR_DELETED, "sides": sides}
+    incidents.begin()
+    assert incidents._answer(part, {"tree": [{"tag": "lost"}]}) == "--side=hub"
+    assert incidents.open.promised == results[:1]
+    for found, deletions in ([], 0), ([{"tag": "deleted"}], 1), ([{"tag": "deleted"}], 1):
+        site.read.return_value = found
+        incidents.attend()
+        assert site.run.call_count == deletions
+    assert "('deleted')" in site.run.call_args.args[0]
 
 
 def test_shrinking_keeps_only_the_steps_that_a_failure_needs():
