@@ -487,3 +487,22 @@ def test_a_restored_hub_delivers_all_records_again_to_a_queue_that_has_a_whole_c
     site.start(flows)
     site.wait(5)
     assert last_messages(feed, "items")["1"]["name"] == name
+
+
+@pytest.mark.parametrize("sales", [1, 2])
+def test_a_shared_counter_whose_insert_is_in_a_lost_log_has_no_start_to_ask_about(site, sales):
+    pair = site.database("erp", STOCK), site.database("branch", STOCK)
+    entities = ENTITIES.replace('"sum"', '"sum", start = "shared"')
+    site.start(FLOWS, entities=entities)
+    site.wait(10)
+    site.stop()
+    execute(pair[1], "INSERT INTO items VALUES ('1', 'Lamp', 100)")
+    pair[1].lose_log()
+    site.time.may_step = lambda task: not task.name.startswith("verify/")
+    site.start(FLOWS, entities=entities)
+    for _ in range(sales):
+        sell(pair[1], 1)
+    site.wait(2)
+    site.time.may_step = lambda task: True
+    until_quantity(site, pair, 100 - sales)
+    assert not site.conflicts()

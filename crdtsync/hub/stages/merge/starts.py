@@ -58,7 +58,8 @@ class Starts:
             if not (openings or open_marks(record.merged, name)):
                 continue
             _count_once(record, name, openings, candidates_of(record.merged, editors, name))
-            if candidates := candidates_of(record.merged, editors, name):
+            candidates = candidates_of(record.merged, editors, name)
+            if candidates and (open_marks(record.merged, name) or not _is_only_start(openings, candidates)):
                 self._compare(work, record, name, openings, total([one.value or 0 for one in candidates]))
 
     def resolve(self, work: Work, record: Record, row: Row, value: Any, by: str, reason: str) -> None:
@@ -157,6 +158,12 @@ class Starts:
 def open_marks(merged: Merged, name: str) -> list[str]:
     """Return the names of the marks of a counter's open conflict."""
     return [slot for slot, mark in merged.conflicts.items() if mark.kind == KIND and slot.rpartition("@")[0] == name]
+
+
+def _is_only_start(openings: dict[str, Opening], candidates: list[Candidate]) -> bool:
+    """Return whether the total is just one system's opening and its own changes, so that nothing can differ."""
+    links = {*openings, *(one.link for one in candidates if one.time > BLANK)}
+    return len(links) == 1 and all(opening.is_counted for opening in openings.values())
 
 
 def _count_once(record: Record, name: str, openings: dict[str, Opening], candidates: list[Candidate]) -> None:
