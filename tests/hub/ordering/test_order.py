@@ -234,6 +234,7 @@ def test_a_flow_waits_while_a_related_one_has_to_read_first(source, database, hu
     until(lambda: running.workers()["out/copy.lines"]["state"] == "waiting")
     assert running.workers()["out/copy.lines"]["waiting_for"]["subject"] == "copy.orders"
     source.run("INSERT INTO orders VALUES (1, 'new'); INSERT INTO lines VALUES (1, 1, 1)")
+    until(lambda: "lines:1" in running.pipeline.state.bucket)  # what is read from SQLite at once is one transaction
     source.run("INSERT INTO notes VALUES (1, 'unrelated')")
     await_equal(source, target, ["notes"])
     monkeypatch.setattr(Delivery, "reason_to_wait", check)
