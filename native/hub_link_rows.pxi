@@ -34,9 +34,11 @@ cdef inline Span items_of(Span packed) noexcept:
     return packed
 
 
-cdef bint read_link_row(bytes packed, LinkRow* link) noexcept:
+cdef bint read_link_row(bytes packed, LinkRow* link) except -1:
     cdef Span rest = span_of(packed)
     cdef Py_ssize_t count
+    if b"large:1:" in packed:  # a settled record would deliver the reference in place of its large value
+        return False
     link.pending_versions = span_of(EMPTY_MAP)
     if not (
         take_count(&rest, ARRAY, &count)
