@@ -10,6 +10,7 @@ from crdtsync.hub.connectors.postgres.schema import reading
 from crdtsync.hub.connectors.postgres.schema.writing import holds_all_of
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.schema.tables.copier import Copier
+from crdtsync.hub.schema.tables.sequences import SequenceKeeper
 from crdtsync.hub.store import state
 from tests.hub.exact_schemas.dumps import await_same_schema
 from tests.hub.helpers import until
@@ -72,6 +73,16 @@ def test_new_columns_arrive_with_their_rules_and_no_false_edit(copied, options):
     (target if options else source).run("INSERT INTO person (name) VALUES ('Eve')")
     in_step(source, target, running)
     assert source.run("SELECT count(DISTINCT number), count(DISTINCT ticket) FROM person") == [(3, 3)]
+
+
+@long
+def test_a_new_identity_has_its_range_when_it_appears(copied, monkeypatch):
+    source, target, running = copied(["--two-way"])
+    monkeypatch.setattr(SequenceKeeper, "_keep", lambda *_, **__: None)  # its next look would come too late
+    source.run("ALTER TABLE person ADD number int GENERATED ALWAYS AS IDENTITY")
+    in_step(source, target, running)
+    target.run("INSERT INTO person (name) VALUES ('Eve')")
+    assert target.run("SELECT count(DISTINCT number) FROM person") == [(3,)]
 
 
 @long

@@ -36,6 +36,7 @@ log = logging.getLogger("crdtsync.hub")
 
 STAND_IN = ""  # in place of the digest of a column that was refused, so that the keeper adds a plain one
 KEY_KINDS = ("foreign key", "unique constraint", "index")
+NUMBERING_KINDS = ("table", "sequence", "identity")  # each can bring a sequence, which must appear with its range
 OMISSIONS_NAMED = 20
 OBJECTS_TOGETHER = 500  # or a few more, since a transaction has only so many locks
 
@@ -447,7 +448,7 @@ def _batches(due: Sequence[SchemaObject], new: Collection[ObjectId]) -> Iterator
     begun: set[ObjectId | None] = set()  # the tables with such a column, which their later ones must follow
     for each in due:
         is_column = each.id.kind == "column"
-        is_first = each.id.kind in ("table", "sequence") and each.id in new
+        is_first = each.id.kind in NUMBERING_KINDS and each.id in new
         if is_first or (is_column and each.part_of in begun) or not joint.keys().isdisjoint(each.needs):
             joint[each.id] = each
             begun.update([each.part_of] if is_column else [])
