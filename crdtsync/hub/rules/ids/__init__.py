@@ -16,6 +16,7 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `tables`     | one database's tables with local ids, and how they are set up        |
 | `existing`   | pairs the rows that a database had before the hub, table by table    |
 | `recorded`   | stands in for another node's database in that, with the records      |
+| `known_rows` | adds to that the rows which another database has lost              |
 | `digests`    | which fields are compared for that, and when two values are equal    |
 | `matching`   | the rules by which two rows are the same                             |
 | `apis`       | gives an API's connector the records with which to pair its own      |

@@ -23,6 +23,7 @@ from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.rules.ids.digests import Digest, Digests, Table
 from crdtsync.hub.rules.ids.doubts import Doubts
 from crdtsync.hub.rules.ids.keys import as_id
+from crdtsync.hub.rules.ids.known_rows import KnownRows
 from crdtsync.hub.rules.ids.matching import Matching, Tally
 from crdtsync.hub.rules.ids.pairs import ROWS_AT_ONCE, Keys, Pair, Pairs
 from crdtsync.hub.rules.ids.recorded import RecordedTable
@@ -195,6 +196,9 @@ class Pairing:
                 for rows in digested(other, entity, digests, {}, is_ours=False):
                     used = pairs.has_taken([key for _, key, _ in rows]) if result.tallies else set()
                     matching.add("theirs", [row for row in rows if row[1] not in used])
+                if isinstance(other, Database):
+                    known = KnownRows(self._config, self._store, other.table(entity).columns.flow)
+                    known.add_to(matching, digests, pairs.has_taken)
                 matching.run(only_match=task.only_match)
                 Doubts(self._store, pairs.flow).apply_answers(other.name, matching)
                 for page in matching.pairs():

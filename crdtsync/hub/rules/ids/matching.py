@@ -16,6 +16,7 @@ A pair for which the evidence does not decide is *doubtful*, and is left to a pe
 
 from __future__ import annotations
 
+import itertools
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -24,12 +25,13 @@ from typing import Any, NamedTuple
 from xxhash import xxh3_128_digest
 
 from crdtsync.hub.mapping.pages import chunks
-from crdtsync.hub.rules.ids.digests import CELL, MATCH, NULL, Digest, Digests, cell
+from crdtsync.hub.rules.ids.digests import CELL, MATCH, NULL, Digest, Digests, NaturalKey, cell
 from crdtsync.hub.rules.ids.pairs import ID_MAX, ROWS_AT_ONCE, Pair
 
 SAMPLE_ROWS = 1000
 EXAMPLES = 5
 NO_ID = -ID_MAX  # below every id
+UNNUMBERED = 2**62  # the records without a row count from here, so that no existing row has their ids
 # A row's *support* grows with each later row that is the same in both tables, and falls with each that is not.
 SUPPORT_IF_ALIKE, SUPPORT_IF_UNLIKE, SUPPORT_OF_A_MOMENT = 2, 4, 1000
 
@@ -66,8 +68,15 @@ KEYED = """
     JOIN (SELECT number, value, id FROM theirs_keys GROUP BY number, value HAVING count(*) = 1) t USING (number, value);
     CREATE INDEX keyed_ours ON keyed (id);
     CREATE INDEX keyed_theirs ON keyed (their_id);
-    CREATE INDEX ours_whole ON ours (whole);
+    CREATE INDEX IF NOT EXISTS ours_whole ON ours (whole);
     CREATE INDEX theirs_whole ON theirs (whole);
+"""
+LOOK_UPS = """
+    CREATE INDEX IF NOT EXISTS ours_whole ON ours (whole);
+    CREATE INDEX IF NOT EXISTS theirs_key ON theirs (key);
+    CREATE INDEX IF NOT EXISTS ours_values ON ours_keys (number, value);
+    CREATE INDEX IF NOT EXISTS theirs_values ON theirs_keys (number, value);
+    CREATE INDEX IF NOT EXISTS theirs_ids ON theirs_keys (id);
 """
 KEYED_REST = """
     WITH rest AS NOT MATERIALIZED (
@@ -160,6 +169,7 @@ class Matching:
         self._db.executescript(SCHEMA)
         self._telling: set[int] = set()  # the places of the fields in which most rows differ
         self._is_copy = False  # some rows are equal with their time stamps, so they were not inserted twice
+        self._unnumbered = itertools.count(UNNUMBERED)
 
     def close(self) -> None:
         self._db.close()
@@ -215,8 +225,8 @@ class Matching:
         if self._is_copy:
             self._doubt_later_seeds()
 
-    def _one(self, query: str) -> Any:
-        return self._db.execute(query).fetchone()[0]
+    def _one(self, query: str, *values: object) -> Any:
+        return self._db.execute(query, values).fetchone()[0]
 
     def _pair(self, query: str) -> None:
         self._db.execute(f"INSERT INTO found {query}")
@@ -228,6 +238,45 @@ class Matching:
             self._db.executemany("INSERT INTO found VALUES (?, ?, ?)", some)
         self._db.execute("INSERT OR IGNORE INTO pairs SELECT * FROM found ORDER BY rowid")
         self._db.execute("DELETE FROM found")
+
+    # -- the rows that their table has had; see `known_rows.py`
+
+    def has_unequal_rows(self) -> bool:
+        """Return whether some of our rows would be left if only equal rows were paired, one to one."""
+        both = "SELECT whole, 1 AS surplus FROM ours UNION ALL SELECT whole, -1 FROM theirs"
+        return bool(self._one(f"SELECT EXISTS (SELECT 1 FROM ({both}) GROUP BY whole HAVING sum(surplus) > 0)"))
+
+    def keys_of_equal_rows(self, keys: Iterable[str]) -> set[str]:
+        """Return those of their keys whose rows equal one of ours."""
+        self._db.executescript(LOOK_UPS)
+        query = "SELECT key FROM theirs t WHERE key IN ({}) AND EXISTS (SELECT 1 FROM ours WHERE whole = t.whole)"
+        pages = (self._db.execute(query.format(",".join("?" * len(some))), some) for some in chunks(keys))
+        return {key for page in pages for (key,) in page}
+
+    def add_known(self, id: int | None, key: str, digest: Digest) -> None:
+        """Add a row of theirs as the hub knows it, for a key that is not among `keys_of_equal_rows`.
+
+        It replaces the present row with its key if it fits our rows better.  Others keep their ids and unique values.
+        """
+        if (present := self._one("SELECT min(id) FROM theirs WHERE key = ?", key)) is not None:
+            if not self._fits_better(digest, id := present):
+                return
+            self._db.execute("DELETE FROM theirs WHERE id = ?", (id,))
+            self._db.execute("DELETE FROM theirs_keys WHERE id = ?", (id,))
+        while id is None or self._one("SELECT count(*) FROM theirs WHERE id = ?", id):
+            id = next(self._unnumbered)
+        free = [each for each in digest.natural_keys if not self._has_value("theirs", each)]
+        self.add("theirs", [(id, key, digest._replace(natural_keys=free))])
+
+    def _fits_better(self, known: Digest, their_id: int) -> bool:
+        if self._one("SELECT EXISTS (SELECT 1 FROM ours WHERE whole = ?)", xxh3_128_digest(known.cells)):
+            return True
+        shared = "SELECT EXISTS (SELECT 1 FROM theirs_keys t JOIN ours_keys USING (number, value) WHERE t.id = ?)"
+        return any(self._has_value("ours", each) for each in known.natural_keys) and not self._one(shared, their_id)
+
+    def _has_value(self, side: str, key: NaturalKey) -> bool:
+        query = f"SELECT EXISTS (SELECT 1 FROM {side}_keys WHERE number = ? AND value = ?)"
+        return bool(self._one(query, key.number, key.value))
 
     # -- evidence
 

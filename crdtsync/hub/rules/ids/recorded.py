@@ -21,6 +21,7 @@ from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.descriptions.facts import Facts, decode, encode, key_of
 from crdtsync.hub.rules.ids.digests import Table
 from crdtsync.hub.rules.ids.keys import as_id
+from crdtsync.hub.rules.ids.matching import UNNUMBERED
 from crdtsync.hub.rules.ids.pairs import ROWS_AT_ONCE, Pairs
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
@@ -30,10 +31,9 @@ from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import MustWait
 
 REQUESTS = state.ROOT + "ids-wanted/"  # + system/the system that asks/entity
-UNNUMBERED = 2**62  # the records without a row count from here, so that no existing row has their ids
 
 
-def _record_keys(store: State, prefix: str) -> Iterator[list[str]]:
+def record_keys(store: State, prefix: str) -> Iterator[list[str]]:
     return chunks((name.removeprefix(prefix) for name in store.bucket.keys(prefix)), ROWS_AT_ONCE)
 
 
@@ -61,7 +61,7 @@ class IdRequest(NamedTuple):
 
     def answer(self, store: State, pairs: Pairs | None) -> None:
         ids: dict[str, int] = {}
-        for keys in _record_keys(store, state.merged_prefix(self.entity)):
+        for keys in record_keys(store, state.merged_prefix(self.entity)):
             found = pairs.ids(keys)[0] if pairs else {}
             ids |= {key: id for key, id in found.items() if as_id(key) != id}
         Facts(store, self.system).put(self._fact, encode(ids))
@@ -96,7 +96,7 @@ class RecordedTable:
         if definition is None:
             raise MustWait(conditions.DESCRIPTION.about(request.system))
         self._table = Table(columns, definition)
-        for keys in _record_keys(store, state.link_prefix(request.entity, columns.flow.link)):
+        for keys in record_keys(store, state.link_prefix(request.entity, columns.flow.link)):
             self._require_merged(request.entity, keys)
 
     def _require_merged(self, entity: str, keys: list[str]) -> None:
@@ -123,6 +123,6 @@ class RecordedTable:
             own = row | {id_column: next(unnumbered) if id is None else id}
             return Event(flow.resource, own), Event(flow.resource, row | {id_column: key})
 
-        for keys in _record_keys(self._store, state.merged_prefix(entity)):
+        for keys in record_keys(self._store, state.merged_prefix(entity)):
             records = zip(keys, load_published(self._store, entity, keys), strict=True)
             yield (events(key, record.values) for key, record in records if record.exists)

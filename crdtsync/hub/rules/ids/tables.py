@@ -33,6 +33,7 @@ from crdtsync.hub.rules.ids.existing import (
 from crdtsync.hub.rules.ids.first_pairs import FirstPairs
 from crdtsync.hub.rules.ids.former_copies import DeliveredIds
 from crdtsync.hub.rules.ids.keys import Spelling
+from crdtsync.hub.rules.ids.known_rows import KnownRows
 from crdtsync.hub.rules.ids.original_ids import OriginalIds
 from crdtsync.hub.rules.ids.origins import set_up_key
 from crdtsync.hub.rules.ids.pairs import HAS_BLOCKS, KEPT, SET_UP, Pair, Pairs, PairTable, lost
@@ -428,12 +429,15 @@ class Tables:
         for name in self._other_readers(entity):
             other = databases.tables(name)
             is_earlier = systems.index(name) < systems.index(self._system) or not table.is_read
-            if other.local[entity].flow.may_create_table and not other._has_rows(entity):  # it may not exist yet
+            if other.local[entity].flow.may_create_table and not other._has_had_rows(entity):  # it may not exist yet
                 continue
             if name == self._origins(entity).first or is_earlier or other._has_marks(entity):
                 other.pairs(entity)
-                found += [databases.reader(other)] if other._has_rows(entity) else []
+                found += [databases.reader(other)] if other._has_had_rows(entity) else []
         return found
+
+    def _has_had_rows(self, entity: str) -> bool:
+        return self._has_rows(entity) or KnownRows(self._config, self._store, self.local[entity].flow).exist()
 
     def _has_marks(self, entity: str) -> bool:
         return all(map(self._has_mark, ancestors_of(self.local, entity, only_listed=True)))

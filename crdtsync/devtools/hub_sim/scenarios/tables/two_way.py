@@ -5,6 +5,8 @@ from __future__ import annotations
 from random import Random
 from typing import ClassVar
 
+from msgspec.structs import replace
+
 from crdtsync.devtools.hub_sim.plan import WRITES_MIN, Action
 from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft
 from crdtsync.devtools.hub_sim.scenarios.tables import base
@@ -46,7 +48,10 @@ class SharedKeys(base.Tables):
         choices = [(kind, system) for kind in base.LOG_FAULTS for system in layout.systems("both")]
         faults = base.draw_faults(random, writes, choices, random.choice([0, 1]))
         layout.has_match = layout.is_prefilled or random.random() < 0.5
-        actions = writes + faults + base.draw_connection_faults(random, writes, layout)
+        others = base.draw_connection_faults(random, writes, layout)
+        if layout.is_prefilled and random.random() < 0.5:  # while the hub reads and pairs the existing rows
+            faults = [replace(fault, at=random.uniform(0, 1)) for fault in faults]
+        actions = writes + faults + others
         # If a database and the hub both forget the same seconds, nothing is left to tell what happened in them.
         return base.draft_of(layout, nodes, actions, base.WITHOUT_RESTORE if faults else NODE_FAULTS)
 
