@@ -4,14 +4,15 @@ That is so after a lost log, a restore of the database or of the hub, a failover
 left the table out.  A field is *hidden* from then until its row has shown it once.  After that, the log is believed.
 
 - A delivery that was answered is in the row, even if its echo is lost.  So a return to the earlier value is an edit.
-- A hidden value that agrees with the record is no edit.  For a restored hub, an update that shows it is still a side.
+- A hidden value that agrees with the record is no edit.
 - Any other hidden difference is an edit with the mark FOUND.  `merge/undated.py` compares it with the other sides.
+- For a restored hub, an update is a side in each hidden field, since it may have taken a forgotten delivery back.
 - An echo shows the whole row, so its hidden differences are left for the next update or for verification.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival
@@ -24,6 +25,7 @@ from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     EXISTS,
     NEVER,
+    REPLACING,
     TICK,
     UNKNOWN,
     Snapshot,
@@ -139,13 +141,13 @@ class Recovery:
             self._record.dirty[self._route.link_prefix] = self._route.rules
             self._is_new_row = self._may_be_copy = True
 
-    def _note_restated(self, unchanged: list[str]) -> None:
+    def _note_restated(self, hidden: Iterable[str]) -> None:
         """Note the hidden fields that an update may have set back, after a delivery of which no trace is left."""
         gap, is_update = self._gap, self._event.type == "update" and self._arrival.origin.kind != "scan"
         if not (is_update and gap.state_time) or gap.is_log_whole or self._is_compared:
             return
-        if names := [name for name in unchanged if self._policy(name) == "lww" and self._is_written(name)]:
-            self._link.restated |= dict.fromkeys(names, self._arrival.time)
+        if names := [name for name in hidden if self._policy(name) in REPLACING and self._is_written(name)]:
+            self._link.restated |= dict.fromkeys(names, min(self._arrival.time, max(gap.since, gap.lost_at)))
             self._record.dirty[self._route.link_prefix] = self._route.rules
             self._record.touch(names)
 
@@ -288,6 +290,8 @@ class Recovery:
     def mark(self, edited: Sequence[str]) -> None:
         """Mark those of the edits that the link has just found which were hidden."""
         link = self._link
+        if not self._event.own:
+            self._note_restated(name for name in edited if name in self._hidden and name != EXISTS)
         for name in () if self._is_answer else self._hidden.intersection(edited, link.edits):
             edit = link.edits[name]
             if name == EXISTS:

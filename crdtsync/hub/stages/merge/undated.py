@@ -4,7 +4,7 @@
 
 - A side whose value another system has replaced is only behind.
 - An edit that a log shows after that time wins, and so does a found value whose system had all others.
-- A system that has updated the row may have got a found value from a restored hub, and set it back.
+- A system that has updated the row may have got the winning value before the hub's restore, and set it back.
 - A counter is in doubt if a found change may hold deliveries, and other sides have moved too.
 
 The field is then held in every system.  Its conflict is a part of the one question of `operations/incidents.py`.
@@ -21,13 +21,14 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.counter_totals import DoubtedCounter
-from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
-from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, is_dated
+from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, policy_of
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, REPLACING, is_dated
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.verifications import OpenGap
 
+ROUNDING_SECONDS = 1  # by which a log with whole seconds, such as MariaDB's, can date an edit too late
 UNDATED = "The hub has missed an edit or was restored, and cannot tell which of these values is the later one."
 UNDELETED = (
     "The record was deleted, and a gap hides whether this row is the hub's copy of it or a new one with the same key."
@@ -57,9 +58,10 @@ class UndatedEdits:
         """Open or update the field's question if it needs one.  Returns whether it does."""
         if field.merge == "sum":
             return self._asks_about_counter(record, name, field, candidates)
-        if rivals := self._rivals(record, name, field, candidates) or self._restated(record, name, candidates[-1]):
-            self._ask(record, name, field, [*rivals, candidates[-1]], UNDATED)
-        return bool(rivals)
+        rivals = self._rivals(record, name, field, candidates)
+        if sides := [*rivals, candidates[-1]] if rivals else self._restated(record, name, field, candidates):
+            self._ask(record, name, field, sides, UNDATED)
+        return bool(sides)
 
     def asks_about_row(self, record: Record, candidates: list[Candidate]) -> bool:
         """Ask about a deleted record whose row was found where the hub's insert has had no certain outcome."""
@@ -97,22 +99,30 @@ class UndatedEdits:
                 break  # it has certainly followed all before it
         return rivals[::-1]
 
-    def _restated(self, record: Record, name: str, last: Candidate) -> list[Candidate]:
-        """Return the updates that look like no edit, but may have replaced the hub's delivery of a found value.
+    def _restated(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> list[Candidate]:
+        """Return the sides of a question if an update may have taken back a forgotten delivery of the winner.
 
-        A value that came with a logged update is taken for that update's, so edits of different fields still merge.
+        An update of another column looks the same, since a log like PostgreSQL's lacks the old values.
         """
-        if self._basis(record, name, last) is not Basis.FOUND:
+        if field.merge not in REPLACING or not any(link.restated for link in record.links.values()):
             return []
-        is_unlogged = self._link(record, last.link).correlation == verifications.CORRELATION
-        if not (is_unlogged or record.merged.open_conflict(name) == "manual"):
-            return []
-        return [
-            Candidate(route.flow.system, link, time, each.present(name), None, NEVER)
+        updates = [
+            Candidate(route.flow.system, link, each.restated[name], each.present(name), None, NEVER)
             for link, route in self._routes.items()
-            if (time := (each := self._link(record, link)).restated.get(name, NEVER)) > last.after
-            if link != last.link and name not in each.pending and not each.has(name, last.value)
+            if name in (each := self._link(record, link)).restated and name not in each.pending
         ]
+        choose = policy_of(field)
+        winner = choose(candidates)
+        since = winner.after
+        if self._basis(record, name, winner) is Basis.REPORTED:
+            since = max(since, winner.time - ROUNDING_SECONDS)
+        rivals = [
+            one
+            for one in updates
+            if one.time > since and one.link != winner.link and choose([*candidates, one]) is one
+            if not self._link(record, one.link).has(name, winner.value)
+        ]
+        return [*rivals, winner] if rivals else []
 
     def _earliest_time(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> float:
         """Return a time that the last edit has certainly followed, or its own if that is known."""

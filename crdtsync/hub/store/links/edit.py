@@ -33,6 +33,7 @@ INITIAL: Final = 0.0  # a value that was there from the start
 REMOVED: Final = BLANK  # the time of the hub's deletion of a row whose record is only withheld from the system
 
 ACCUMULATING: Final = ("sum", "union")  # policies for which every change counts, not only the last
+REPLACING: Final = ("lww", "manual", "rank")  # the policies under which an edit can win whatever its value is
 
 # In place of a policy.
 IGNORED: Final = "ignored"  # the system's changes of this field are not edits

@@ -95,8 +95,8 @@ class Link(Struct, array_like=True):
     marks: dict[str, Mark] = {}
     reverted: Snapshot = {}  # what the row has in place of the `known` counters, while a person decides about a restore
     reverted_digests: dict[str, str] = {}  # the same for its other fields, whose values may be personal or large
-    # RULE: these fields still have the `known` values, which an update of this time has shown after a gap.  It may have
-    # set them back, since the gap hides deliveries that the hub has forgotten.
+    # RULE: these fields still have the `known` values that an update has shown after a gap.  It may have taken back a
+    # delivery which the hub has forgotten, and which would have been made before this time.
     restated: dict[str, Time] = {}
 
     # -- what the system has
@@ -336,6 +336,8 @@ class Link(Struct, array_like=True):
 
     def take_echo(self, name: str, value: Any) -> None:
         """The system has a value from the hub, although no echo has said so."""
+        if self.restated and self.known.get(name, UNKNOWN) != value:
+            self.restated.pop(name, None)
         self.known[name] = value
         if self.pending.get(name, UNKNOWN) == value:
             self._end_pending(name, is_echoed=True)
