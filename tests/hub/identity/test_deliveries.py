@@ -219,12 +219,13 @@ def test_another_loop_goes_on_after_the_fence_while_the_late_transaction_is_stil
     flows = FLOW.format("office", "false") + FLOW.format("branch", "false")
     sites.text += f"{flows.replace('stock', 'note')}rate = 1000\n[entities.note]\n"  # a rate gives it its own loop
     sites.start()
+    unfenced = f"SELECT count(*) FROM crdtsync_hubs WHERE counter < 0 AND -counter / {PER_TERM} <= {sites.term}"
     sites.relay.hold()
     sites.sell()
     until(lambda: sites.relay.is_holding)
+    has(sites.branch, unfenced, [(0,)])
     sites.office.run("INSERT INTO note VALUES (1, 'sold')")
     has(sites.branch, "SELECT words FROM note", [("sold",)])
-    has(sites.branch, f"SELECT count(*) < 2 FROM crdtsync_hubs WHERE counter % {PER_TERM} < 0", [(True,)])
     sites.relay.release()
     until(lambda: sites.relay.has_delivered)
     assert sites.relay.is_refused
