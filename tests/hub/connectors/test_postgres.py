@@ -231,6 +231,35 @@ def test_a_huge_transaction_comes_in_pages_and_is_repeated_in_full(db, monkeypat
     assert all(a.version < b.version or (a.version == b.version and b.current) for a, b in pairwise(events))
 
 
+def test_a_page_does_not_end_at_the_first_row_of_another_table(db):
+    """The server describes the table first, and a read ends at that message."""
+    db.run("CREATE TABLE parts (sku text PRIMARY KEY)")
+    flow = '[[flows]]\nsystem = "erp"\nentity = "part"\ndirection = "in"\nresource = "parts"\nkey = "sku"'
+    stream = db.stream(flow=f"{flow}\n[entities.part]")
+    db.run("INSERT INTO products (sku) VALUES ('A')")
+    db.run("INSERT INTO products (sku) VALUES ('B'), ('C'); INSERT INTO parts VALUES ('D')")
+    page = stream.until(lambda page: any(event.data["sku"] == "B" for event in page.events))
+    assert [event.data["sku"] for event in page.events[-3:]] == ["B", "C", "D"] and not page.unfinished
+
+
+@pytest.mark.parametrize("reconnects", [False, True])
+def test_a_full_page_leaves_its_last_transaction_whole_to_the_next(db, monkeypatch, reconnects):
+    monkeypatch.setattr(replication, "PAGE_EVENTS", 100)
+    monkeypatch.setattr(replication, "CONFIRM_SECONDS", 0)
+    stream, skus = db.stream(), []
+    for first in range(0, 450, 90):
+        db.run(f"INSERT INTO products (sku) SELECT n FROM generate_series({first}, {first + 89}) n")
+    while len(skus) < 450:
+        page = stream.until(lambda page: page.events)
+        assert len(page.events) == 90 and not page.unfinished
+        skus += [int(event.data["sku"]) for event in page.events]
+        if reconnects:
+            db.stop(stream)
+            stream = db.stream(stream.position)
+            assert not stream.first.gaps
+    assert skus == list(range(450))
+
+
 def test_a_page_is_confirmed_only_after_it_was_stored(db, monkeypatch):
     monkeypatch.setattr(replication, "CONFIRM_SECONDS", 0)
     stream = db.stream()

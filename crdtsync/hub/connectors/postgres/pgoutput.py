@@ -180,8 +180,21 @@ class Decoder:
         lsn = lsn_of(transaction.version_max, self._offset)
         return Commit(lsn, int(transaction.id), round((transaction.time - EPOCH) * 1e6))
 
+    @property
+    def transaction_id(self) -> str:
+        """Return the id of the last transaction that it has begun to decode."""
+        return self._transaction.id
+
+    def count_open_events(self) -> int:
+        """Return how many of the last `events` belong to a transaction whose COMMIT has not been read."""
+        events, count = self.events if self.in_transaction else [], 0
+        while count < len(events) and events[-1 - count].transaction == self._transaction.id:
+            count += 1
+        return count
+
     def restart(self, codec: str) -> None:
         """Expect a new connection, which repeats an unfinished transaction in full."""
+        del self.events[len(self.events) - self.count_open_events() :]
         self.codec, self.in_transaction = codec, False
         self._relations.clear()
 

@@ -22,6 +22,7 @@ from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.completion import await_visibility, complete
 from crdtsync.hub.connectors.postgres.database import AS_STORED, Database
 from crdtsync.hub.connectors.postgres.lineage import SLOT_AHEAD, SLOT_GONE, Lineage, Resumption, new_witness
+from crdtsync.hub.connectors.postgres.page_ends import PageEnds
 from crdtsync.hub.connectors.postgres.pgoutput import Decoder, read_page
 from crdtsync.hub.connectors.postgres.position import REPLACED_TABLE, SLOT_REPLACED_AT, Commit, Position
 from crdtsync.hub.connectors.postgres.publication import Publication
@@ -36,7 +37,6 @@ from crdtsync.hub.kit.waiting import takes_look
 PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one row
 PAGE_EVENTS = 1000
 PAGE_BYTES = 8 << 20
-FINISHING_MESSAGES = 20  # that a full page takes on top, so that it mostly ends with a COMMIT
 # Extra wait for the rest of a transaction.  In a page of their own, the first rows of a DELETE would pass the brake.
 FINISHING_SECONDS = 2.0
 CONFIRM_SECONDS = 1.0
@@ -71,6 +71,7 @@ class Replication:
         self._report_migration()
         gaps = self._resume(notes, is_first=not stored)
         self.decoder = Decoder(publication.slot, self.position.offset, db.catalog.parser)
+        self._ends = PageEnds(self.decoder)
         self.decoder.lsn, self.decoder.gaps = self.position.server_lsn, gaps
         self.decoder.is_current = lambda source: db.oid_of(source.resource) == source.table.oid
         self.decoder.is_replaced = lambda oid: bool(notes.get(REPLACED_TABLE.format(oid)))
@@ -148,7 +149,7 @@ class Replication:
                 yield from self._pages(acknowledges=acknowledges)
             else:
                 backlog = self.progress.backlog(decoder.lsn, decoder.commit_time)
-                yield Page(backlog=backlog, unfinished=decoder.in_transaction)
+                yield Page(backlog=backlog, unfinished=self._ends.is_unfinished)
             if confirms:
                 self._confirm(acknowledgements, stored)
                 if decoder.in_transaction:
@@ -251,10 +252,6 @@ class Replication:
             if stored is not None and decoder.lsn > stored and self._has_only_a_first_row():
                 stored = decoder.lsn  # keepalives have moved it, so there is no earlier transaction to store first
                 is_full = read(stored, limits)
-            for _ in range(FINISHING_MESSAGES if len(decoder.events) >= most else 0):
-                if not (is_full and decoder.in_transaction):
-                    break
-                is_full = read(stored, (1, most, PAGE_BYTES))
             return is_full
         except errors.UndefinedObject:
             self.close()
@@ -281,8 +278,8 @@ class Replication:
     def _pages(self, *, acknowledges: bool = True) -> Iterator[Page]:
         """What has been decoded.  That is one page, unless large values had to be added."""
         decoder, position = self.decoder, self.position
-        events, moved, gaps = decoder.events, decoder.moved, list({repr(gap): gap for gap in decoder.gaps}.values())
-        decoder.events, decoder.moved, decoder.gaps = [], [], []
+        events, moved = self._ends.take(events_at_once(self.publication.flows, PAGE_EVENTS))
+        gaps, decoder.gaps = list({repr(gap): gap for gap in decoder.gaps}.values()), []
         if events:
             self._needs_witness = True
             self._has_only_echoes = self._has_only_echoes is not False and all(event.own for event in events)
@@ -301,5 +298,5 @@ class Replication:
             backlog=self.progress.backlog(decoder.lsn, decoder.commit_time),
             blocked=self.watch.blocked,
             acknowledges=acknowledges,
-            unfinished=decoder.in_transaction,
+            unfinished=self._ends.is_unfinished,
         )
