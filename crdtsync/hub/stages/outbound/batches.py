@@ -20,14 +20,13 @@ from crdtsync.hub.stages.outbound.giving_way import GivingWay
 from crdtsync.hub.stages.outbound.one_way import RowSource
 from crdtsync.hub.stages.outbound.retries import Retries
 from crdtsync.hub.store.links.edit import EXISTS, REMOVED
-from crdtsync.hub.tasks.lifecycle.conditions import CASCADE, COPY_SCHEMA, MIGRATION, MustWait, Reason, reason_behind
+from crdtsync.hub.tasks.lifecycle.conditions import MustWait, Reason, reason_behind
 
 Dues = dict[Delivery, Due]
 Reasons = dict[Delivery, Reason]
 Attempts = Mapping[str, Counter[str]]  # by flow and key
 
 LINGER = 0.02  # s for which the normal tier lets changes gather
-AFTER_MIGRATIONS = (MIGRATION, COPY_SCHEMA, CASCADE)  # a write that is given up for these is often followed by a gap
 
 
 class BeforeWrite(Protocol):
@@ -35,10 +34,9 @@ class BeforeWrite(Protocol):
         """Prepare a write to these resources, outside a transaction; see `TriggerKeeper.before_write`."""
 
 
-def is_for_migration(error: Exception) -> bool:
-    """Whether a write was given up before its commit, because of a migration."""
-    reason = reason_behind(error)
-    return reason is not None and reason.condition in AFTER_MIGRATIONS
+def is_called_off(error: Exception) -> bool:
+    """Return whether the hub itself has given up a write before its commit, since the flow has to wait."""
+    return reason_behind(error) is not None
 
 
 class _Unreplicated(Exception):
@@ -149,7 +147,7 @@ class Batch:
         except _Unreplicated:
             self.is_postponed = True
         except Exception as error:
-            self.give_up(is_undone=self._is_atomic and is_for_migration(error))
+            self.give_up(is_undone=self._is_atomic and is_called_off(error))
             raise
 
     def planning_late(self, part: Part, keys: list[str], *, force: bool) -> AbstractContextManager[list[str]]:
@@ -163,7 +161,7 @@ class Batch:
         """`is_undone`: the system is known not to have applied its items."""
         for part in self.parts.values():
             if part.items:
-                part.delivery.unanswered(part.items, is_undone=is_undone)
+                part.delivery.unanswered(part.items, is_undone=is_undone or part.delivery.has_sent_no_commit)
 
     def _require_replicated(self) -> None:
         """Call it before records that were added to the batch are sent, while all else can still be undone."""

@@ -406,6 +406,11 @@ class Delivery:
         with self._sending():
             return self.writer.send_new_rows(writes)
 
+    @property
+    def has_sent_no_commit(self) -> bool:
+        """Return whether a write that has just failed is known to have left nothing.  Ask before `unanswered`."""
+        return self._numbers is not None and self._numbers.has_sent_no_commit(self.flow)
+
     def unanswered(self, items: list[Item], *, is_undone: bool = False) -> None:
         """`is_undone`: the system is known not to have applied them."""
         if self._numbers is not None:

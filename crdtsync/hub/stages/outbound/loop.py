@@ -16,8 +16,9 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.stages.core.worker import WAKE, Worker
-from crdtsync.hub.stages.outbound.batches import LINGER, Batch, Batches, BeforeWrite, Dues, Piece, is_for_migration
+from crdtsync.hub.stages.outbound.batches import LINGER, Batch, Batches, BeforeWrite, Dues, Piece
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponement
 from crdtsync.hub.stages.outbound.dues import Due, WholePages
 from crdtsync.hub.stages.outbound.two_way import TwoWay
@@ -275,9 +276,8 @@ class DeliveryLoop:
         """Take back planned batches if the turn ends here.  A gap would otherwise seem to hide their rows' deletion."""
         try:
             yield
-        except Exception as error:
-            is_called_off = isinstance(error, Interrupted) or is_for_migration(error)
-            if is_called_off and not self._worker.stopping:  # otherwise a successor may be writing the links
+        except (Interrupted, Unavailable):
+            if not self._worker.stopping:  # otherwise a successor may be writing the links
                 for batch in batches:
                     batch.give_up(is_undone=True)
             raise

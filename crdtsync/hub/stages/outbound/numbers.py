@@ -142,12 +142,18 @@ class Numbers:
         if self._pipeline.layouts[flow.entity].counters:
             self._stored.note_sending(flow.name, lacks_results=not is_known)
 
+    def has_sent_no_commit(self, flow: Flow) -> bool:
+        """Return whether the system cannot have the flow's unconfirmed writes.  Call it before `note_unanswered`."""
+        attempt = self._attempts.get(flow.name)
+        return attempt is None or (self._has_numbers and attempt.writer.taken <= attempt.after)
+
     def note_unanswered(self, flow: Flow) -> None:
         """What the flow has sent since it was last confirmed will get no results."""
+        is_undone = self.has_sent_no_commit(flow)
         if (attempt := self._attempts.pop(flow.name, None)) is None:
             return
         attempt.writer.sending.discard(flow.name)
-        if self._has_numbers and attempt.writer.taken <= attempt.after:  # no COMMIT was sent
+        if is_undone:
             self._note_outcome(flow, is_known=True)
         elif attempt.is_numbered:
             self._unanswered.append(attempt)

@@ -20,7 +20,7 @@ from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavai
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.row_locks import lock_behind
 from crdtsync.hub.stages.outbound.backlog import ChangedRows
-from crdtsync.hub.stages.outbound.batches import is_for_migration
+from crdtsync.hub.stages.outbound.batches import is_called_off
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Due, DueRecords
 from crdtsync.hub.stages.outbound.giving_way import forbid_waits
@@ -97,7 +97,7 @@ class HandedPages:
         try:
             is_written = not sent or _write_all(connector, delivery, planned.calls)
         except Exception as error:
-            self._give_up(planned, is_undone=is_for_migration(error))
+            self._give_up(planned, is_undone=is_called_off(error) or delivery.has_sent_no_commit)
             raise
         if is_written:
             self._confirm(planned)
