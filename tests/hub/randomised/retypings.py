@@ -18,6 +18,7 @@ class Retyping(NamedTuple):
     formula: str = ""
     is_update_first: bool = True
     is_lost: Callable | None = None  # says whether the new type cannot hold a value
+    is_one_type_in_sqlite: bool = False  # it ignores their sizes, so its copies have the widest type for both
 
 
 LONG_TEXT = Type(("text", "varchar(200)", "TEXT"), ("", "a long text " * 15 + "é", "x" * 61))
@@ -37,8 +38,9 @@ NARROWER = (
         SMALL,
         "CASE WHEN {0} BETWEEN -32768 AND 32767 THEN {0} ELSE 0 END",
         is_lost=lambda n: n >> 15 not in (0, -1),
+        is_one_type_in_sqlite=True,
     ),
-    Retyping(VARCHAR, SHORT_TEXT, "substr({}, 1, 8)", is_lost=lambda text: len(text) > 8),
+    Retyping(VARCHAR, SHORT_TEXT, "substr({}, 1, 8)", is_lost=lambda text: len(text) > 8, is_one_type_in_sqlite=True),
     ROUNDING,
 )
 CONVERTED = (

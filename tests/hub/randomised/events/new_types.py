@@ -55,7 +55,7 @@ def _convert(trial, dice, table, column, retyping):
     elif not formula:
         _retype(trial, table, column, retyping.new)
     elif (trial.source.kind != MARIADB or retyping is ROUNDING) and dice.chance(0.6):
-        if retyping.is_lost:
+        if retyping.is_lost and not (retyping.is_one_type_in_sqlite and trial.source.kind == SQLITE):
             trial.questions.expect_about_type(table, column, retyping.is_lost)
         _retype(trial, table, column, retyping.new, formula)
     elif retyping.is_update_first:
