@@ -4,6 +4,7 @@ import pytest
 
 from crdtsync.hub.operations import actions
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.ids.databases import ENTITIES, Database, hub_file, letters, until_all, until_names
 from tests.hub.ids.test_failures import TABLES, copy
@@ -88,6 +89,24 @@ def test_a_dump_from_after_the_restore_keeps_its_row_under_a_lost_id(hub, office
     till.create(*TABLES).add("Ada", "Dev")
     till.order("Dev", "jam")
     running = hub(hub_file(office, till, tables=TABLES))
+    clock.stall("stream/office")
+    clock.sleep(3)
+    clock.stall()
     answer_both_tables(running, "hub")
     until_names([office, till], "Ada", *LOST, "Dev")
     until_all([office, till], Database.orders, [("Ben", "tea"), ("Dev", "jam")])
+
+
+def test_two_databases_that_join_each_others_tables_do_not_wait_for_each_other(hub, office, till):
+    def file(*flows):
+        parts = [f"[systems.{db.name}]\n{db.settings}" for db in (office, till)]
+        parts += [f'[entities.{table}]\nids = "local"\nresource = "{table}"\nkey = "id"' for table in "ab"]
+        parts += [f'[[flows]]\nsystem = "{db.name}"\nentity = "{table}"\ndirection = "both"' for db, table in flows]
+        return "\n".join(parts)
+
+    for db, table in (flows := [(office, "a"), (till, "b"), (office, "b"), (till, "a")]):
+        db(f"CREATE TABLE {table} (id INTEGER PRIMARY KEY, name text)")
+        db(f"INSERT INTO {table} (name) VALUES ('Ada'), ('{db.name}')")
+    ready(hub(file(*flows[:2]))).stop()
+    hub(file(*flows))
+    until_all([office, till], lambda db: db("SELECT count(*) FROM a UNION ALL SELECT count(*) FROM b"), [(3,), (3,)])

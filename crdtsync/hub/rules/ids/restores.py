@@ -29,11 +29,12 @@ from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs import heartbeats, verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle.conditions import LATEST_CHANGES, MustWait
 
 NEWCOMERS = "The database was restored, and has given new rows the ids of lost ones. They are new records."
 
@@ -50,6 +51,29 @@ def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
 def has_lost_row(link: Link) -> bool:
     """Return whether a system has lost a row of its own, and has not got it back since a person kept the record."""
     return EXISTS in link.edits and EXISTS not in link.known
+
+
+def require_keys_of_newcomers(store: State, table: IdColumns) -> None:
+    """Raise MustWait while a new row may still show the key of a lost one, which its copy elsewhere must not get.
+
+    The table's stream has to work, and to pass both its gap and any time in which the hub did not run.
+    """
+    system, backfill = table.flow.system, store.rows.get(state.BACKFILLS + table.reader)
+    if backfill is None or not store.hub_node:
+        return
+    beats = (beat for _, beat in store.rows.items(state.HEARTBEATS) if system in beat["roles"])
+    if (beat := max(beats, key=lambda each: each["time"], default=None)) is not None:
+        stream, gap = beat["workers"].get(f"stream/{system}"), verifications.open_gap(store, table.reader)
+        if stream is None or stream["state"] == "paused":
+            return
+        if stream.get("waiting_for", {}).get("condition") == LATEST_CHANGES.name:
+            return  # each of two databases can be the first system of a table, and they would wait for each other
+        restarted = beat["started"] if backfill["started"] < beat["started"] else 0
+        moment = max(restarted, gap.since, gap.loaded_at) if gap and gap.may_have_gone_back else restarted
+        if stream.get("read_until", 0) >= moment and not stream["failures"]:
+            return
+        heartbeats.ask_for_news(store, system, moment)
+    raise MustWait(LATEST_CHANGES.about(system))
 
 
 def pair_newcomers(
