@@ -8,12 +8,24 @@ from msgspec.structs import replace
 
 from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.records.merged import PARKING
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.logs.site_renames import Notice, Request, request_key
 
 log = logging.getLogger("crdtsync.hub")
 
+PROVISIONAL = PARKING + "new-"
+
 decode_request = codec.decoder(Request)
+
+
+def provisional_key(work: Work) -> str:
+    """Return a key for the link of a new row, whose own key still belongs to another record."""
+    return PROVISIONAL + work.clock.unique_id()
+
+
+def is_provisional(key: str) -> bool:
+    return key.startswith(PROVISIONAL)
 
 
 def open_request(work: Work, link: str, key: str) -> Request | None:

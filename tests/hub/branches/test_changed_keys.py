@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from crdtsync.hub.operations.letters import replay
+from crdtsync.hub.records.key_requests import PROVISIONAL
 from crdtsync.hub.stages.merge import rename_requests
 from crdtsync.hub.store.logs.site_renames import NOTICES, RECEIPTS, REQUESTS
-from crdtsync.hub.store.state import DEAD_LETTERS
+from crdtsync.hub.store.state import DEAD_LETTERS, ROOT
 from tests.hub.branches.chain import OPENING, TABLES
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -54,6 +54,7 @@ def assert_sold(shops, sold, letter=None):
     assert shops.conflicts() == []
     bucket = shops.hubs["office"].pipeline.state.bucket
     assert [key for prefix in (NOTICES, RECEIPTS, REQUESTS) for key in bucket.keys(prefix)] == []
+    until(lambda: not any(PROVISIONAL in key for key in bucket.keys(ROOT)), 60)
 
 
 @pytest.mark.parametrize("site", ["office", "york", "leeds"])
@@ -139,19 +140,6 @@ def test_a_branch_keeps_its_own_row_under_the_new_key(shops):
     assert_sold(shops, {0: 0, 2: 0, 7: 3, 8: 0}, "Give the inserted row another key")
 
 
-def test_a_key_that_an_offline_branch_uses_again_is_replayed(shops):
-    shops.cluster.partition(["leeds"])
-    rename(shops, "leeds", (1, 7))
-    change(shops, "leeds", f"insert into products values (1, {OPENING}, 'Coffee')")
-    rename(shops, "leeds", (7, 8))
-    sell(shops, "office", 1, 3)
-    shops.cluster.heal()
-    until(lambda: 8 in dict(shops.run("office", SOLD)), 60)
-    (id,) = letters(shops)
-    replay(shops.hubs["office"].pipeline.state, [id], wait=0)
-    assert_sold(shops, {0: 0, 1: 0, 2: 0, 8: 3})
-
-
 @either_site
 def test_stopped_hubs_catch_up(shops, site):
     for each in site, "leeds":
@@ -223,3 +211,109 @@ def test_each_sale_counts_once_through_random_changes_and_outages(chain, monkeyp
     shops.agree()
     assert dict(shops.run("office", f"select name, {OPENING} - stock from products")) == sold
     assert [each for each in letters(shops).values() if "another record has that key" not in each] == []
+
+
+# -- a site uses a key again before the office has freed it
+
+
+def insert(id, name="Coffee"):
+    return f"insert into products values ({id}, {OPENING - 1}, '{name}')"
+
+
+def move(old, new):
+    return f"update products set id = {new} where id = {old}"
+
+
+def delete(id):
+    return f"delete from products where id = {id}"
+
+
+@pytest.mark.parametrize("is_answered", [False, True], ids=["offline", "answer under way"])
+@pytest.mark.parametrize(
+    ("later", "sold"),
+    [
+        (["update products set stock = stock - 4, name = null where id = 1"], {1: 5, 7: 3}),
+        ([move(7, 8)], {1: 1, 8: 3}),
+        ([move(7, 8), insert(7)], {1: 1, 7: 1, 8: 3}),
+        ([move(1, 8), insert(1)], {1: 1, 7: 3, 8: 1}),
+        ([move(1, 8), move(7, 1)], {1: 3, 8: 1}),
+        ([delete(1)], {7: 3}),
+        ([delete(7)], {1: 1}),
+        ([delete(1), insert(1, "Mate")], {1: 1, 7: 3}),
+    ],
+    ids=["edited", "moved on", "both reused", "twice", "back", "deleted", "first deleted", "replaced"],
+)
+def test_a_branch_uses_a_key_again(shops, monkeypatch, later, sold, is_answered):
+    shops.cluster.partition(["leeds"])
+    sell(shops, "york", 1, 3)
+    change(shops, "leeds", move(1, 7), insert(1))
+    if is_answered:
+        with monkeypatch.context() as patch:
+            patch.setattr(rename_requests._Answer, "create", lambda *_: 0)
+            patch.setattr(rename_requests._Answer, "give", lambda *_: 0)
+            shops.cluster.heal()
+            until(lambda: len(list(shops.hubs["office"].pipeline.state.bucket.keys(REQUESTS))) == 2, 60)
+            shops.cluster.partition(["leeds"])
+            shops.hubs["office"].stop()
+        shops.start("office")
+        until(lambda: len(shops.run("office", SOLD)) == 4, 60)
+    change(shops, "leeds", *later)
+    names = shops.run("leeds", "select id, name from products")
+    assert_sold(shops, {0: 0, 2: 0} | sold)
+    assert shops.run("york", "select id, name from products") == names
+    change(shops, "leeds", "update products set stock = stock - 1 where id not in (0, 2)")
+    assert_sold(shops, {0: 0, 2: 0} | {id: amount + 1 for id, amount in sold.items()})
+
+
+@pytest.mark.parametrize("away", ["york", "leeds", "office"])
+@pytest.mark.parametrize("is_mesh", [False, True], ids=["star", "mesh"])
+def test_the_rows_that_have_had_one_key_keep_their_own_children(chain, away, is_mesh):
+    shops = chain("leeds", "york", is_mesh=is_mesh)
+    old = shops.check_out("york", [1])
+    shops.agree()
+    shops.cluster.partition([away])
+    clock.sleep(10)
+    shops.run("leeds", "pragma foreign_keys = on", move(1, 7), insert(1))
+    new = shops.check_out("leeds", [1])
+    clock.sleep(1)
+    assert_sold(shops, {0: 0, 1: 2, 2: 0, 7: 1})
+    assert dict(shops.run("office", "select parent, product from lines")) == {old: 7, new: 1}
+
+
+@pytest.mark.parametrize(
+    ("site", "remedy", "sold"),
+    [("leeds", move(1, 8), {1: 0, 8: 1}), ("leeds", delete(1), {1: 0}), ("office", move(1, 8), {1: 1, 8: 0})],
+)
+def test_a_new_row_is_reported_while_its_key_cannot_be_freed(shops, site, remedy, sold):
+    shops.cluster.partition(["leeds"])
+    change(shops, "office", insert(7))
+    change(shops, "leeds", move(1, 7), insert(1))
+    shops.cluster.heal()
+    until(lambda: any("has a new row under the key '1'" in each for each in letters(shops).values()), 120)
+    change(shops, site, remedy)
+    assert_sold(shops, {0: 0, 2: 0, 7: 1} | sold, "another record has that key")
+
+
+@pytest.mark.parametrize("seed", long_seeds(range(12)))
+def test_all_sites_follow_a_branch_that_uses_few_keys_at_random(chain, seed):
+    shops, draw = chain("leeds", "york", is_mesh=seed % 4 == 3), random.Random(seed)
+    shops.cluster.delay, rows = 0.04, dict.fromkeys(range(3), (OPENING, "Tea"))
+    for step in range(50):
+        id, other, chance = draw.randrange(5), draw.randrange(5), draw.random()
+        if chance < 0.15:
+            shops.cluster.heal() if chance < 0.1 else shops.cluster.partition(["leeds"])
+        elif id not in rows:
+            shops.run("leeds", insert(id, step))
+            rows[id] = OPENING - 1, str(step)
+        elif other not in rows:
+            shops.run("leeds", move(id, other))
+            rows[other] = rows.pop(id)
+        elif chance < 0.8:
+            shops.run("leeds", delete(id))
+            del rows[id]
+        else:
+            shops.run("leeds", f"update products set stock = stock - 1 where id = {id}")
+            rows[id] = rows[id][0] - 1, rows[id][1]
+        clock.sleep(draw.choice([0.002, 0.05, 0.1, 0.5]))
+    assert_sold(shops, {id: OPENING - stock for id, (stock, _) in rows.items()})
+    assert dict(shops.run("york", "select id, name from products")) == {id: name for id, (_, name) in rows.items()}

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
-from crdtsync.hub.records.key_requests import request_rename, withdraw_request
+from crdtsync.hub.records.key_requests import is_provisional, provisional_key, request_rename, withdraw_request
 from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
@@ -80,6 +80,16 @@ class KeyChanges:
         request_rename(work, self._route.link_prefix, record_key, key, arrival)
         work.flush(atomic=True)
         return Located([record_key], is_renamed=True)
+
+    def request_for_new_row(self, work: Work, arrival: Arrival, key: str) -> Located:
+        """Give a new row a provisional key, since the office has yet to rename the record that has its own."""
+        work.flush()
+        provisional = provisional_key(work)
+        Places(work, self._route).relocate(provisional, key)
+        self._advance(work, provisional, arrival)
+        request_rename(work, self._route.link_prefix, provisional, key, arrival)
+        work.flush(atomic=True)
+        return Located([provisional])
 
     def report_replacement(self, work: Work, record_key: str, key: str) -> None:
         """Report a change of key that is no rename, if another site may have unsent edits of the row."""
@@ -179,7 +189,9 @@ class KeyChanges:
                 self.note_departure(work, location, reading.arrival)
                 if places.get(location).records or self._link(work, location).exists:
                     note_survivor(self._route, work.record(self._entity, location), reading.arrival)
-                if is_parking_key(key) and self._route.flow.deletes and not reading.arrival.event.own:
+                if is_provisional(key):
+                    record.dirty, record.rows[self._route.link_prefix + key] = {}, None
+                elif is_parking_key(key) and self._route.flow.deletes and not reading.arrival.event.own:
                     self._discard_if_ours(work, record.key)
                 locations.append(location)
         work.flush(atomic=True)

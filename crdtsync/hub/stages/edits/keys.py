@@ -189,11 +189,9 @@ class KeyReader:
             places.relocate(key, key)
             work.flush(atomic=True)
             return Located([key])
-        if open_request(work, self._route.link_prefix, key) is not None:
-            raise Invalid(
-                f"{self._route.flow.system} has used the key {key!r} again, before the office had taken its change to "
-                f"{place.location!r}. Replay this letter once the office has that change, if the row still exists."
-            )
+        if (request := open_request(work, self._route.link_prefix, key)) is not None:
+            is_earlier_row = reading.arrival.version < request.version
+            return Located([]) if is_earlier_row else self._changes.request_for_new_row(work, reading.arrival, key)
         raise Invalid(
             f"{self._route.flow.system} has a row of its own under the key {key!r}, which is the new key of its row "
             f"{place.location or place.awaits!r}. Delete the new row or give it another key, and drop this letter."

@@ -11,13 +11,14 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.mapping.pages import Arrival, Origin
-from crdtsync.hub.records.key_requests import decode_request, open_request
+from crdtsync.hub.records.key_requests import decode_request, follow_notice, is_provisional, open_request
 from crdtsync.hub.records.merged import WHOLE_RECORD, is_parking_key, parking_key
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.stages.merge.renaming import Renamer
+from crdtsync.hub.stages.merge.rename_notices import move_own_link
+from crdtsync.hub.stages.merge.renaming import Renamer, dated_after
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import dead_letters
-from crdtsync.hub.store.logs.site_renames import RECEIPTS, REQUESTS, Receipt, Request, position
+from crdtsync.hub.store.logs.site_renames import RECEIPTS, REQUESTS, Notice, Receipt, Request, position
 
 ANSWERS_AT_ONCE = 500  # since replication is held meanwhile
 
@@ -43,7 +44,9 @@ class RenameRequests:
             if route.flow.system in unfinished or not work.entity(route.flow.entity).layout.answers_requests:
                 must_wait = True
             elif open_request(work, request.link, request.key) == request:
-                answered += _Answer(work, route, self._by_entity[route.flow.entity]).give(request)
+                answer = _Answer(work, route, self._by_entity[route.flow.entity])
+                answered += answer.create(request) if is_provisional(request.key) else answer.give(request)
+                must_wait |= answer.awaits_key
             if answered >= ANSWERS_AT_ONCE:
                 self.has_more = True
                 return True
@@ -58,8 +61,11 @@ class RenameRequests:
                     must_wait = True
                     continue
                 for record in work.records(receipt.entity, receipt.keys) if receipt.entity in self._by_entity else ():
-                    record.touch(None)
-                    record.merged_changed = True  # it has lost a stand-in
+                    if is_provisional(record.key):
+                        record.rows[state.merged_prefix(record.entity) + record.key] = None
+                    else:
+                        record.touch(None)
+                        record.merged_changed = True  # it has lost a stand-in
                 work.late[row.key] = None
             work.flush()
         return must_wait
@@ -70,6 +76,33 @@ class _Answer:
 
     def __init__(self, work: Work, route: Route, routes: list[Route]) -> None:
         self._work, self._route, self._routes, self._entity = work, route, routes, route.flow.entity
+        self.awaits_key = False  # the request of a new row stays open until another record has left its key
+
+    def create(self, request: Request) -> int:
+        """Create the record of a row that has a provisional key.  Returns how many requests it has answered."""
+        work, prefix = self._work, request.link
+        if prefix in work.record(self._entity, request.key).merged.stand_ins:
+            return 0
+        earlier = open_request(work, prefix, request.to)
+        answered = 0 if earlier is None else self.give(earlier)
+        work.record(self._entity, request.to).touch(None)
+        work.flush()
+        provisional, target = work.records(self._entity, [request.key, request.to])
+        if target.merged.exists:
+            self.awaits_key = True
+            return answered
+        notice = Notice(request.key, request.to, request.time, prefix, request.id, target.merged.deleted_at, prefix)
+        if prefix in work.entity(self._entity).layout.elsewhere:
+            link = dated_after(work.link(provisional, prefix), notice.free_since)
+            Renamer(self._route, self._routes).notify(work, notice, provisional, target, link)
+            provisional.merged_changed = target.merged_changed = True
+        else:
+            move_own_link(work, self._route, notice)
+            follow_notice(work, prefix, notice)
+        self._commit()
+        work.record(self._entity, request.to).touch(None)
+        self._commit()
+        return answered + 1
 
     def give(self, first: Request) -> int:
         """Return how many requests it has answered."""

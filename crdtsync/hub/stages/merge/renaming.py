@@ -28,7 +28,7 @@ from crdtsync.hub.stages.merge.lost_updates import lost_amounts, set_lost_amount
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import has_read_all_rows
 from crdtsync.hub.store.inventory import decisions
-from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules, Time, just_after
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.store.logs.change_log import Change, ChangeKind
@@ -70,7 +70,7 @@ class Renamer:
         record.is_renamed = target.is_renamed = True
         self._move_merged(work, record, target, arrival)
         for prefix, link in remote.items():
-            self._notify(work, replace(notice, link=prefix), record, target, link)
+            self.notify(work, replace(notice, link=prefix), record, target, link)
         self._move_map(work, record, target)
         self._move_queued(work, record.key, target)
         oversold.follow_rename(work, record, target)
@@ -84,7 +84,7 @@ class Renamer:
         """The system has deleted the row of a parked record."""
         for route in (*self._one_way, *self._linked.values()):
             if route.link_prefix in work.entity(self._entity).layout.elsewhere:
-                self._notify(work, Notice(parked.key, "", link=route.link_prefix), parked, parked, NO_LINK)
+                self.notify(work, Notice(parked.key, "", link=route.link_prefix), parked, parked, NO_LINK)
             else:
                 self.discard_row(work, route, parked)
         for mark in parked.merged.conflicts.values():
@@ -107,12 +107,12 @@ class Renamer:
         prefix = self._source.link_prefix
         notice = Notice(record.key, record.key, source=prefix, answers=request, link=prefix)
         if prefix in work.entity(self._entity).layout.elsewhere:
-            self._notify(work, notice, record, record, work.link(record, prefix))
+            self.notify(work, notice, record, record, work.link(record, prefix))
         else:
             follow_notice(work, prefix, notice)
         record.merged_changed = True
 
-    def _notify(self, work: Work, notice: Notice, record: Record, target: Record, link: Link) -> None:
+    def notify(self, work: Work, notice: Notice, record: Record, target: Record, link: Link) -> None:
         """Store a branch's notice, and the stand-ins for its links under both keys."""
         prefix, system = notice.link, work.entity(self._entity).layout.links[notice.link].system
         previous = work.get(LAST_NOTICE + system) or 0
@@ -274,6 +274,14 @@ class Renamer:
             return [self._reseal(each, key, field) for each in item]
         is_bound = field and (is_sealed(item) or self._fields.is_placeholder_with_key(field, item))
         return self._fields.resealed(key, field, item) if is_bound else item
+
+
+def dated_after(link: Link, free_since: Time) -> Link:
+    """Return a new row's link with edits that count, although the key's former record has left after they were made."""
+    if free_since == NEVER:
+        return link
+    earliest = just_after(free_since)
+    return replace(link, edits={name: replace(each, time=max(each.time, earliest)) for name, each in link.edits.items()})
 
 
 def _with_edits(link: Link, edits: dict[str, Edit]) -> Link:

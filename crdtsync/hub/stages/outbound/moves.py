@@ -20,10 +20,11 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.kit.row_locks import RowLocks, lock_behind
 from crdtsync.hub.mapping.pages import Invalid, Item
-from crdtsync.hub.records.key_requests import open_request
+from crdtsync.hub.records.key_requests import is_provisional, open_request
 from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.records.places import Move, Places, Refusal
 from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
@@ -165,6 +166,9 @@ class Mover:
             return None
         if place.refusal is not None and self._clock.time() < place.refusal.time + self._rest(key):
             return None
+        if len(place.records) == 1 and is_provisional(place.records[0]):
+            self._wait_for_free_key(work, key, place.records[0])
+            return None
         if not place.doomed and (len(place.records) != 1 or self._awaits_office(work, place.records[0])):
             return None
         record_key = "" if place.doomed else place.records[0]
@@ -246,6 +250,20 @@ class Mover:
                 "Give one of the two rows another key there, or delete it."
             )
             self._refuse(work, key, Item(Write(moved.key, {}, {}, {}), {}), reason)
+
+    def _wait_for_free_key(self, work: Work, key: str, provisional: str) -> None:
+        """Report a new row whose key stays with another record, although the office has all of this site's changes."""
+        holder, now = work.record(self._flow.entity, key), self._clock.monotonic()
+        is_taken = holder.merged.exists and not self._awaits_office(work, key)
+        if not (is_taken and is_merged(holder.merged, self._flow.link, work.link(holder, self._route.link_prefix))):
+            self._parked_since.pop(provisional, None)
+        elif now > self._parked_since.setdefault(provisional, now) + SILENCE_SECONDS:
+            self._attempts[key] = 1
+            reason = (
+                f"{self._flow.system} has a new row under the key {key!r}, which another row has at the other sites. "
+                "Give one of the two rows another key, or delete it."
+            )
+            self._refuse(work, key, Item(Write(provisional, {}, {}, {}), {}), reason)
 
     def _item(self, work: Work, key: str, to: str) -> Item:
         """The `Write.key` of a move is that of the row's record, which is not `to` on the way to a spare key."""

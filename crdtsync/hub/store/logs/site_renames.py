@@ -7,6 +7,9 @@ Only the office moves a record, and only a branch moves its own link.
    the branch's links from then on.
 3. The branch takes its notices in order.  One batch moves the link, advances its position, and stores a `Receipt`.
 4. The position ends the stand-ins, and the receipt has the office merge the link with all that it has gained.
+
+A new row can take a key before the office has freed it.  Its link then gets a *provisional key*, under which nothing is
+merged, and a request for the real one.  The office answers once that key is free, and creates the record there.
 """
 
 from __future__ import annotations
