@@ -51,6 +51,8 @@ class Arrival(Struct, gc=False):
     duplicate: bool = False  # an event with its id was applied before
     trace: str = ""  # the context of its span; see `kit/trace_context.py`
     follows_move: bool = False  # the hub's change of another row's key has set it off; see `inbound/own_effects.py`
+    # Of those changes, the ones whose old key has another record now: each value of a new key, and who has given it.
+    reused_keys: tuple[tuple[Any, str], ...] = ()
 
     @property
     def is_logged_edit(self) -> bool:

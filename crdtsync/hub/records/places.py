@@ -66,6 +66,8 @@ class Place(Struct, array_like=True, frozen=True):
     carried: bool = False  # a change of its parent's key brings it here; see `stages/outbound/carried_rows.py`
     # About the record again.
     renamed_at: Time = 0  # while it has a `location`: when another system gave it this key
+    # About the system's row again, while it has `records`.
+    vacated_by: str = ""  # the site's system whose rename has taken the row's record away from this key
 
     @property
     def is_taken(self) -> bool:
@@ -152,6 +154,8 @@ class Places:
             place = replace(place, records=(), claimed=False)
         if place.carried and not place.is_taken:
             place = replace(place, carried=False)
+        if place.vacated_by and not place.records:
+            place = replace(place, vacated_by="")
         if place == self.get(key):
             return
         if self._route.moves_rows:
@@ -178,6 +182,11 @@ class Places:
         self._set_location(key, "")
         self.put(location, replace(self.without_refusal(location), records=records))
         self._set_location(new_key, location, time)
+
+    def note_vacated(self, key: str, new_key: str, system: str) -> None:
+        """Note which system has renamed a record, if its row is still under the old key.  Call it after `follow`."""
+        if new_key in (place := self.get(key)).records:
+            self.put(key, replace(place, vacated_by=system))
 
     def relocate(self, key: str, location: str) -> None:
         """The system has a record under another key now."""

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.store.links.edit import (
     EXISTS,
@@ -75,6 +76,20 @@ def take_forgotten_writes(route: Route, record: Record, echo: Snapshot, version:
         link.edits[name] = Edit(just_after(after), echo[name], None, after)
     backdate(route, link, names)
     return names
+
+
+def take_false_cascades(route: Route, record: Record, snapshot: Snapshot, arrival: Arrival) -> None:
+    """Give the link a cascade as no edit, if the system that renamed the parent has written the reference itself.
+
+    Such a row can arrive before the rename, and mean the record that has the old key now.
+    """
+    link = record.links[route.link_prefix]
+    for name, winner in record.merged.winners.items() if arrival.version > link.version else ():
+        is_plain = name != EXISTS and route.rules.policies.get(name, "lww") == "lww"
+        if is_plain and name in snapshot and name in link.known and winner.system != route.flow.system:
+            column = route.flow.map.get(name) or route.flow.column_for(name)
+            if (arrival.event.data.get(column), winner.system) in arrival.reused_keys:
+                link.known[name] = snapshot[name]
 
 
 def backdate(route: Route, link: Link, names: Iterable[str]) -> None:

@@ -287,6 +287,8 @@ class RecordReader:
         if event.own:
             with echoes.still_awaiting(link, snapshot) if gap else nullcontext():
                 echoed = self._observe_echo(record, link, snapshot, arrival)
+        if arrival.reused_keys:
+            echoes.take_false_cascades(route, record, snapshot, arrival)
         time = arrival.time
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
         before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None

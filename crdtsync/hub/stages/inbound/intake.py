@@ -123,7 +123,7 @@ class Intake:
                 if origin.baseline and self._dates_rows and (since := lost_since(work.state.rows, origin.flow)):
                     date_lost_changes(arrivals, since)
                 if has_moves:
-                    self._move_effects.mark(arrivals)
+                    self._move_effects.mark(work, arrivals)
                 tracing = None if origin.baseline else pipeline.spans  # its spans end once the page is stored
                 traced = spans.enter_context(tracing.page(self._system, arrivals)) if tracing else None
                 readings = map_page(arrivals, mappings)

@@ -5,12 +5,14 @@ As edits, they would spread to the other systems and replace what the applicatio
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.mapping.pages import Arrival, Reading
+from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
@@ -24,21 +26,39 @@ class MoveEffects:
     """
 
     def __init__(self, routes: Sequence[Route]) -> None:
-        self._is_needed = any(route.two_way and route.exact and route.moves_rows for route in routes)
+        moving = (route for route in routes if route.two_way and route.exact and route.moves_rows)
+        self._routes = grouped(moving, lambda route: route.flow.resource)
+        self._reused: dict[tuple[str, float | None], tuple[tuple[Any, str], ...]] = {}  # see `Arrival.reused_keys`
         self._moves: set[tuple[str, float | None]] = set()  # the transactions and times of those in this page
 
     def look_at(self, events: Sequence[Event]) -> bool:
         """Returns whether the page may have any such effects."""
-        if self._is_needed and events:
+        if self._routes and events:
             continued = self._moves & {(events[0].transaction, events[0].time)}
             moves = (each for each in events if each.previous and each.own and _changes_key(each))
             self._moves = continued | {(each.transaction, each.time) for each in moves}
         return bool(self._moves)
 
-    def mark(self, arrivals: Sequence[Arrival]) -> None:
+    def mark(self, work: Work, arrivals: Sequence[Arrival]) -> None:
+        self._reused = {move: self._reused.get(move, ()) for move in self._moves}
+        for event in (each.event for each in arrivals if each.event.own and _changes_key(each.event)):
+            self._reused[event.transaction, event.time] += tuple(self._reused_keys(work, event))
         for arrival in arrivals if self._moves else ():
             event = arrival.event
             arrival.follows_move = not event.own and (event.transaction, event.time) in self._moves
+            if arrival.follows_move:
+                arrival.reused_keys = self._reused[event.transaction, event.time]
+
+    def _reused_keys(self, work: Work, move: Event) -> Iterator[tuple[Any, str]]:
+        before = move.data | (move.previous or {})
+        for route in self._routes.get(move.resource, ()):
+            try:
+                old_key = route.mapper.key(before) or ""
+            except Invalid:
+                continue
+            system = Places(work, route).get(old_key).vacated_by
+            if system and read_published(work.entity(route.flow.entity).row(old_key)).exists:
+                yield from ((value, system) for name, value in move.data.items() if value != before[name])
 
 
 def _changes_key(event: Event) -> bool:

@@ -98,6 +98,8 @@ def move_own_link(work: Work, route: Route, notice: Notice) -> None:
             record.links[prefix], has_left = _link_of_new_row(work, route, record, notice), True
             withdraw_request(work, prefix, target.key)  # it was about the key's former record
         renamer.move_link(work, prefix, record, target, arrival, is_source=has_left)
+        if source := work.entity(record.entity).layout.links.get(notice.source):
+            Places(work, route).note_vacated(record.key, target.key, source.system)
         renamer.move_letters(work, record.key, target)
         link = work.link(target, prefix)
         if target.merged.erased:
@@ -127,7 +129,10 @@ def _spare_own_row(work: Work, route: Route, target: Record, notice: Notice) -> 
     if not link.exists or time_of(link.edits.get(EXISTS)) <= notice.free_since:
         return
     if notice.source == notice.link and location is not None:  # the branch has freed the key again since its request
-        provisional, arrival = work.record(target.entity, provisional_key(work)), _arrival(link.created_at, link.version)
+        provisional, arrival = (
+            work.record(target.entity, provisional_key(work)),
+            _arrival(link.created_at, link.version),
+        )
         Renamer(route, [route]).move_link(work, notice.link, target, provisional, arrival, is_source=True)
         withdraw_request(work, notice.link, target.key)
         request_rename(work, notice.link, provisional.key, location, arrival)

@@ -66,6 +66,8 @@ class Renamer:
             self.move_link(work, prefix, record, target, arrival, is_source=prefix == notice.source)
             if layout.branches:
                 follow_notice(work, prefix, notice)
+            if layout.branches and prefix in self._linked:
+                Places(work, self._linked[prefix]).note_vacated(record.key, key, self._source.flow.system)
         record.inherited, target.inherited = {}, {}
         record.is_renamed = target.is_renamed = True
         self._move_merged(work, record, target, arrival)
@@ -281,7 +283,9 @@ def dated_after(link: Link, free_since: Time) -> Link:
     if free_since == NEVER:
         return link
     earliest = just_after(free_since)
-    return replace(link, edits={name: replace(each, time=max(each.time, earliest)) for name, each in link.edits.items()})
+    return replace(
+        link, edits={name: replace(each, time=max(each.time, earliest)) for name, each in link.edits.items()}
+    )
 
 
 def _with_edits(link: Link, edits: dict[str, Edit]) -> Link:
