@@ -297,6 +297,7 @@ def test_a_new_row_is_reported_while_its_key_cannot_be_freed(shops, site, remedy
 @pytest.mark.parametrize("seed", long_seeds(range(12)))
 def test_all_sites_follow_a_branch_that_uses_few_keys_at_random(chain, seed):
     shops, draw = chain("leeds", "york", is_mesh=seed % 4 == 3), random.Random(seed)
+    shops.is_watched = False  # the stock of an empty table has no sum
     shops.cluster.delay, rows = 0.04, dict.fromkeys(range(3), (OPENING, "Tea"))
     for step in range(50):
         id, other, chance = draw.randrange(5), draw.randrange(5), draw.random()

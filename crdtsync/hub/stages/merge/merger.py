@@ -28,6 +28,7 @@ from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
 from crdtsync.hub.stages.merge.undated import UndatedEdits
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
+from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import LinkInfo
 
 log = logging.getLogger("crdtsync.hub")
@@ -87,6 +88,9 @@ class Merger:
         stored = records.map_of(record.key) | record.unwritten
         if merged.erased:
             record.delete = bool(stored)
+            if any(work.link(record, route.link_prefix).unmerged for route in self._routes):
+                # Another node has read the row before it knew of the erasure, and has stored its values again.
+                queues.put(work.state, queues.MERGE, {"erase": record.key, "entity": record.entity})
             return
         if self.fields.entity.is_computed:
             restore_map(record, stored)
