@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence, Set
+from itertools import islice
 
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Unavailable
@@ -41,6 +42,11 @@ def _by_flow(dues: Dues) -> dict[str, Due]:
     return {each.flow.name: due for each, due in dues.items()}
 
 
+def _has_several_two_way_flows(system: Sequence[Delivery]) -> bool:
+    """The search stops at the second, since each table's loop asks."""
+    return len(list(islice((each for each in system if each.route.two_way), 2))) == 2
+
+
 class Grouping(Batches):
     def __init__(
         self,
@@ -65,7 +71,7 @@ class Grouping(Batches):
         is_whole = pipeline.config.partition is None  # a partition sees only its part of a transaction
         overtakes = is_whole and pipeline.config.systems[worker.system].overtake
         self._overtaking = Overtaking(pipeline, worker, self._read_tables, self._places) if overtakes else None
-        self._finds_ties = overtakes or (is_whole and sum(each.route.two_way for each in system) > 1)
+        self._finds_ties = overtakes or (is_whole and _has_several_two_way_flows(system))
         self._has_places = self._finds_ties or (is_whole and any(each.plans_at_once for each in system))
         self._late_plans = LatePlans(self.lock, self._places if self._has_places else None)
         self._moving_turns = MovingTurns(self._clock)
