@@ -3,6 +3,8 @@
 import pytest
 
 from crdtsync.hub.connectors.sqlite import SQLite
+from crdtsync.hub.safety.verification.verifier import Verifier
+from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.tasks.lifecycle import conditions
 from tests.hub.clock import clock
@@ -29,6 +31,25 @@ def test_a_row_from_before_the_column_gets_its_default(database, connect, monkey
         clock.sleep(2)
     for each in (source, target):
         has(each, "SELECT * FROM item ORDER BY sku", [("a", "old", "red"), ("b", "newer", "red")])
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "postgres"])
+def test_a_default_that_an_echo_shows_first_fills_the_null_of_the_copy(database, connect, monkeypatch, kind):
+    source, target = database(kind), database("sqlite", "copy")
+    source.run("CREATE TABLE item (sku text PRIMARY KEY, name text)", "INSERT INTO item VALUES ('a', 'old')")
+    connect(source, target, options=TWO_WAYS)
+    become_equal(source, target)
+    with monkeypatch.context() as patch:
+        patch.setattr(Verifier, "_is_ready", lambda _, schedule: bool(schedule.flow.table_like))
+        patch.setattr(Gaps, "holds_writes", lambda *_: False)  # as until the stream has noticed the migration
+        source.run(ADD_COLOUR)
+        has(target, COLOURS, [("a", None)])
+        clock.sleep(2)
+        target.run("UPDATE item SET name = 'new'")
+        has(source, "SELECT name FROM item", [("new",)])
+        clock.sleep(2)
+    for each in (source, target):
+        has(each, COLOURS, [("a", "red")])
 
 
 def test_an_edit_of_a_null_that_both_had_opens_no_conflict(database, connect):

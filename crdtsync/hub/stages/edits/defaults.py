@@ -73,6 +73,25 @@ class Defaults:
             if is_lost and is_replaceable and is_filled_in(work, flow, name, row.get(name)):
                 link.assume(name, row.get(name))
 
+    def filled_before_echo(self, record: Record, link: Link, echo: Mapping[str, Any]) -> set[str]:
+        """Return the new fields of a known row that an echo shows first, and for which the record has no value.
+
+        The record has only the NULL that another table got with the column, which must not clear a migration's default.
+        """
+        if self._flow.table_like or not (self._flow.all_columns and link.known.get(EXISTS)):
+            return set()
+        new = (name for name, value in echo.items() if value is not None and link.has_never_seen(name))
+        blank = (
+            name for name in new if record.merged.time_of(name) == BLANK and record.merged.values.get(name) is None
+        )
+        return {name for name in blank if self._route.rules.policies.get(name, "lww") == "lww"}
+
+    def date_as_found(self, work: Work, record: Record, link: Link, echo: Arrival, names: set[str]) -> None:
+        """Date the edits of such fields as if a scan had found them."""
+        for name in names:
+            _mark_as_first_value(record, link, name)
+        self._backdate_filled(work, record, link, echo, list(names))
+
     def backdate(
         self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str], *, is_baseline: bool
     ) -> None:

@@ -284,9 +284,10 @@ class RecordReader:
             self._assume_before_baseline(work, record, link, snapshot, arrival)
         first_values = snapshot if recovery is None else recovery.without_found_counters(snapshot)
         self._openings.take(work, record, link, first_values, arrival)
+        filled = self._defaults.filled_before_echo(record, link, snapshot) if event.own else set()
         if event.own:
             with echoes.still_awaiting(link, snapshot) if gap else nullcontext():
-                echoed = self._observe_echo(record, link, snapshot, arrival)
+                echoed = self._observe_echo(record, link, snapshot, arrival, filled)
         if arrival.reused_keys:
             echoes.take_false_cascades(route, record, snapshot, arrival)
         time = arrival.time
@@ -300,6 +301,8 @@ class RecordReader:
         self._reinsertions.keep_totals(work, record, snapshot)
         if edited and before is not None:
             echoes.note_echoed_edits(record, route.link_prefix, before)
+        if edited and filled:
+            self._defaults.date_as_found(work, record, link, arrival, filled.intersection(edited))
         if edited:
             self._defaults.backdate(work, record, link, arrival, edited, is_baseline=baseline)
         if edited and has_returned:
@@ -408,7 +411,7 @@ class RecordReader:
             if own != value and None not in (own, value) and name not in self._written_amounts and same(own, value):
                 link.assume_form(name, value, own, record.merged.time_of(name))
 
-    def _observe_echo(self, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival) -> bool:
+    def _observe_echo(self, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival, filled: set[str]) -> bool:
         """Take the part of a snapshot that the hub has written.  Returns whether it is new to the link.
 
         The system may have computed more, as with a trigger, which is its own edit.  But an update that met a deleted
@@ -422,7 +425,7 @@ class RecordReader:
             if self._flow.table_like:  # the model's value may still be on its way
                 ours |= snapshot.keys() - link.known.keys() - set(self._flow.read_only)
             elif self._flow.all_columns:
-                ours |= record.merged.values.keys() - link.known.keys()
+                ours |= record.merged.values.keys() - link.known.keys() - filled
             snapshot = {name: value for name, value in snapshot.items() if name in ours}
         return link.observe(self._route.rules, snapshot, arrival.version, arrival.time, own=True) is not None
 
