@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.devtools.hub_sim.systems import Cache
+from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnector
 from crdtsync.hub.operations import actions
 from crdtsync.hub.store.logs import verifications
 from tests.hub.losses.site import execute, flow, rows
@@ -203,3 +204,34 @@ def test_a_restart_does_not_reset_the_limit_for_deletions(site):
     site.start(flows)
     execute(erp, "DELETE FROM items WHERE id IN ('2', '3')")
     assert (site.question()["kind"], len(rows(copy))) == ("deletions", 4)
+
+
+@pytest.mark.parametrize("is_asked", [True, False], ids=["during the question", "before the comparison"])
+def test_no_deletion_is_sent_for_a_lost_row_whose_id_a_new_one_may_have(site, is_asked):
+    erp, branch = start_family(site, LOCAL_IDS)
+    backup = erp.back_up()
+    execute(erp, "INSERT INTO people (name) VALUES ('Cleo'), ('Dev')")
+    site.wait(3)
+    erp.restore(backup)
+    if is_asked:
+        site.question()
+        site.wait(3)
+    site.time.may_step = lambda task: not task.name.startswith("out/erp")
+    execute(branch, "DELETE FROM people WHERE name = 'Cleo'")
+    site.question()
+
+    def write(connector, flow, writes, write=DatabaseConnector.write):
+        deletions.extend(each.key for each in writes if each.deleted)
+        return write(connector, flow, writes)
+
+    deletions = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(DatabaseConnector, "write", write)
+        site.time.may_step = lambda task: True
+        site.wait(5)
+    assert deletions == []  # at any moment, the application could have taken the id
+    execute(erp, "INSERT INTO people (name) VALUES ('Eve')")
+    site.answer("hub")
+    names = ["Ada", "Bea", "Dev", "Eve"]
+    site.until(lambda: all(sorted(row[1] for row in rows(each, "people")) == names for each in (erp, branch)))
+    site.until(lambda: not site.status())

@@ -95,7 +95,7 @@ class Repairs:
                         record.dirty[route.link_prefix] = route.rules
 
     def note_absence(self, keys: Iterable[str]) -> None:
-        """A person is asked about these missing rows.  A write would bring one back before the answer."""
+        """Mark missing rows.  An update would bring one back before a person's answer, and a deletion hit another."""
         route = self._side.route
         for some in chunks(keys if route.two_way else (), RECORDS_AT_ONCE):
             with self._pipeline.work() as work:

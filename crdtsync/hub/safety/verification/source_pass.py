@@ -78,6 +78,7 @@ class SourcePass(Pass):
         if self._job.gap is not None and self._has_met_rename:
             raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
         yield from self._judge_absent()
+        yield from self._note_needless_deletions()
         yield from self._review_forgotten_increments()
         self._review_unanswered_increments()
         for key, differences in self._comparison.incurable.items():
@@ -364,6 +365,14 @@ class SourcePass(Pass):
         if doubtful:
             self._left_filter = []
             yield from self._judge_missing(doubtful, LOST_OR_DELETED)
+
+    def _note_needless_deletions(self) -> Steps[None]:
+        """A restore has freed the ids of the rows that it has lost, so their deletions could hit new rows."""
+        route = self._side.route
+        if self._questions.is_restore and route.two_way and route.exact:
+            for keys in self._comparison.absent_before_deletion():
+                self.repairs.note_absence(keys)
+                yield from self._rest(asked_system=False)
 
     def _was_removed(self, mismatch: Mismatch) -> bool:
         """Return whether the missing row has only left the system's subset, which needs no answer."""

@@ -218,11 +218,26 @@ class TwoWay:
         intent = None if wanted is None else self._intent(wanted, link, levels, force)
         if intent is None:
             return None
+        if intent.deletes and self._has_lost_row(record.merged, link):
+            now = self._pipeline.clock.time()
+            self._store_link(record, link.answered(self._route.rules, intent, None, None, now, applied=True))
+            return None
         if earlier is None:
             plan.catch_up |= self._stock_is_unexplained(link, intent, levels)
         elif not force and self._newly_in_doubt(link, intent, earlier.doubts.get(record.key, {})):
             return None  # its link has changed since this batch was read, so a later batch has it again
         return intent
+
+    def _has_lost_row(self, merged: Merged, link: Link) -> bool:
+        """Return whether a deletion counts as applied, since all that it could hit is a new row with the lost one's id.
+
+        A verification must have missed the row since the record's deletion, or since a restore that is still open.
+        """
+        if not (link.is_absent and self._route.exact) or self._flow.dry_run:
+            return False
+        gap = verifications.open_gap(self._pipeline.state, self._route.reading.flow.name)
+        restored_at = gap.since if gap is not None and gap.may_have_gone_back else math.inf
+        return link.doubted[EXISTS] >= min(restored_at, math.inf if merged.exists else merged.version / 1e6)
 
     def _with_own_edits(self, record: Record, seen: Merged, link: Link) -> Merged | None:
         """Return what can be written without undoing an edit that another node has yet to merge, if anything."""
