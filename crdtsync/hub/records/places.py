@@ -171,7 +171,13 @@ class Places:
     def _store(self, key: str, place: Place) -> None:
         count = (self._work.cached(self._count) or 0) + (place != ORDINARY) - (self.get(key) != ORDINARY)
         self._work.late[self._prefix + key] = None if place == ORDINARY else place
-        self._work.late[self._count] = count or None
+        self._work.late[self._count] = count or self._recount() or None
+
+    def _recount(self) -> int:
+        """Two nodes that were cut off from each other have each counted only their own places."""
+        stored = dict.fromkeys(self._work.state.bucket.keys(self._prefix), True)
+        changed = {row: place is not None for row, place in self._work.late.items() if row.startswith(self._prefix)}
+        return sum((stored | changed).values())
 
     def follow(self, key: str, new_key: str, time: Time) -> None:
         """A record has a new key in the hub.  Its row stays where it is.  `time` is that of the rename."""

@@ -3,6 +3,8 @@
 import pytest
 
 from crdtsync.hub.operations import views
+from crdtsync.hub.records.places import Place, Places
+from crdtsync.hub.store import state
 from tests.hub.losses.site import execute, flow, rows
 
 pytestmark = pytest.mark.long
@@ -35,3 +37,20 @@ def test_a_node_that_is_cut_off_moves_no_row_of_which_its_successor_would_not_kn
     site.wait(15)
     assert rows(copy) == rows(erp)
     assert not list(views.dead_letters(site.hubs["b"].pipeline.state))
+
+
+def test_a_place_outlasts_a_count_that_another_node_has_made_without_it(site):
+    site.database("erp")
+    site.start(flow("erp", "in"))
+    pipeline = site.hubs["a"].pipeline
+    (route,) = pipeline.routes.values()
+    with pipeline.work() as work:
+        for key in "12":
+            Places(work, route).put(key, Place(doomed=True))
+    site.store.rows.put(state.PLACES + route.places, 1)
+    with pipeline.work() as work:
+        Places(work, route).put("1", Place())
+    with pipeline.work() as work:
+        assert Places(work, route).get("2").doomed
+        Places(work, route).put("2", Place())
+        assert not Places(work, route).any
