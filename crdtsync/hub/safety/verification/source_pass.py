@@ -430,6 +430,8 @@ class SourcePass(Pass):
         tally.add_repaired(len(forgotten))
         for keys in chunks((key for key in linked if key not in comparison.confirmed), KEYS_AT_ONCE):
             left = [each for each in comparison.expected(keys) if each.link.exists]
+            if self._job.gap is not None and any(each.link.version > linked[each.key].version for each in left):
+                raise Abandoned  # another node's link has arrived, to which the deletion was too old
             tally.add_repaired(len(keys) - len(left))
             for each in left:
                 tally.add_drifted(each, self._obstacle(each) or UNCONFIRMED.format(system=flow.system))
