@@ -209,6 +209,7 @@ class Stock(ShopScenario):
         if any(fault.kind == "hub restore" for fault in self.world.node_faults):
             for posting in self._postings:
                 self._upload(posting)
+        self._note_forgotten_writes()
         self._count_what_was_lost()
 
     def note_restore(self) -> None:
@@ -216,6 +217,14 @@ class Stock(ShopScenario):
         lost = self.erp.undone & self.erp.missed.keys()
         changes = (each for each in self.erp.journal if each.by == "application" and each.transaction in lost)
         self._uncounted.update(each.after["sku"] for each in changes if each.after)
+
+    def _note_forgotten_writes(self) -> None:
+        """A write is also gone without a trace if both the ERP and the hub have gone back to before it."""
+        restores = [fault for fault in self.world.node_faults if fault.kind == "hub restore"]
+        for change in self.erp.journal:
+            is_undone = change.by == "application" and change.transaction in self.erp.undone
+            if is_undone and change.after and any(fault.start < change.time < fault.end for fault in restores):
+                self._uncounted.add(change.after["sku"])
 
     def _count_what_was_lost(self) -> None:
         while self._uncounted:
