@@ -204,6 +204,8 @@ def test_a_line_that_the_shop_has_removed_goes_however_late_a_restored_hub_dates
         "missing-product-has-never-arrived",
         "dropped-letter-leaves-drift",
         "address-is-wrong-from-the-start",
+        "failover-precedes-the-pairing",
+        "receipt-is-lost-in-both-restores",
     ],
 )
 def test_all_systems_have_the_truth_after_truthful_answers(name):
@@ -213,3 +215,8 @@ def test_all_systems_have_the_truth_after_truthful_answers(name):
 @pytest.mark.long
 def test_a_first_copy_does_not_end_with_the_keys_of_a_page_that_was_put_back():
     assert_passes(load("page-is-put-back-before-a-move"))
+
+
+@pytest.mark.long
+def test_a_first_copy_writes_the_pages_beside_one_that_has_lost_all_its_records():
+    assert_passes(load("page-of-a-first-copy-is-emptied"))

@@ -46,7 +46,8 @@ class PageCreations:
                 writer = None
             for pages in calls:
                 fits = writer is not None and sum(map(len, pages)) <= records_max
-                writes = self._new_rows(pages, planned.creations) if fits else None
+                needs_rows = fits and any(self._forms.may_differ(page) for page in pages if page)
+                writes = self._new_rows(pages, planned.creations) if fits and not needs_rows else None
                 for page in pages:
                     for key in writer.plan_page(page) if writer and writes else list(page):
                         planned.left.append(key)
@@ -54,17 +55,16 @@ class PageCreations:
                     planned.creations.rows.update(page)
                 if writes and len(writes) > sum(map(len, pages)):
                     writes = self._new_rows(pages, planned.creations)
+                    assert writes is not None  # or the planned records would be confirmed without a write
                 if writes:
                     planned.calls.append(writes)
         return planned
 
     def _new_rows(self, pages: Sequence[Page], creations: Creations) -> Sequence[Write] | None:
-        """None if a record is unusual, or the system has to return its row."""
+        """Return None if a record is unusual."""
         builder = compiled_builder(self._route.mapper)
         columns = self._route.mapper.writing_columns()
         if builder is None or columns is None or columns.fields is not None:
-            return None
-        if any(map(self._forms.may_differ, pages)):
             return None
         rows = compiled.native.NewRows(builder, creations.id, xxh3_64_hexdigest)
         return rows if all(map(rows.add_rows, pages)) else None
