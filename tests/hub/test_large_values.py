@@ -353,3 +353,13 @@ def test_no_references_are_written_while_a_hub_of_format_1_may_run(node, tmp_pat
     steps.put("A", body=text(MIB))
     ((_, letter),) = steps.store.rows.items(state.DEAD_LETTERS)
     assert "131,072 until every hub is upgraded" in letter["reason"] and not stored_keys(node)
+
+
+@pytest.mark.parametrize("personal", [None, "note", "body"])
+def test_ordinary_text_may_start_like_an_encrypted_value(hub, systems, personal):
+    fields = "\n".join(f"{name}.pii = {str(name == personal).lower()}" for name in ("note", "body"))
+    running = ready(hub(hub_file(fields, 'pii_key = "${PII_KEY}"', extra="pii = true"), environment=KEY))
+    values = {"note": "pii:1:abc", "body": "pii:1:" + text(200_000)}
+    systems["erp"].put("A", **values)
+    everywhere(systems, "A", **values)
+    assert not rows(running, state.DEAD_LETTERS)

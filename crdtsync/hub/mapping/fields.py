@@ -90,7 +90,7 @@ class Fields:
     def resealed(self, key: str, name: str, value: str) -> str:
         """A sealed value as `seal` gives it once the record has another key.  A reference stays one."""
         assert self.cipher is not None
-        sealed = self.cipher.seal(self._clear(value), f"{self.entity.name}:{key}/{name}")
+        sealed = self.cipher.seal(self._clear(value, is_encrypted=True), f"{self.entity.name}:{key}/{name}")
         if self._large is None or Reference.parse(value) is None:
             return sealed
         text = Reference.to(codec.pack(sealed)).text(encrypted=True)
@@ -128,7 +128,7 @@ class Fields:
             for name in self.personal:
                 # A placeholder stays in clear text, by which a link tells it from a value; see `links.edit.counts`.
                 if values.get(name) not in (None, self.entity.fields[name].placeholder_for(key)):
-                    clear[name] = self._clear(values[name])
+                    clear[name] = self._clear(values[name], is_encrypted=False)
                     sealed[name] = self.cipher.seal(clear[name], f"{self.entity.name}:{key}/{name}")
         if self._large is None or not may_need_references(clear, held):
             return sealed, {}
@@ -138,14 +138,20 @@ class Fields:
         """A copy in clear text, with large values in full.  Raises ValueError for another key or missing pieces."""
         if self.cipher is None and not has_references(values):
             return dict(values)
-        return {name: self._clear(value) for name, value in values.items()}
+        return {name: self._clear(value, is_encrypted=name in self.personal) for name, value in values.items()}
 
-    def _clear(self, value: Any) -> Any:
+    def _clear(self, value: Any, *, is_encrypted: bool) -> Any:
+        """Unless the hub must have encrypted it, a text that the key does not open only looks like a sealed value."""
         if type(value) is not str:
             return value
         if self._large is not None:
             value = self._large.pieces.read(value)
-        return value if self.cipher is None else self.cipher.unseal(value)
+        try:
+            return value if self.cipher is None else self.cipher.unseal(value)
+        except ValueError:
+            if is_encrypted:
+                raise
+            return value
 
     def stored_form(self, key: str, name: str, value: Any, *held: Mapping[str, Any]) -> Any:
         """One value from a service or a person, typed and sealed.  Raises Invalid or ValueError."""
