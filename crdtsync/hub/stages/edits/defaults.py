@@ -76,13 +76,13 @@ class Defaults:
     def filled_before_echo(self, record: Record, link: Link, echo: Mapping[str, Any]) -> set[str]:
         """Return the new fields of a known row that an echo shows first, and for which the record has no value.
 
-        The record has only the NULL that another table got with the column, which must not clear a migration's default.
+        A migration's default beats the NULL that another table got with the column, and loses to any unmerged edit.
         """
         if self._flow.table_like or not (self._flow.all_columns and link.known.get(EXISTS)):
             return set()
         new = (name for name, value in echo.items() if value is not None and link.has_never_seen(name))
         blank = (
-            name for name in new if record.merged.time_of(name) == BLANK and record.merged.values.get(name) is None
+            name for name in new if record.merged.time_of(name) <= BLANK and record.merged.values.get(name) is None
         )
         return {name for name in blank if self._route.rules.policies.get(name, "lww") == "lww"}
 
