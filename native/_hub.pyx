@@ -39,8 +39,11 @@ import uuid as _uuid
 
 import msgspec as _msgspec
 
+from crdtsync.hub.kit import equality as _equality
+
 import_datetime()
 
+cdef object equal_values = _equality.equal
 cdef object Datetime = _datetime.datetime
 cdef object Decimal = _decimal.Decimal
 cdef object Struct = _msgspec.Struct

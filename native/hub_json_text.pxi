@@ -12,6 +12,8 @@ cdef bytes JSON_TEXT_START = b'["', JSON_TEXT_END = b'", true]'
 
 cdef bint put_json_column(Buffer* out, Span text, parser) except -1:
     """Pack what a parser makes of a text. Returns false, and writes nothing, if that is left to the parser."""
+    if (parser is LOADS_EXACTLY or parser is LOADS_WITH_DIGITS) and text.size and text.data[0] in (c"t", c"f"):
+        return put_json_text(out, text)
     if parser is LOADS_EXACTLY:
         return put_json_text(out, text) if is_spaced_object(text) else put_document(out, text, True)
     if parser is LOADS_WITH_DIGITS:

@@ -196,11 +196,13 @@ cdef class Row:
         return values
 
     cdef bint same(self, Span one, Span other) except -1:
-        """Whether two values are equal in Python, as 1 and 1.0 are."""
+        """Whether two values are `equality.equal`, as 1 and 1.0 are."""
         if equal_bytes(one, other):
             return True
         if is_nil(one) or is_nil(other) or is_text(one) or is_text(other):
             return False
+        if may_nest_booleans(one) or may_nest_booleans(other):
+            return equal_values(self.decoded(one), self.decoded(other))
         return self.decoded(one) == self.decoded(other)
 
     # -- the table

@@ -57,6 +57,12 @@ cdef inline bint is_text(Span value) noexcept:
     return 0xA0 <= value.data[0] <= 0xBF or 0xD9 <= value.data[0] <= 0xDB
 
 
+cdef inline bint may_nest_booleans(Span value) noexcept:
+    if not (MAP <= value.data[0] < 0xA0 or 0xDC <= value.data[0] <= 0xDF):
+        return False
+    return memchr(value.data, 0xC2, value.size) != NULL or memchr(value.data, 0xC3, value.size) != NULL
+
+
 cdef inline Span text_in(Span value) noexcept:
     """The UTF-8 of a packed text."""
     cdef Py_ssize_t head = 1 if value.data[0] < 0xC0 else 1 + (1 << (value.data[0] - 0xD9))

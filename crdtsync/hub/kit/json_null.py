@@ -2,8 +2,8 @@
 
 Between two databases, the hub's own rows keep JSON's null, which is not SQL's NULL, as `JSON_NULL`.  If a flow
 of the entity has `schema = "whole"`, they also keep a document as `JsonText` that would be written back with other
-spaces, escapes or digits.  The record's map, the user's functions and all other systems get None and
-the parsed document.
+spaces, escapes or digits, and a bare true or false, which Python would take for 1 or 0.  The record's map, the user's
+functions and all other systems get None and the parsed document.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from crdtsync.hub.kit import jsontext
 
 DEPTH_MAX = 24  # of the lists and dicts that a record can hold.  Its map may hold fewer; see `deep_values.py`
 CONTAINERS = frozenset({list, dict})
+BOOLEANS = {"true": True, "false": False}
 SPACED_OBJECT = re.compile(r'\{"[^"\\]*": ')  # as most programs write one, and `jsontext.dumps` never does
 TRAILING_ZERO = re.compile(r"(?:\.\d+|\d{16}\.)0(?![^,}\]])")  # that a float would lose
 
@@ -41,6 +42,15 @@ class JsonText:
     text: str
     is_json: bool = True  # SQLite takes any text in any column
 
+    def __eq__(self, other: object) -> bool:
+        """A boolean also equals its parsed form, which earlier releases have stored.  It equals no number."""
+        if type(other) is JsonText:
+            return self.text == other.text and self.is_json == other.is_json
+        return type(other) is bool and BOOLEANS.get(self.text) is other
+
+    def __hash__(self) -> int:
+        return hash(BOOLEANS.get(self.text, self.text))
+
     @property
     def as_json(self) -> str:
         return self.text if self.is_json else jsontext.dumps(self.text).decode()
@@ -57,7 +67,7 @@ def loads_exactly(text: str, *, is_checked: bool = True) -> Any:
         value = jsontext.loads(text)
     except ValueError:
         return JsonText(text, is_checked)
-    if jsontext.dumps(value).decode() != text or "\\u0000" in text or is_too_deep(text, value):
+    if type(value) is bool or jsontext.dumps(value).decode() != text or "\\u0000" in text or is_too_deep(text, value):
         return JsonText(text)
     return JSON_NULL if value is None else value
 
@@ -68,7 +78,7 @@ def loads_with_digits(text: str) -> Any:
         value = jsontext.loads(text)
     except ValueError:
         return JsonText(text)
-    if ("." in text and TRAILING_ZERO.search(text)) or is_too_deep(text, value):
+    if type(value) is bool or ("." in text and TRAILING_ZERO.search(text)) or is_too_deep(text, value):
         return JsonText(text)
     return JSON_NULL if value is None else value
 

@@ -19,6 +19,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import codec, expressions
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.equality import equal, equal_fields
 from crdtsync.hub.kit.spelling import originals
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.pages import Invalid
@@ -187,7 +188,7 @@ class Side:
             return False
         try:
             values, known = self.values(event), link.known(settled.values)
-            return values is not None and self.route.mapper.fields.comparable(key, values, known) == known
+            return values is not None and equal_fields(self.route.mapper.fields.comparable(key, values, known), known)
         except (Invalid, ValueError):
             return False
 
@@ -241,7 +242,7 @@ class Side:
         for name, value in values.items():
             written = name in sent and not merged.held_in(self.flow.link, name)
             expected = sent[name] if written else link.known.get(name)
-            if not (self.has(present, name, expected) if written else present.known[name] == expected):
+            if not (self.has(present, name, expected) if written else equal(present.known[name], expected)):
                 found.append(Difference("differing", name, value, expected, name in fields.personal))
         return found
 
@@ -284,7 +285,7 @@ class Side:
             values = self.route.mapper.fields.comparable(key, self._without_stamps(values, event), link.known)
         except (Invalid, ValueError):
             return True  # it becomes a dead letter
-        return not link.exists or any(link.known.get(name) != value for name, value in values.items())
+        return not link.exists or any(not equal(link.known.get(name), value) for name, value in values.items())
 
     def obstacle(self, kind: str, merged: Merged) -> str:
         """Why the hub cannot repair a record that the system has, or ""."""

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.records.settled import Creation, Settled, SettledLink
 from crdtsync.hub.records.unmerged import as_taken
@@ -169,7 +170,7 @@ def essentials(link: Link) -> Link:
     written = dict(link.written)
     for name, write in link.written.items():
         is_known = name in link.known or write.value is None
-        if name != EXISTS and is_known and write.value == write.stored and write.time == write.seen:
+        if name != EXISTS and is_known and equal(write.value, write.stored) and write.time == write.seen:
             written[name] = _arrived(link.known.get(name), write.seen)
     return replace(link, written=written, correlation="", unmerged="", traces=[])
 
@@ -193,7 +194,7 @@ def _compress(merged: Merged, links: dict[str, Link], counters: Container[str]) 
         else:
             settled.winners[field] = index = names.index(winner)
             edits = settled.links[index].edits
-            if edits[field].value == merged.values[field]:
+            if equal(edits[field].value, merged.values[field]):
                 edits[field] = replace(edits[field], value=None)
     return settled
 
@@ -202,7 +203,7 @@ def _winning_link(merged: Merged, links: dict[str, Link], field: str, *, is_coun
     value = True if field == EXISTS else merged.values[field]
     for name, link in links.items():
         edit = link.edits.get(field)
-        if edit is None or not (is_counter or edit.value == value):
+        if edit is None or not (is_counter or equal(edit.value, value)):
             continue
         if Winner(system_of(name), edit.time) == merged.winners.get(field):
             return name
@@ -221,7 +222,7 @@ def _short_link(name: str, link: Link, values: dict[str, Any]) -> SettledLink:
         creation=Creation.DONE if EXISTS in link.written else Creation.NONE,
         edits=fields_of(packed_edits(link.edits, link.marks)),
         seen={field: write.seen for field, write in link.written.items() if field != EXISTS},
-        differs={field: value for field, value in known.items() if values.get(field, UNKNOWN) != value},
+        differs={field: value for field, value in known.items() if not equal(values.get(field, UNKNOWN), value)},
         lacks=[field for field in values if field not in known],
     )
 

@@ -16,6 +16,7 @@ from typing import Any
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql.refusals import OK, Results
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.kit.json_null import parsed
 from crdtsync.hub.kit.stand_ins import non_finite
 from crdtsync.hub.mapping.sameness import same
@@ -63,14 +64,14 @@ class Expectations:
 
     def _has(self, row: Mapping[str, Any], name: str, value: Any) -> bool:
         found = row[name]
-        if found == value:
+        if equal(found, value):
             return True
         if name in self._converters:
             with suppress(ValueError):
                 found = self._converters[name](found)
         found, value = parsed(found), parsed(value)
         if type(found) is type(value) and not non_finite(value):
-            return bool(found == value)
+            return equal(found, value)
         return same(found, value)
 
 

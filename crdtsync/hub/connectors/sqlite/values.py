@@ -11,7 +11,7 @@ from typing import Any
 from uuid import UUID
 
 from crdtsync.hub.kit import jsontext
-from crdtsync.hub.kit.json_null import JSON_NULL, JsonText, loads_exactly
+from crdtsync.hub.kit.json_null import BOOLEANS, JSON_NULL, JsonText, loads_exactly
 from crdtsync.hub.kit.spelling import binary_key
 from crdtsync.hub.kit.stand_ins import INFINITY, MINUS_INFINITY
 
@@ -104,7 +104,7 @@ def storable(value: Any, kind: str | None, declared: str = "") -> Any:
     if value is None or (value is JSON_NULL and kind != "json"):
         return None
     if type(value) is JsonText:
-        return value.text
+        return value.text if kind == "json" else BOOLEANS.get(value.text, value.text)
     if kind == "json" or isinstance(value, list | dict):
         return jsontext.dumps(value).decode()
     if value in INFINITIES and FLOATING_TYPE.match(declared):

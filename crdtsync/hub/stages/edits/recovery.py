@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.generated_keys import keys_can_clash
@@ -121,7 +122,7 @@ class Recovery:
                     link.reverted |= {name: snapshot[name]} if self._may_be_reverted else {}
             return certain
         self._follow_answer(names)
-        unchanged = [name for name in sorted(self._hidden - {EXISTS}) if snapshot[name] == link.present(name)]
+        unchanged = [name for name in sorted(self._hidden - {EXISTS}) if equal(snapshot[name], link.present(name))]
         before = snapshot | self._take_compared_counters(names) | counters_before(self._route, self._event)
         for name in (name for name in names if name != EXISTS):
             if self._policy(name) == "sum":
@@ -212,12 +213,12 @@ class Recovery:
         if name == EXISTS or name not in link.known or value == link.present(name):
             return True
         may_be_cancelled = name in self._unechoed or (self._may_be_reverted and self._is_delivered(name))
-        if value == link.known[name] and not (is_counter and may_be_cancelled):
+        if equal(value, link.known[name]) and not (is_counter and may_be_cancelled):
             return True
         if (name in self._hidden and (gap.at_takeover or is_counter)) or (is_counter and self._may_be_reverted):
             return False
         is_delivered = link.is_written_after(name, self._arrival.version)
-        if name in link.written and (is_delivered or value == self._record.merged.values.get(name, UNKNOWN)):
+        if name in link.written and (is_delivered or equal(value, self._record.merged.values.get(name, UNKNOWN))):
             return True
         if name in self._hidden or gap.may_have_gone_back:
             return False
@@ -237,14 +238,16 @@ class Recovery:
 
     def _prepare_value(self, name: str, value: object) -> None:
         link, merged = self._link, self._record.merged
-        is_unchanged = value == link.known.get(name, UNKNOWN) and name not in self._unechoed
+        is_unchanged = equal(value, link.known.get(name, UNKNOWN)) and name not in self._unechoed
         if is_unchanged or (self._is_new_row and not merged.exists):
             return
         if self._is_delivered(name) and (value == link.pending[name] or not self._gap.may_lack_deliveries):
             self._take({name: link.pending[name]})
         # If the hub has lost its state, the record's value may be in doubt itself, so the row remains a side.
         is_side = self._policy(name) == "ledger" or (self._gap.at_takeover and self._policy(name) == "lww")
-        agrees = value == merged.values.get(name, UNKNOWN) and time_of(link.edits.get(name)) <= merged.time_of(name)
+        agrees = equal(value, merged.values.get(name, UNKNOWN)) and time_of(link.edits.get(name)) <= merged.time_of(
+            name
+        )
         if agrees and name in self._hidden and self._is_written(name) and not is_side:
             link.assume_form(name, value, value, merged.time_of(name))
             self._take({name: value})

@@ -6,6 +6,7 @@ import logging
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.equality import equal, equal_fields
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.validation import threshold
 from crdtsync.hub.mapping.values import plain
@@ -100,9 +101,11 @@ class Merger:
         editors = self.editors(work, record)
         if self._service_edits.predates_deletion(record, stored):
             log.warning("%s was deleted after a write through the API, so the hub takes that write back", record.name)
-        elif stored != before:
+        elif not equal_fields(stored, before):
             stored = comparable(stored, before)
             self._service_edits.note(record, editors, stored)
+        else:
+            stored = dict(before)  # which tells JSON's true from 1
         self._merge_rows(work, record, editors, before)
         if merged.exists:
             levels = self._ledgers.merge(work, record, self._single_ledgers, editors, stored)
@@ -117,7 +120,7 @@ class Merger:
         has_turned = self._merge_withdrawal(record)
         if merged.mirrored and record.dirty.keys() >= record.links.keys():  # its link is stored in full now
             merged.mirrored, record.merged_changed = None, True
-        if merged.values != before or merged.exists != existed or levels or has_turned:
+        if not equal_fields(merged.values, before) or merged.exists != existed or levels or has_turned:
             earlier = Earlier(before, () if merged.exists else self._overwritable(record, winners))
             for change in publish(record, earlier if existed else None, levels):
                 change.was_withdrawn = merged.withdrawn != has_turned
@@ -281,7 +284,7 @@ class Merger:
             elif (candidates := candidates_of(merged, editors, name)) and (
                 winner := self._decide(record, name, candidates)
             ):
-                if merged.values.get(name, UNKNOWN) != winner.value:
+                if not equal(merged.values.get(name, UNKNOWN), winner.value):
                     merged.values[name] = winner.value
                 set_winner(record, name, winner)
 
@@ -329,7 +332,9 @@ class Merger:
         merged, spec = record.merged, self._policies.field(name)
         if merged.open_conflict(name) == "manual":
             since = merged.conflicts[name].since
-            contested = any(one.value != winner.value for one in candidates if since is None or one.time >= since)
+            contested = any(
+                not equal(one.value, winner.value) for one in candidates if since is None or one.time >= since
+            )
         if not contested or self.conflicts.logged(record, name, candidates):  # as under an earlier policy
             return False
         if name not in merged.values:  # both arrived at once: publish the earlier meanwhile
@@ -356,7 +361,7 @@ class Merger:
         return {
             name: value
             for name, value in record.merged.values.items()
-            if name not in self.fields.stored_ledgers and present.get(name, UNKNOWN) != value
+            if name not in self.fields.stored_ledgers and not equal(present.get(name, UNKNOWN), value)
         }
 
     def resolve(self, work: Work, record: Record, name: str, value: Any, by: str, reason: str) -> None:

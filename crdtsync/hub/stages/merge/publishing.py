@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Container, Sequence
 from typing import Any, NamedTuple
 
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.merged import next_version
 from crdtsync.hub.records.record import Record, Source
 from crdtsync.hub.spec import STORE
@@ -84,7 +85,7 @@ def _updates(record: Record, before: Values, moved: set[str]) -> list[Change]:
     after, stepwise = record.merged.values, _stepwise_fields(record) - moved
     by_system: dict[str, list[str]] = defaultdict(list)
     for name in before | after:
-        if before.get(name, UNKNOWN) != after.get(name, UNKNOWN) and name not in stepwise and name not in moved:
+        if not (equal(before.get(name, UNKNOWN), after.get(name, UNKNOWN)) or name in stepwise or name in moved):
             by_system[_source(record, name).system].append(name)
     return _replay(record, dict(before), stepwise) + [
         _change(record, "update", _source(record, names[0]), _part(before, names), _part(after, names))
@@ -100,7 +101,7 @@ def _stepwise_fields(record: Record) -> set[str]:
     return {
         name
         for name, value in cause.events[-1].values.items()
-        if merged.values.get(name, UNKNOWN) == value and _source(record, name).system == cause.system
+        if equal(merged.values.get(name, UNKNOWN), value) and _source(record, name).system == cause.system
     }
 
 
@@ -109,7 +110,7 @@ def _replay(record: Record, values: Values, names: Container[str]) -> list[Chang
     changes = []
     for event in record.cause.events if names else ():
         new = {name: value for name, value in event.values.items() if name != EXISTS and name in names}
-        new = {name: value for name, value in new.items() if values.get(name, UNKNOWN) != value}
+        new = {name: value for name, value in new.items() if not equal(values.get(name, UNKNOWN), value)}
         if new:
             changes.append(_change(record, "update", event.source, _part(values, list(new)), new))
             values |= new

@@ -9,6 +9,7 @@ import logging
 from typing import Any
 
 from crdtsync.hub.kit.deep_values import is_text_of
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.kit.json_null import EXACT_FORMS, parsed
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.pages import Invalid
@@ -29,7 +30,7 @@ def comparable(stored: dict[str, Any], merged: dict[str, Any]) -> dict[str, Any]
     values = {}
     for name, value in stored.items():
         try:
-            is_exact = type(merged.get(name)) in EXACT_FORMS and parsed(merged[name]) == value
+            is_exact = type(merged.get(name)) in EXACT_FORMS and equal(parsed(merged[name]), value)
             values[name] = merged[name] if is_exact or is_text_of(value, merged.get(name)) else plain(value)
         except (TypeError, ValueError):
             values[name] = value
@@ -58,7 +59,7 @@ class ServiceEdits:
             old = merged.values.get(name)
             if name != EXISTS and value is not None and self._is_merge_result(merged, editors, name, value):
                 record.touch([name])
-            elif name == EXISTS or value != old:
+            elif name == EXISTS or not equal(value, old):
                 policy, seen = self._policies.field(name).merge, max(merged.time_of(name), merged.deleted_at)
                 merged.store_edits[name] = next_edit(policy, merged.store_edits.get(name), old, value, when, seen)
                 record.touch([name])
@@ -80,7 +81,8 @@ class ServiceEdits:
             had_values = any(value is not None and name not in kept for name, value in merged.values.items())
             return {EXISTS: False} if merged.exists and had_values else {}
         values |= {name: None for name in merged.values if name not in stored and name not in ledgers}
-        changed = self._accepted(record, {name: new for name, new in values.items() if merged.values.get(name) != new})
+        differing = {name: new for name, new in values.items() if not equal(merged.values.get(name), new)}
+        changed = self._accepted(record, differing)
         return changed if merged.exists else changed | {EXISTS: True}
 
     def _accepted(self, record: Record, values: dict[str, Any]) -> dict[str, Any]:
@@ -98,6 +100,6 @@ class ServiceEdits:
     def _is_merge_result(self, merged: Merged, editors: list[Editor], name: str, value: Any) -> bool:
         """Whether a value is the merge of the systems' edits: then another hub wrote it, during a partition."""
         try:
-            return bool(self._policies.choose(name, candidates_of(merged, editors, name)).value == value)
+            return equal(self._policies.choose(name, candidates_of(merged, editors, name)).value, value)
         except Exception:
             return False

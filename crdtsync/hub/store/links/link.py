@@ -17,6 +17,7 @@ from msgspec import Struct
 from msgspec.structs import astuple, replace
 
 from crdtsync.hub.kit import codec
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     AS_IT_IS,
@@ -165,9 +166,13 @@ class Link(Struct, array_like=True):
         """Whether the system has this value, or its own form of it."""
         present = self.present(name)
         written = self.written.get(name)
-        if written is not None and written.value == value and present in (UNKNOWN, written.stored):
+        if (
+            written is not None
+            and equal(written.value, value)
+            and (present is UNKNOWN or equal(present, written.stored))
+        ):
             return True
-        return bool(present == value) or (present is UNKNOWN and value is None)
+        return equal(present, value) or (present is UNKNOWN and value is None)
 
     def has_never_seen(self, name: str) -> bool:
         """Whether the system has the record, and the hub has neither read nor written this field of it."""
@@ -262,7 +267,7 @@ class Link(Struct, array_like=True):
         deleted_at = max(time_of(self.edits.get(EXISTS)), self._seen(EXISTS)) if revived else NEVER
         for name, value in snapshot.items():
             old = self.known.get(name, UNKNOWN)
-            if old == value:
+            if old is value or equal(old, value):
                 continue
             self.known[name] = value
             if self.reverted_digests:
@@ -308,7 +313,7 @@ class Link(Struct, array_like=True):
             self._end_pending(name, is_echoed=False)
         elif is_counter:
             self.pending[name] = moved(self.pending[name], old, new)
-        elif self.pending[name] == new:
+        elif equal(self.pending[name], new):
             self._expect_no_echo(name)
 
     def _expect_no_echo(self, name: str) -> None:
@@ -322,7 +327,7 @@ class Link(Struct, array_like=True):
 
         Such a write is no longer pending if the file left the column out at the time that the echo was read.
         """
-        if self.pending.get(name, UNKNOWN) == value:
+        if equal(self.pending.get(name, UNKNOWN), value):
             return True
         written = self.written.get(name)
         if name == EXISTS or old is UNKNOWN or written is None or written.stored != value:
@@ -339,7 +344,7 @@ class Link(Struct, array_like=True):
         if self.restated and self.known.get(name, UNKNOWN) != value:
             self.restated.pop(name, None)
         self.known[name] = value
-        if self.pending.get(name, UNKNOWN) == value:
+        if equal(self.pending.get(name, UNKNOWN), value):
             self._end_pending(name, is_echoed=True)
         self._note_echo(name, value)
 
@@ -350,7 +355,7 @@ class Link(Struct, array_like=True):
 
     def _note_echo(self, name: str, value: Any) -> None:
         written = self.written.get(name)
-        if written is not None and written.stored == value:
+        if written is not None and equal(written.stored, value):
             written.seen = written.time
 
     def _history(self) -> History:
@@ -403,7 +408,7 @@ class Link(Struct, array_like=True):
     def repeat_edit(self, rules: Rules, name: str, time: Time) -> None:
         """Take a field's present value as an edit, because the application has entered it again."""
         value, written = self.known[name], self.written.get(name)
-        if written is not None and written.stored == value:  # the system's form must not replace the original
+        if written is not None and equal(written.stored, value):  # the system's form must not replace the original
             value = written.value
         previous = self.edits.get(name)
         self.edits[name] = next_edit(
@@ -496,7 +501,7 @@ class Link(Struct, array_like=True):
             self.written = {}
         has_place = not rules.history and version is not None and EXISTS not in intent.values
         for name, value in stored.items():
-            echoed = not has_place and self.known.get(name, UNKNOWN) == value
+            echoed = not has_place and equal(self.known.get(name, UNKNOWN), value)
             seen = intent.times[name] if echoed else self._seen(name)
             self.written[name] = Written(intent.values[name], value, intent.times[name], seen)
         self.intent, self.stamped_write, self.synced = None, None, time
@@ -524,7 +529,7 @@ class Link(Struct, array_like=True):
             present = self.pending.get(name, self.known.get(name))
             self.pending[name] = moved(present, intent.known[name], written.value)
             self.pending_versions[name] = version
-        elif self.present(name) != written.stored or name in self.pending:
+        elif not equal(self.present(name), written.stored) or name in self.pending:
             self.pending[name], self.pending_versions[name] = written.stored, version
         elif self.version == intent.since:  # the system has rounded or ignored the value
             written.seen = written.time

@@ -6,6 +6,7 @@ from typing import Any, Literal
 
 from crdtsync.hub.connector import Transition, Write
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.equality import equal, equal_fields
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.pages import Invalid, Item
@@ -65,7 +66,8 @@ class ChangeItems:
             return before is not None and self._flow.deletes
         if before is None:
             return self._flow.creates
-        return before != after or self._when is not None  # which may be about a field that the flow does not send
+        # `when` may be about a field that the flow does not send.
+        return not equal_fields(before, after) or self._when is not None
 
     def _clear(self, key: Values, record: Values | None) -> Values | None:
         """With its key, as in a message."""
@@ -87,4 +89,4 @@ def _kind(step: Step, before: Values | None, after: Values | None) -> Literal["c
 
 
 def _differing(before: Values, after: Values) -> Values:
-    return {name: value for name, value in after.items() if name not in before or before[name] != value}
+    return {name: value for name, value in after.items() if name not in before or not equal(before[name], value)}
