@@ -237,7 +237,7 @@ class Places:
     def finish_move(self, location: str, to: str) -> None:
         """Whatever was under a key is under `to` now, or has been deleted if that is empty."""
         doomed, records = self.get(location).doomed, self.records_at(location)
-        carried = bool(to) and self.get(to).carried
+        carried, vacated_by = bool(to) and self.get(to).carried, self.get(location).vacated_by
         self.abandon_move(location)
         for key in records:
             if to:
@@ -250,6 +250,8 @@ class Places:
             self.put(to, replace(self.get(to), doomed=True))
         if carried:
             self.put(to, replace(self.get(to), carried=True))
+        if vacated_by and to:  # it stays only under a spare key, or if the record has been renamed again
+            self.put(to, replace(self.get(to), vacated_by=vacated_by))
 
     def without_refusal(self, location: str) -> Place:
         """The place without its refusal, whose dead letter is removed."""

@@ -318,3 +318,18 @@ def test_all_sites_follow_a_branch_that_uses_few_keys_at_random(chain, seed):
         clock.sleep(draw.choice([0.002, 0.05, 0.1, 0.5]))
     assert_sold(shops, {id: OPENING - stock for id, (stock, _) in rows.items()})
     assert dict(shops.run("york", "select id, name from products")) == {id: name for id, (_, name) in rows.items()}
+
+
+@pytest.mark.parametrize("away", ["york", "leeds", "office"])
+@pytest.mark.parametrize("is_mesh", [False, True], ids=["star", "mesh"])
+def test_rows_that_swap_keys_keep_their_own_children(chain, away, is_mesh):
+    shops = chain("leeds", "york", is_mesh=is_mesh)
+    products = {shops.check_out("york", [id]): 3 - id for id in (1, 2)}
+    shops.agree()
+    shops.cluster.partition([away])
+    clock.sleep(10)
+    shops.run("leeds", "pragma foreign_keys = on", move(1, 7), move(2, 1), move(7, 2))
+    products |= {shops.check_out("leeds", [id]): id for id in (1, 1, 2)}
+    clock.sleep(1)
+    assert_sold(shops, {0: 0, 1: 3, 2: 2})
+    assert dict(shops.run("office", "select parent, product from lines")) == products

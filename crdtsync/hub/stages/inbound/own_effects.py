@@ -56,8 +56,11 @@ class MoveEffects:
                 old_key = route.mapper.key(before) or ""
             except Invalid:
                 continue
-            system = Places(work, route).get(old_key).vacated_by
-            if system and read_published(work.entity(route.flow.entity).row(old_key)).exists:
+            if not (system := Places(work, route).get(old_key).vacated_by):
+                continue
+            holder = read_published(work.entity(route.flow.entity).row(old_key))
+            is_spare = not holder.version  # the row has waited here, because another needed its key
+            if holder.exists or is_spare:
                 yield from ((value, system) for name, value in move.data.items() if value != before[name])
 
 
