@@ -4,6 +4,8 @@ import pytest
 
 from crdtsync.devtools.hub_sim.systems import Cache
 from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnector
+from crdtsync.hub import Unavailable
+from crdtsync.hub.connectors.sql import delivery_numbers
 from crdtsync.hub.operations import actions
 from crdtsync.hub.store.logs import verifications
 from tests.hub.losses.site import execute, flow, rows
@@ -157,17 +159,32 @@ def test_a_return_to_an_echoed_value_is_an_edit_although_the_gap_is_noticed_late
     assert rows(erp)[0] == rows(branch)[0] == ("1", name, 10)
 
 
-@pytest.mark.parametrize("is_log_whole", [True, False], ids=["migration", "lost writes"])
-def test_an_unanswered_insert_is_in_doubt_only_if_the_log_may_lack_writes(site, pair, is_log_whole):
+@pytest.mark.parametrize(
+    ("sends_commit", "is_log_whole", "rows_and_conflicts"),
+    [(True, True, (3, 0)), (True, False, (2, 1)), (False, False, (3, 0))],
+    ids=["migration", "lost writes", "no commit"],
+)
+def test_an_unanswered_insert_is_in_doubt_only_if_the_log_may_lack_it(
+    site, pair, sends_commit, is_log_whole, rows_and_conflicts
+):
     erp, branch = pair
-    branch.go_down()
-    execute(erp, "INSERT INTO items VALUES ('3', 'Chair', 30)")
-    site.wait(2)
+
+    def fail_during_commit(number):
+        branch.go_down()
+        raise Unavailable("The connection was lost.")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(delivery_numbers, "update_sql", fail_during_commit)
+        if not sends_commit:
+            branch.go_down()
+        execute(erp, "INSERT INTO items VALUES ('3', 'Chair', 30)")
+        site.wait(2)
+    assert not branch.is_up
     verifications.note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
     verifications.note_gap(site.store, "branch.items.items", "lost", "It has changed.", is_log_whole=is_log_whole)
     branch.come_up()
     site.wait(60)
-    assert (len(rows(branch)), len(site.conflicts())) == ((3, 0) if is_log_whole else (2, 1))
+    assert (len(rows(branch)), len(site.conflicts())) == rows_and_conflicts
 
 
 def test_a_cache_that_is_emptied_after_an_agreeing_pass_is_refilled(site):

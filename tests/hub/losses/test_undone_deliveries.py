@@ -6,16 +6,10 @@ from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnect
 from crdtsync.hub import Unavailable
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from tests.hub.losses.site import execute, rows
-from tests.hub.losses.test_recovery import ENTITIES, FLOWS, STOCK, rename, sell, totals, until_quantity
+from tests.hub.losses.test_recovery import ENTITIES, FLOWS, pair, rename, sell, totals, until_quantity
 from tests.lengths import first_few
 
-
-@pytest.fixture
-def pair(site):
-    erp, branch = site.database("erp", STOCK), site.database("branch", STOCK)
-    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100), ('2', 'Desk', 100)")
-    site.start(FLOWS, entities=ENTITIES)
-    return erp, branch
+__all__ = ["pair"]
 
 
 def deliver_without_echo(site, pair, statement):
