@@ -40,6 +40,14 @@ class Origin(Struct, frozen=True):
     follows_failure: bool = False  # the stream has yet to reach the time at which this node took over from a failed one
 
 
+class ReusedKey(Struct, frozen=True):
+    """The hub has moved a row away from a key that another site may have given to another row."""
+
+    value: Any  # a changed part of the new key
+    system: str  # that has renamed the row
+    since: float  # that system's references to the old key may mean the other row from this time on
+
+
 class Arrival(Struct, gc=False):
     """From the read stage: an event, with what it leaves out filled in."""
 
@@ -51,8 +59,7 @@ class Arrival(Struct, gc=False):
     duplicate: bool = False  # an event with its id was applied before
     trace: str = ""  # the context of its span; see `kit/trace_context.py`
     follows_move: bool = False  # the hub's change of another row's key has set it off; see `inbound/own_effects.py`
-    # Of those changes, the ones whose old key has another record now: each value of a new key, and who has given it.
-    reused_keys: tuple[tuple[Any, str], ...] = ()
+    reused_keys: tuple[ReusedKey, ...] = ()  # those of these changes whose old key may have another record now
 
     @property
     def is_logged_edit(self) -> bool:

@@ -333,3 +333,19 @@ def test_rows_that_swap_keys_keep_their_own_children(chain, away, is_mesh):
     clock.sleep(1)
     assert_sold(shops, {0: 0, 1: 3, 2: 2})
     assert dict(shops.run("office", "select parent, product from lines")) == products
+
+
+def test_rows_whose_keys_are_shifted_keep_their_own_children(chain):
+    """York moves the first row before it has heard that the second takes its key."""
+    shops, lines = chain("leeds", "york", is_mesh=True), "select id, product from lines order by id"
+    for site in "york", "leeds":
+        shops.check_out(site, [0, 1, 2])
+    shops.agree()
+    shops.cluster.partition(["office"])
+    clock.sleep(10)
+    shops.run("leeds", "pragma foreign_keys = on", move(2, 3), move(1, 2), move(0, 1))
+    shops.check_out("leeds", [1, 2])
+    expected = shops.run("leeds", lines)
+    clock.sleep(1)
+    assert_sold(shops, {1: 3, 2: 3, 3: 2})
+    assert shops.run("office", lines) == expected

@@ -88,7 +88,8 @@ def take_false_cascades(route: Route, record: Record, snapshot: Snapshot, arriva
         is_plain = name != EXISTS and route.rules.policies.get(name, "lww") == "lww"
         if is_plain and name in snapshot and name in link.known and winner.system != route.flow.system:
             column = route.flow.map.get(name) or route.flow.column_for(name)
-            if (arrival.event.data.get(column), winner.system) in arrival.reused_keys:
+            keys = (each for each in arrival.reused_keys if each.value == arrival.event.data.get(column))
+            if any(each.system == winner.system and each.since <= winner.time for each in keys):
                 link.known[name] = snapshot[name]
 
 

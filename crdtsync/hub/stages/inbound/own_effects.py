@@ -6,17 +6,16 @@ As edits, they would spread to the other systems and replace what the applicatio
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
+from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading, ReusedKey
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.edit import EXISTS, NEVER
 
 
 class MoveEffects:
@@ -28,7 +27,7 @@ class MoveEffects:
     def __init__(self, routes: Sequence[Route]) -> None:
         moving = (route for route in routes if route.two_way and route.exact and route.moves_rows)
         self._routes = grouped(moving, lambda route: route.flow.resource)
-        self._reused: dict[tuple[str, float | None], tuple[tuple[Any, str], ...]] = {}  # see `Arrival.reused_keys`
+        self._reused: dict[tuple[str, float | None], tuple[ReusedKey, ...]] = {}  # see `Arrival.reused_keys`
         self._moves: set[tuple[str, float | None]] = set()  # the transactions and times of those in this page
 
     def look_at(self, events: Sequence[Event]) -> bool:
@@ -49,19 +48,22 @@ class MoveEffects:
             if arrival.follows_move:
                 arrival.reused_keys = self._reused[event.transaction, event.time]
 
-    def _reused_keys(self, work: Work, move: Event) -> Iterator[tuple[Any, str]]:
+    def _reused_keys(self, work: Work, move: Event) -> Iterator[ReusedKey]:
         before = move.data | (move.previous or {})
         for route in self._routes.get(move.resource, ()):
             try:
                 old_key = route.mapper.key(before) or ""
             except Invalid:
                 continue
-            if not (system := Places(work, route).get(old_key).vacated_by):
+            places = Places(work, route)
+            if not (place := places.get(old_key)).vacated_by:
                 continue
             holder = read_published(work.entity(route.flow.entity).row(old_key))
             is_spare = not holder.version  # the row has waited here, because another needed its key
-            if holder.exists or is_spare:
-                yield from ((value, system) for name, value in move.data.items() if value != before[name])
+            # The key's next record may still be on its way.  Only references from after the rename can mean it.
+            since = NEVER if holder.exists or is_spare else places.get(place.records[0]).renamed_at
+            changed = (value for name, value in move.data.items() if value != before[name])
+            yield from (ReusedKey(value, place.vacated_by, since) for value in changed)
 
 
 def _changes_key(event: Event) -> bool:
