@@ -13,6 +13,7 @@ row itself.
   read again.
 - A row in the way is deleted only if the hub still owes the target that deletion.
 - The verification of a gap finishes the moves whose rows have left, and starts again if a differing record is renamed.
+- Notes that two nodes have written concurrently are joined by `stages/merge/place_reunion.py`.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Time, Version
 from crdtsync.hub.store.logs import cursors, dead_letters
+from crdtsync.hub.store.logs.copies import Copy, PlaceCopy
 from crdtsync.hub.store.state import State
 
 
@@ -81,6 +83,14 @@ class Place(Struct, array_like=True, frozen=True):
 
 ORDINARY = Place()
 _decode = codec.decoder(Place)
+
+
+def read_place(row: bytes | None) -> Place:
+    return ORDINARY if row is None else _decode(row)
+
+
+def _packed(place: Place) -> bytes | None:
+    return None if place == ORDINARY else codec.pack(place)
 
 
 class Places:
@@ -170,8 +180,19 @@ class Places:
 
     def _store(self, key: str, place: Place) -> None:
         count = (self._work.cached(self._count) or 0) + (place != ORDINARY) - (self.get(key) != ORDINARY)
+        if self._work.is_copied(self._route.flow.entity):
+            self._copy(key, place)
         self._work.late[self._prefix + key] = None if place == ORDINARY else place
         self._work.late[self._count] = count or self._recount() or None
+
+    def _copy(self, key: str, place: Place) -> None:
+        earlier = self._work.place_copies.get(self._prefix + key)
+        before = earlier.place.before if earlier and earlier.place else _packed(self.get(key))
+        copied = PlaceCopy(self._route.places, key, before, _packed(place))
+        self._work.place_copies[self._prefix + key] = Copy(self._route.flow.entity, {}, place=copied)
+
+    def correct_count(self) -> None:
+        self._work.late[self._count] = self._recount() or None
 
     def _recount(self) -> int:
         """Two nodes that were cut off from each other have each counted only their own places."""
@@ -229,7 +250,10 @@ class Places:
                 self.put(move.to, replace(self.get(move.to), awaits=""))
 
     def drop_stale_reservation(self, key: str) -> None:
-        """Free a key that awaits a move which a node has planned while it was cut off, and its successor has not."""
+        """Free a key that awaits a move which a node has planned while it was cut off, and its successor has not.
+
+        No join does that if the node comes back after its successor's copies have expired.
+        """
         place = self.get(key)
         if place.awaits and ((move := self.get(place.awaits).move) is None or move.to != key):
             self.put(key, replace(place, awaits=""))

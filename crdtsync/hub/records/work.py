@@ -21,6 +21,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.links import edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.change_log import Change, PackedChange
+from crdtsync.hub.store.logs.copies import Copy
 from crdtsync.hub.store.logs.site_renames import position
 from crdtsync.hub.store.state import LinkInfo, State
 
@@ -309,6 +310,7 @@ class Work:
         self.before_deletion: dict[str, bytes] = {}  # by the key of their row: links that this page has seen deleted
         self.early: dict[str, Any] = {}  # rows to write before the records, because a repeat of them is harmless
         self.late: dict[str, Any] = {}  # rows to write with or after the last record, such as a position
+        self.place_copies: dict[str, Copy] = {}  # by the key of their place's row in `late`
         self.posts: dict[str, list[Post]] = {}  # by the key of their document's row in `late`
         self.decoded: dict[str, Any] = {}  # by key, rows that the extension changes in place and writes itself
         self.moved_links: list[tuple[str, str, str]] = []  # (prefix, old key, new key)
@@ -330,6 +332,10 @@ class Work:
             untouched, convert = self._is_untouched(name), self._conversion(self, name)
             found = self.entities[name] = EntityWork(self.state, name, layout, untouched=untouched, convert=convert)
         return found
+
+    def is_copied(self, entity: str) -> bool:
+        """Return whether this node copies the rows that it writes for an entity."""
+        return entity in self._layouts and self._layouts[entity].copies
 
     def record(self, entity: str, key: str) -> Record:
         return self.entity(entity).record(key)

@@ -96,7 +96,7 @@ class Committer:
         self._erase_copies(work)
         step = self._boundaries.now() if work.entities else 0
         merged_for = _of(self.link_followers, work) if owns_records else []
-        is_copied = any(records.layout.copies for records in work.entities.values())
+        is_copied = bool(work.place_copies) or any(records.layout.copies for records in work.entities.values())
         try:
             for flow in flows:
                 flow.hand_over(work, self._page_room)
@@ -141,6 +141,8 @@ class Committer:
         """The rows that copy those of a batch."""
         layouts = {entity: records.layout for entity, records in work.entities.items() if records.layout.copies}
         copies = [part.copy() for part in parts if part.entity in layouts]
+        if work.place_copies:
+            copies += [work.place_copies[key] for part in parts for key in part.rows if key in work.place_copies]
         has_settled_links = any(each.branches or (each.settles and len(each.links) > 1) for each in layouts.values())
         return Part(dict(self.copies.rows_to_append(copies, has_settled_links=has_settled_links)) if copies else {})
 

@@ -2,26 +2,29 @@
 
 Such a record's row, links and map can each be from either node.  So all of them are joined before a unit starts, and a
 unit is given up if rows of its records arrive while it runs.  Rows that arrive after that check are concurrent with
-the unit's own, and are joined before the next.
+the unit's own, and are joined before the next.  The same goes for the places of renamed records.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.records import rivals
+from crdtsync.hub.records import rival_places, rivals
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.rivals import Rivals
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.merge.merger import Merger
+from crdtsync.hub.stages.merge.place_reunion import reunite_places
 from crdtsync.hub.stages.merge.reunion import reunite
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.copies import Copies, Head
+from crdtsync.hub.store.logs.copies import Copies, Fork, Head
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
@@ -34,13 +37,17 @@ NewUnit = Callable[[], AbstractContextManager[Work]]
 class Forks:
     """Use it under the pipeline's lock."""
 
-    def __init__(self, store: State, copies: Copies, mergers: Mapping[str, Merger], config: HubConfig) -> None:
+    def __init__(
+        self, store: State, copies: Copies, mergers: Mapping[str, Merger], config: HubConfig, routes: Iterable[Route]
+    ) -> None:
         self._store, self._copies, self._mergers, self._config = store, copies, mergers, config
+        self._routes = {route.places: route for route in routes}
 
     def join(self, heads: Mapping[str, Head], new_unit: NewUnit) -> None:
         """If the other nodes' heads show a fork, join its records.  After a failure, the next call starts again."""
         if (fork := self._copies.follow(heads.values())) is None:
             return
+        self._reunite_places(new_unit, fork)
         for entity, found in rivals.find(self._store, self._copies, fork).items():
             if found and entity in self._mergers:
                 log.info(
@@ -52,6 +59,17 @@ class Forks:
                 for flow in self._config.flows_about(entity):
                     verifications.ensure_pass(self._store, flow)
         self._copies.note_joined(fork)
+
+    def _reunite_places(self, new_unit: NewUnit, fork: Fork) -> None:
+        for name, disputes in rival_places.find(self._copies, fork).items():
+            if (route := self._routes.get(name)) is None:
+                continue
+            with new_unit() as work:
+                Places(work, route).correct_count()
+            for dispute in disputes:
+                with new_unit() as work:
+                    reunite_places(Places(work, route), dispute)
+                    work.place_copies.clear()  # a join that starts again must not take these for one side's writes
 
     def _reunite(self, new_unit: NewUnit, entity: str, found: Rivals) -> None:
         """A record that the store refuses holds up no other."""
@@ -68,9 +86,11 @@ class Forks:
 
     def check_unaffected(self, work: Work, heads: Mapping[str, Head]) -> None:
         """Call it after a unit's last read, with the other nodes' heads from before its first.  Raises Unavailable."""
+        placed = {copy.place.route for copy in work.place_copies.values() if copy.place}
         for node, head in self._copies.other_heads().items():
             known = heads.get(node, {}).get(node, "")
             for copy in self._copies.read(node, known) if head[node] != known else ():
                 records = work.entities.get(copy.entity)
-                if records is not None and any(key in records.rows for _, key, _ in copy.records()):
+                has_record = records is not None and any(key in records.rows for _, key, _ in copy.records())
+                if has_record or (copy.place and copy.place.route in placed):
                     raise Unavailable(f"Earlier work of {node} has arrived, so this step is repeated.")

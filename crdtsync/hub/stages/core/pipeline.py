@@ -90,7 +90,7 @@ class Pipeline:
         self.layouts = layouts
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
         self.switches = {entity: Switch(self.state, merger) for entity, merger in self.mergers.items()}
-        self._forks = Forks(self.state, self.committer.copies, self.mergers, config)
+        self._forks = Forks(self.state, self.committer.copies, self.mergers, config, self.routes.values())
         self._notices = RenameNotices(self.state, self.routes)
         self.in_flight = WritesInFlight()
         self.applications = Applications(config.flows, self.clock)
@@ -135,6 +135,13 @@ class Pipeline:
             with self._unit(heads) as work:
                 yield work
 
+    def join_fork(self) -> bool:
+        """Join concurrent rows for a task that reads without a unit of work.  Return whether there were any."""
+        if not (self.layouts.has_copies and self.committer.copies.is_forked()):
+            return False
+        with self.work():
+            return True
+
     def follow_renames(self) -> None:
         """Move the links of this node's systems after the records that the office has renamed."""
         if self.layouts.own_systems:
@@ -164,7 +171,7 @@ class Pipeline:
                     if record.to_merge:
                         self._merge(work, record)
             self._follower.note(work)
-            if heads is not None and work.entities:
+            if heads is not None and (work.entities or work.place_copies):
                 self._forks.check_unaffected(work, heads)
             self.in_flight.note_changes(work)
             if work.remote_systems and self.follows_links:

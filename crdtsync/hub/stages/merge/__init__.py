@@ -25,6 +25,7 @@ One node at a time merges, so nodes never fight over a field.
 | `rename_requests`   | renames the records whose keys the sites have changed               |
 | `rename_notices`    | moves a branch's links after the office's renames                   |
 | `reunion`           | joins what two nodes have written for a record, around a failover   |
+| `place_reunion`     | joins their notes of the keys under which a system has the records  |
 | `publishing`        | gives a changed record a version, and its entries in the change log |
 | `totals`            | a stock with locations, and their total                             |
 | `doubted_counts`    | conflicts about a level that may be a count or the hub's own write  |

@@ -78,6 +78,8 @@ class OneWay:
         """
         read = read or partial(self._rows.packed, state.merged_prefix(self._flow.entity))
         rows, placed = read(keys), list[str]()
+        if self._route.moves_rows and self._pipeline.join_fork():  # until then, a place may be missing
+            rows = read(keys)
         # After the rows, so that a rename which they show is noticed.  Only this task removes the last place.
         if self._route.moves_rows and Places(Work(self._pipeline.state), self._route).any:
             with self._pipeline.lock:

@@ -1,4 +1,4 @@
-"""Short-lived copies of the rows that the merging node writes for its records.
+"""Short-lived copies of the rows that the merging node writes for its records and their places.
 
 The store keeps only one of two rows that were written concurrently, and merges two maps field by field.  That happens
 at any failover, since the former node may have rows that it had not replicated.  So each batch also appends its rows to
@@ -32,6 +32,15 @@ TIME_DIGITS = 13  # with which a `Clock.unique_id` starts
 Head = dict[str, str]
 
 
+class PlaceCopy(Struct, array_like=True, gc=False):
+    """One batch has changed a `Place` in this way.  The rows are None where the key has no place."""
+
+    route: str  # its `Route.places`
+    key: str
+    before: bytes | None
+    after: bytes | None
+
+
 class Copy(Struct, array_like=True, gc=False):
     """What one batch has written for some records of an entity."""
 
@@ -41,6 +50,7 @@ class Copy(Struct, array_like=True, gc=False):
     deleted: list[str] = []  # the keys of the records whose maps were deleted
     renamed: list[str] = []  # the keys that a record has come to or has left
     echoed: dict[str, list[EchoedEdit]] = {}  # by the key of a record.  A hub of release 0.3 passes over them
+    place: PlaceCopy | None = None  # a copy that has one has nothing else
 
     def records(self) -> Iterator[tuple[str, str, bytes | None]]:
         """For each row its prefix, the key of its record, and the row."""
@@ -53,7 +63,8 @@ class Copy(Struct, array_like=True, gc=False):
         rows = {prefix + key: row for prefix, key, row in self.records() if key not in keys}
         fields = {key: names for key, names in self.fields.items() if key not in keys}
         echoed = {key: edits for key, edits in self.echoed.items() if key not in keys}
-        return replace(self, rows=rows, fields=fields, echoed=echoed)
+        place = None if self.place and self.place.key in keys else self.place  # a refusal may quote the row
+        return replace(self, rows=rows, fields=fields, echoed=echoed, place=place)
 
 
 class PageInfo(NamedTuple):
@@ -139,8 +150,11 @@ class Copies:
     def read(self, node: str, after: str) -> Iterator[Copy]:
         """What a node has written after the page with an id, as far as it is kept."""
         for page in self.pages(node, after):
-            if (compressed := self._store.bucket.lwwregister(page.key).value) is not None:
-                yield from _decode(zstandard.decompress(compressed))
+            yield from self.read_page(page)
+
+    def read_page(self, page: PageInfo) -> list[Copy]:
+        compressed = self._store.bucket.lwwregister(page.key).value
+        return [] if compressed is None else _decode(zstandard.decompress(compressed))
 
     def erase(self, entity: str, keys: Collection[str]) -> None:
         """Remove all copies of some records."""
