@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
+from itertools import permutations
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.records.places import read_place
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store.links.edit import EchoedEdit
-from crdtsync.hub.store.logs.copies import Copies, Fork
+from crdtsync.hub.store.logs.copies import Copies, Copy, Fork
 from crdtsync.hub.store.state import State, merged_prefix
 
 ROWS_AT_ONCE = 1000
@@ -24,31 +27,84 @@ class Rival(Struct, gc=False):
     has_deleted_map: bool = False
     has_renamed: bool = False  # a record has come to the key, or has left it
     echoed: list[EchoedEdit] = []
+    has_joined: bool = False  # its rows already take another node's into account
+    # The node has written all this under another key, from which a second node has renamed the record.
+    former_key: str = ""
+    is_successor: bool = False  # of that second node
+    freed: set[str] = field(default_factory=set)  # the `Route.places` in which it has cleared that key for the record
 
 
 Rivals = dict[str, list[Rival]]  # by the key of a record
+Renames = list[tuple[str, str]]  # the old and the new key of each, in their order
+
+
+class _Writer:
+    """Collects what one node has written for an entity since a fork."""
+
+    def __init__(self, first_page: str) -> None:
+        self.first_page = first_page  # its id.  Ids sort by time
+        self.records: dict[str, Rival] = defaultdict(Rival)
+        self.renames: Renames = []
+        self.freed: dict[str, set[str]] = defaultdict(set)  # by key; see `Rival`
+
+    def add(self, copy: Copy) -> None:
+        self.renames += copy.renames
+        for prefix, key, row in copy.records():
+            self.records[key].rows[prefix] = row
+            self.records[key].has_joined |= copy.is_join
+        for key in copy.deleted:
+            self.records[key].has_deleted_map = True
+        for key in copy.renamed:
+            self.records[key].has_renamed = True
+        for key, names in copy.fields.items():
+            self.records[key].fields.update(names)
+        for key, edits in copy.echoed.items():
+            self.records[key].echoed += edits
+        if place := copy.place:
+            before = read_place(place.before)
+            if before.is_taken and not (before.location or read_place(place.after).is_moving):
+                self.freed[place.key].add(place.route)
+
+    def left_at(self, former: str, key: str, renamer: _Writer) -> Rival | None:
+        """Return what it has done for a record, unless it knows of a rename at the record's former or present key."""
+        own = [self.records[each] for each in (former, key) if each in self.records]
+        if any(rival.has_renamed or rival.has_joined for rival in own):
+            return None
+        if former not in self.records and former not in self.freed:
+            return None
+        rival, is_successor = self.records.get(former, Rival()), self.first_page > renamer.first_page
+        return replace(rival, former_key=former, is_successor=is_successor, freed=self.freed.get(former, set()))
 
 
 def find(store: State, copies: Copies, fork: Fork) -> dict[str, Rivals]:
     """By entity, the records that several nodes have written, or of which the store has lost a row."""
-    written: dict[str, dict[str, dict[str, Rival]]] = defaultdict(lambda: defaultdict(lambda: defaultdict(Rival)))
+    writers: dict[str, dict[str, _Writer]] = defaultdict(dict)  # by entity and node
     for node, after in fork.common.items():
-        for copy in copies.read(node, after):
-            records = written[copy.entity]
-            for prefix, key, row in copy.records():
-                records[key][node].rows[prefix] = row
-            for key in copy.deleted:
-                records[key][node].has_deleted_map = True
-            for key in copy.renamed:
-                records[key][node].has_renamed = True
-            for key, names in copy.fields.items():
-                records[key][node].fields.update(names)
-            for key, edits in copy.echoed.items():
-                records[key][node].echoed += edits
-    return {
-        entity: _disputed(store, {key: list(by_node.values()) for key, by_node in records.items()})
-        for entity, records in written.items()
-    }
+        for page in copies.pages(node, after):
+            for copy in copies.read_page(page):
+                writers[copy.entity].setdefault(node, _Writer(page.id)).add(copy)
+    return {entity: _disputed(store, _by_record(list(by_node.values()))) for entity, by_node in writers.items()}
+
+
+def _by_record(writers: list[_Writer]) -> Rivals:
+    """If only one node has renamed a record, list what the others have written for it under its new key too."""
+    found: Rivals = defaultdict(list)
+    for writer in writers:
+        for key, rival in writer.records.items():
+            found[key].append(rival)
+    for renamer, other in permutations(writers, 2):
+        for key, former in _former_keys(renamer.renames).items():
+            if key in found and (left := other.left_at(former, key, renamer)):
+                found[key].append(left)
+    return found
+
+
+def _former_keys(renames: Renames) -> dict[str, str]:
+    """Return the first key of each renamed record by its last, but for those that were created under a vacated key."""
+    first: dict[str, str] = {}
+    for old, new in renames:
+        first[new], first[old] = first.get(old, old), ""
+    return {key: former for key, former in first.items() if former}
 
 
 def last_rows(copies: Copies, entity: str, nodes: Iterable[str]) -> dict[str, bytes | None]:

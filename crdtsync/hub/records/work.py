@@ -94,6 +94,7 @@ class EntityWork:
         self.clock = store.clock
         self.expanded: dict[str, Record] = {}
         self.changes: list[Change | PackedChange] = []  # for the change log
+        self.renames: list[tuple[str, str]] = []  # the old and the new key of each, in their order
         # Of a derived entity, whose changed rows are put into `rows`: by key, the values for their maps.
         self.derived: dict[str, dict[str, Any]] = {}
         self.replaced: set[str] = set()  # those of these whose map is deleted first
@@ -302,6 +303,7 @@ class Work:
         self.state, self._layouts, self._is_untouched = store, layouts or {}, is_untouched
         self.clock, self._finish, self._conversion = store.clock, finish, conversion
         self.flushes = 0
+        self.is_join = False  # it joins what nodes have written concurrently
         self._begin()
 
     def _begin(self) -> None:

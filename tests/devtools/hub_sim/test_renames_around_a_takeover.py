@@ -10,3 +10,12 @@ pytestmark = pytest.mark.long
 @pytest.mark.parametrize("name", ["successor-removes-a-place", "successor-moves-renamed-rows"])
 def test_the_places_of_both_nodes_are_joined(name):
     assert_passes(load(name))
+
+
+def test_an_edit_that_the_successor_has_read_follows_the_record_to_its_new_key():
+    assert_passes(load("successor-reads-an-edit-of-a-renamed-row"))
+
+
+@pytest.mark.parametrize("name", ["successor-creates-a-renamed-row", "successor-copies-a-renamed-row"])
+def test_a_row_that_the_successor_has_created_under_the_old_key_is_moved(name):
+    assert_passes(load(name))

@@ -68,15 +68,16 @@ class Forks:
                 Places(work, route).correct_count()
             for dispute in disputes:
                 with new_unit() as work:
+                    work.is_join = True
                     reunite_places(Places(work, route), dispute)
-                    work.place_copies.clear()  # a join that starts again must not take these for one side's writes
 
     def _reunite(self, new_unit: NewUnit, entity: str, found: Rivals) -> None:
         """A record that the store refuses holds up no other."""
         try:
             with new_unit() as work:
+                work.is_join = True
                 for record in work.records(entity, list(found)):
-                    reunite(work, self._mergers[entity], record, found[record.key])
+                    reunite(work, self._mergers[entity], record, found[record.key], self._routes.values())
         except REFUSED as error:
             if len(found) == 1:
                 log.error("The hub cannot merge %s:%s: %s", entity, next(iter(found)), error)

@@ -52,14 +52,14 @@ class Part(Struct):
         fields += len(self.ledgers)
         return (3 if self.keys else 1) * values + ROW_OVERHEAD * len(self.rows) + FIELD_OVERHEAD * fields
 
-    def copy(self) -> Copy:
+    def copy(self, *, is_join: bool) -> Copy:
         rows = self.rows
         if self.expanded:  # without its conflicts and the like
             prefixes = state.merged_prefix(self.entity), state.entity_prefix(self.entity) + "l/"
             rows = {key: row for key, row in rows.items() if key.startswith(prefixes)}
         fields = {name.partition(":")[2]: _field_names(values) for name, values in self.updates.items()}
         deleted, renamed = self.keys if self.delete else [], self.keys if self.is_renamed else []
-        return Copy(self.entity, rows, fields, deleted, renamed, self.echoed)
+        return Copy(self.entity, rows, fields, deleted, renamed, self.echoed, is_join=is_join)
 
 
 def _field_names(updates: Updates) -> list[str]:

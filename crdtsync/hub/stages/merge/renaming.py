@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.departures import Departure, note_departure
 from crdtsync.hub.records.key_requests import follow_notice
@@ -70,6 +71,7 @@ class Renamer:
                 Places(work, self._linked[prefix]).note_vacated(record.key, key, self._source.flow.system)
         record.inherited, target.inherited = {}, {}
         record.is_renamed = target.is_renamed = True
+        work.entity(self._entity).renames.append((record.key, key))
         self._move_merged(work, record, target, arrival)
         for prefix, link in remote.items():
             self.notify(work, replace(notice, link=prefix), record, target, link)
@@ -125,7 +127,7 @@ class Renamer:
         work.late[numbered(NOTICES, system, number)] = notice
         if not any(mark.kind for mark in target.merged.conflicts.values()):  # only they need the branch's row
             link = Link(edits=link.edits, marks=link.marks)
-        packed = None if link == NO_LINK else self._resealed(link, target.key).pack({})
+        packed = None if link == NO_LINK else resealed(self._fields, link, target.key).pack({})
         record.merged.stand_ins[prefix] = StandIn(system, number)
         target.merged.stand_ins[prefix] = StandIn(system, number, packed)
 
@@ -150,7 +152,7 @@ class Renamer:
     ) -> None:
         """`is_source` says that the link's own system has taken the row away from the old key."""
         route = self._linked.get(prefix)
-        link, other = self._resealed(work.link(record, prefix), target.key), work.link(target, prefix)
+        link, other = resealed(self._fields, work.link(record, prefix), target.key), work.link(target, prefix)
         has_row = link.may_exist or self._may_have_unlinked_row(work, route, record)
         has_other_row = other.may_exist or self._may_have_unlinked_row(work, route, target)
         if link == NO_LINK and other == NO_LINK and not (has_row or has_other_row):
@@ -206,7 +208,7 @@ class Renamer:
     # -- the record
 
     def _move_merged(self, work: Work, record: Record, target: Record, arrival: Arrival) -> None:
-        merged, system = self._resealed(record.merged, target.key), self._source.flow.system
+        merged, system = resealed(self._fields, record.merged, target.key), self._source.flow.system
         former = merged.moved or Moved(record.key, merged.version, self._source.link_prefix)
         version = next_version(max(former.version, target.merged.version), work.clock.time())
         merged = replace(merged, time=arrival.time, correlation=arrival.correlation, inputs={}, traces=[], stand_ins={})
@@ -261,21 +263,23 @@ class Renamer:
     def _letter_key(self, route: Route, key: str) -> str:
         return state.DEAD_LETTERS + dead_letters.delivery_id(route.flow, key)
 
-    def _resealed(self, struct: T, key: str) -> T:
-        """Personal data is sealed for its record's key, and has to stay equal to what the next event brings."""
-        if not self._fields.personal:
-            return struct
-        resealed = self._reseal(codec.unpack(codec.pack(struct)), key, "")
-        return codec.decoder(type(struct))(codec.pack(resealed))
 
-    def _reseal(self, item: Any, key: str, field: str) -> Any:
-        if isinstance(item, dict):
-            personal = self._fields.personal
-            return {name: self._reseal(each, key, name if name in personal else field) for name, each in item.items()}
-        if isinstance(item, list):
-            return [self._reseal(each, key, field) for each in item]
-        is_bound = field and (is_sealed(item) or self._fields.is_placeholder_with_key(field, item))
-        return self._fields.resealed(key, field, item) if is_bound else item
+def resealed(fields: Fields, struct: T, key: str) -> T:
+    """Personal data is sealed for its record's key, and has to stay equal to what the next event brings."""
+    if not fields.personal:
+        return struct
+    plain = _reseal(fields, codec.unpack(codec.pack(struct)), key, "")
+    return codec.decoder(type(struct))(codec.pack(plain))
+
+
+def _reseal(fields: Fields, item: Any, key: str, field: str) -> Any:
+    if isinstance(item, dict):
+        personal = fields.personal
+        return {name: _reseal(fields, each, key, name if name in personal else field) for name, each in item.items()}
+    if isinstance(item, list):
+        return [_reseal(fields, each, key, field) for each in item]
+    is_bound = field and (is_sealed(item) or fields.is_placeholder_with_key(field, item))
+    return fields.resealed(key, field, item) if is_bound else item
 
 
 def dated_after(link: Link, free_since: Time) -> Link:

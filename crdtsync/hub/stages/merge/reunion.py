@@ -5,25 +5,30 @@
 - Each link is that which has read furthest in its system, and knows the writes of all sides.  What it has taken
   for a trigger's edit is none if another side has written that field.
 - The map has, field by field, the last write of any side.  What a hub has written there is no service's edit.
+- If only one side has renamed the record, the others' links and edits follow it to its new key.
 
 The record is then merged as usual.  A row that is not concurrent with the others, but older, changes nothing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.json_null import as_none
+from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records import stored
 from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.rivals import Rival
 from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.publishing import Earlier, publish
+from crdtsync.hub.stages.merge.renaming import resealed
 from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import AS_IT_IS, UNKNOWN, time_of
@@ -46,14 +51,17 @@ class _Side(NamedTuple):
         return self.merged.erased, self.merged.version, self.row is not None and not stored.is_settled(self.row)
 
 
-def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival]) -> None:
+def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival], routes: Collection[Route]) -> None:
     """Join and merge a record that the unit of work has just loaded."""
     records = work.entity(record.entity)
     stored_links = {prefix: work.link(record, prefix) for prefix in records.layout.links}
     shown = _Side(records.row(record.key), record.merged, stored_links, Rival())
-    copied = [_side_of(records, rival) for rival in rivals]
+    copied = [_side_of(records, rival) for rival in rivals if not rival.former_key]
     sides = _of_one_record(shown, copied)
     latest = max(sides, key=lambda side: side.rank)
+    if latest.rival.has_renamed:
+        left = [rival for rival in rivals if rival.former_key]
+        sides += [_follow_rename(work, merger.fields, record, latest, rival, routes) for rival in left]
     record.merged, record.merged_changed = stored.read_merged(records.with_shared_links(latest.row)), True
     record.merged.taken = None  # the sides have counted the branches' changes separately
     records.review_stand_ins(record.merged)
@@ -78,6 +86,33 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival])
     _restore_map(record, present, stale, has_ledgers=bool(merger.fields.ledgers))
     if record.merged.version == latest.merged.version:
         _publish_again(records, record, shown.merged)
+
+
+def _place_created_row(places: Places, route: Route, key: str, renamer: _Side, successor: _Side) -> None:
+    """Note a row that the successor may have created under the record's former key.  The rename knew of no row."""
+    former = successor.rival.former_key
+    if route.two_way:
+        had_row, has_row = (side.links.get(route.link_prefix, NO_LINK).may_exist for side in (renamer, successor))
+        is_created = has_row and not had_row
+    else:
+        is_created = route.places in successor.rival.freed
+    if is_created and not (places.get(key).location or places.get(former).records):
+        if planned := places.get(former).awaits:
+            places.abandon_move(planned)
+        places.relocate(key, former)
+
+
+def _follow_rename(
+    work: Work, fields: Fields, record: Record, renamer: _Side, rival: Rival, routes: Iterable[Route]
+) -> _Side:
+    """Return a side as the rename would have left it.  The merge finds its conflicts again under the new key."""
+    records = work.entity(record.entity)
+    side = _side_of(records, rival)
+    for route in routes if rival.is_successor else ():
+        if route.flow.entity == record.entity and route.moves_rows and route.link_prefix not in records.layout.branches:
+            _place_created_row(Places(work, route), route, record.key, renamer, side)
+    links = {prefix: resealed(fields, link, record.key) for prefix, link in side.links.items()}
+    return _Side(None, replace(resealed(fields, side.merged, record.key), conflicts={}), links, rival)
 
 
 def _changed_apart(records: EntityWork, copied: Sequence[_Side]) -> list[str]:

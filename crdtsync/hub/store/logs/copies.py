@@ -51,6 +51,8 @@ class Copy(Struct, array_like=True, gc=False):
     renamed: list[str] = []  # the keys that a record has come to or has left
     echoed: dict[str, list[EchoedEdit]] = {}  # by the key of a record.  A hub of release 0.3 passes over them
     place: PlaceCopy | None = None  # a copy that has one has nothing else
+    renames: list[tuple[str, str]] = []  # the old and the new key of each, in their order
+    is_join: bool = False  # the rows are the result of a join
 
     def records(self) -> Iterator[tuple[str, str, bytes | None]]:
         """For each row its prefix, the key of its record, and the row."""
@@ -185,4 +187,5 @@ def _fitting(copies: Sequence[Copy]) -> Iterator[bytes]:
             yield _compress([replace(copy, rows={}, echoed={})])
             for key, edits in copy.echoed.items():
                 yield from (_compress([Copy(copy.entity, {}, echoed={key: [edit]})]) for edit in edits)
-            yield from (_compress([Copy(copy.entity, {key: row})]) for key, row in copy.rows.items())
+            for key, row in copy.rows.items():
+                yield _compress([Copy(copy.entity, {key: row}, is_join=copy.is_join)])
