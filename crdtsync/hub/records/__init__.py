@@ -16,6 +16,7 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `rivals`         | what nodes have written concurrently for a record, as around a failover      |
 | `places`         | under which key a system has a record, while a rename has not reached it     |
 | `rival_places`   | the places that nodes have changed concurrently                              |
+| `rival_renames`  | which of the former node's renames a successor has yet to repeat             |
 | `key_requests`   | the new keys that a site has asked the office for                            |
 | `spellings`      | a system's own spellings of keys                                             |
 | `departures`     | where the records went that have left a key, for late movements              |

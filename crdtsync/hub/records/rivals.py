@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from itertools import permutations
 
 from msgspec import Struct, field
@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records.places import read_place
+from crdtsync.hub.records.rival_renames import Lag, former_keys
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store.links.edit import EchoedEdit
-from crdtsync.hub.store.logs.copies import Copies, Copy, Fork
+from crdtsync.hub.store.logs.copies import Copies, Copy, Fork, Rename
 from crdtsync.hub.store.state import State, merged_prefix
 
 ROWS_AT_ONCE = 1000
@@ -35,7 +36,6 @@ class Rival(Struct, gc=False):
 
 
 Rivals = dict[str, list[Rival]]  # by the key of a record
-Renames = list[tuple[str, str]]  # the old and the new key of each, in their order
 
 
 class _Writer:
@@ -44,14 +44,15 @@ class _Writer:
     def __init__(self, first_page: str) -> None:
         self.first_page = first_page  # its id.  Ids sort by time
         self.records: dict[str, Rival] = defaultdict(Rival)
-        self.renames: Renames = []
+        self.renames: list[Rename] = []
+        self.own_keys: dict[str, str] = {}  # see `Lag`
         self.freed: dict[str, set[str]] = defaultdict(set)  # by key; see `Rival`
 
     def add(self, copy: Copy) -> None:
         self.renames += copy.renames
         for prefix, key, row in copy.records():
             self.records[key].rows[prefix] = row
-            self.records[key].has_joined |= copy.is_join
+            self.records[key].has_joined |= bool(copy.joined)
         for key in copy.deleted:
             self.records[key].has_deleted_map = True
         for key in copy.renamed:
@@ -65,8 +66,15 @@ class _Writer:
             if before.is_taken and not (before.location or read_place(place.after).is_moving):
                 self.freed[place.key].add(place.route)
 
+    def keep_renames(self, renames: list[Rename]) -> None:
+        """Forget its other renames.  Both nodes have made those, so they have the same records under those keys."""
+        self.renames, keys = renames, {key for rename in renames for key in (rename.old, rename.new)}
+        for key, rival in self.records.items():
+            rival.has_renamed = key in keys
+
     def left_at(self, former: str, key: str, renamer: _Writer) -> Rival | None:
         """Return what it has done for a record, unless it knows of a rename at the record's former or present key."""
+        former = self.own_keys.get(former, former)
         own = [self.records[each] for each in (former, key) if each in self.records]
         if any(rival.has_renamed or rival.has_joined for rival in own):
             return None
@@ -76,14 +84,28 @@ class _Writer:
         return replace(rival, former_key=former, is_successor=is_successor, freed=self.freed.get(former, set()))
 
 
-def find(store: State, copies: Copies, fork: Fork) -> dict[str, Rivals]:
-    """By entity, the records that several nodes have written, or of which the store has lost a row."""
+def find(store: State, copies: Copies, fork: Fork, lags: Mapping[str, Lag]) -> dict[str, Rivals]:
+    """Return by entity the records that several nodes have written, or of which the store has lost a row.
+
+    A record that an interrupted join has stored already has no rivals left.
+    """
     writers: dict[str, dict[str, _Writer]] = defaultdict(dict)  # by entity and node
+    joined: dict[str, Rivals] = defaultdict(dict)
     for node, after in fork.common.items():
         for page in copies.pages(node, after):
             for copy in copies.read_page(page):
-                writers[copy.entity].setdefault(node, _Writer(page.id)).add(copy)
-    return {entity: _disputed(store, _by_record(list(by_node.values()))) for entity, by_node in writers.items()}
+                if fork.is_joined_in(copy, node):
+                    joined[copy.entity] |= {key: [] for _, key, _ in copy.records()}
+                else:
+                    writers[copy.entity].setdefault(node, _Writer(page.id)).add(copy)
+    for entity, lag in lags.items():
+        writers[entity][lag.former].keep_renames(lag.missing)
+        writers[entity][lag.successor].keep_renames([])
+        writers[entity][lag.successor].own_keys = lag.own_keys
+    return {
+        entity: _disputed(store, _by_record(list(by_node.values()))) | joined[entity]
+        for entity, by_node in writers.items()
+    }
 
 
 def _by_record(writers: list[_Writer]) -> Rivals:
@@ -93,18 +115,10 @@ def _by_record(writers: list[_Writer]) -> Rivals:
         for key, rival in writer.records.items():
             found[key].append(rival)
     for renamer, other in permutations(writers, 2):
-        for key, former in _former_keys(renamer.renames).items():
+        for key, former in former_keys(renamer.renames).items():
             if key in found and (left := other.left_at(former, key, renamer)):
                 found[key].append(left)
     return found
-
-
-def _former_keys(renames: Renames) -> dict[str, str]:
-    """Return the first key of each renamed record by its last, but for those that were created under a vacated key."""
-    first: dict[str, str] = {}
-    for old, new in renames:
-        first[new], first[old] = first.get(old, old), ""
-    return {key: former for key, former in first.items() if former}
 
 
 def last_rows(copies: Copies, entity: str, nodes: Iterable[str]) -> dict[str, bytes | None]:

@@ -21,7 +21,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.links import edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.change_log import Change, PackedChange
-from crdtsync.hub.store.logs.copies import Copy
+from crdtsync.hub.store.logs.copies import Copy, Head, Rename
 from crdtsync.hub.store.logs.site_renames import position
 from crdtsync.hub.store.state import LinkInfo, State
 
@@ -94,7 +94,7 @@ class EntityWork:
         self.clock = store.clock
         self.expanded: dict[str, Record] = {}
         self.changes: list[Change | PackedChange] = []  # for the change log
-        self.renames: list[tuple[str, str]] = []  # the old and the new key of each, in their order
+        self.renames: list[Rename] = []  # in their order
         # Of a derived entity, whose changed rows are put into `rows`: by key, the values for their maps.
         self.derived: dict[str, dict[str, Any]] = {}
         self.replaced: set[str] = set()  # those of these whose map is deleted first
@@ -303,7 +303,7 @@ class Work:
         self.state, self._layouts, self._is_untouched = store, layouts or {}, is_untouched
         self.clock, self._finish, self._conversion = store.clock, finish, conversion
         self.flushes = 0
-        self.is_join = False  # it joins what nodes have written concurrently
+        self.joined: Head = {}  # if it joins concurrent rows, their `Fork.joined`
         self._begin()
 
     def _begin(self) -> None:

@@ -140,10 +140,10 @@ class Committer:
     def _copied(self, work: Work, parts: list[Part]) -> Part:
         """The rows that copy those of a batch."""
         layouts = {entity: records.layout for entity, records in work.entities.items() if records.layout.copies}
-        copies = [part.copy(is_join=work.is_join) for part in parts if part.entity in layouts]
+        copies = [part.copy(work.joined) for part in parts if part.entity in layouts]
         # A unit that renames is atomic, so this is its only batch.
         copies += [Copy(entity, {}, renames=some) for entity in layouts if (some := work.entities[entity].renames)]
-        if work.place_copies and not work.is_join:  # a join that starts again would take them for one side's
+        if work.place_copies and not work.joined:  # a join that starts again would take them for one side's
             copies += [work.place_copies[key] for part in parts for key in part.rows if key in work.place_copies]
         has_settled_links = any(each.branches or (each.settles and len(each.links) > 1) for each in layouts.values())
         return Part(dict(self.copies.rows_to_append(copies, has_settled_links=has_settled_links)) if copies else {})

@@ -16,6 +16,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records import rival_places, rivals
 from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.rival_renames import Lag, find_lags
 from crdtsync.hub.records.rivals import Rivals
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
@@ -47,43 +48,53 @@ class Forks:
         """If the other nodes' heads show a fork, join its records.  After a failure, the next call starts again."""
         if (fork := self._copies.follow(heads.values())) is None:
             return
-        self._reunite_places(new_unit, fork)
-        for entity, found in rivals.find(self._store, self._copies, fork).items():
+        lags = find_lags(self._store, self._copies, fork)
+        self._skip_renames(new_unit, lags.values())
+        self._reunite_places(new_unit, fork, lags)
+        for entity, found in rivals.find(self._store, self._copies, fork, lags).items():
             if found and entity in self._mergers:
                 log.info(
                     "Records of %s that another node has written too, as around a failover: %d", entity, len(found)
                 )
                 for some in chunks(found.items(), RECORDS_AT_ONCE):
-                    self._reunite(new_unit, entity, dict(some))
+                    self._reunite(new_unit, fork, entity, dict(some))
                 # This node may have closed a gap without the records that only the other had.
                 for flow in self._config.flows_about(entity):
                     verifications.ensure_pass(self._store, flow)
         self._copies.note_joined(fork)
 
-    def _reunite_places(self, new_unit: NewUnit, fork: Fork) -> None:
-        for name, disputes in rival_places.find(self._copies, fork).items():
+    def _skip_renames(self, new_unit: NewUnit, lags: Iterable[Lag]) -> None:
+        """Make repeats of the former node's renames, since their log is read on from the successor's position."""
+        for lag in lags:
+            with new_unit() as work:
+                for rename in lag.missing:
+                    if rename.version is not None and rename.source in self._routes:
+                        Places(work, self._routes[rename.source]).note_change(rename.version)
+
+    def _reunite_places(self, new_unit: NewUnit, fork: Fork, lags: Mapping[str, Lag]) -> None:
+        for name, disputes in rival_places.find(self._copies, fork, lags).items():
             if (route := self._routes.get(name)) is None:
                 continue
             with new_unit() as work:
                 Places(work, route).correct_count()
             for dispute in disputes:
                 with new_unit() as work:
-                    work.is_join = True
+                    work.joined = fork.joined
                     reunite_places(Places(work, route), dispute)
 
-    def _reunite(self, new_unit: NewUnit, entity: str, found: Rivals) -> None:
+    def _reunite(self, new_unit: NewUnit, fork: Fork, entity: str, found: Rivals) -> None:
         """A record that the store refuses holds up no other."""
         try:
             with new_unit() as work:
-                work.is_join = True
-                for record in work.records(entity, list(found)):
+                work.joined = fork.joined
+                for record in work.records(entity, [key for key in found if found[key]]):
                     reunite(work, self._mergers[entity], record, found[record.key], self._routes.values())
         except REFUSED as error:
             if len(found) == 1:
                 log.error("The hub cannot merge %s:%s: %s", entity, next(iter(found)), error)
                 return
             for key in found:
-                self._reunite(new_unit, entity, {key: found[key]})
+                self._reunite(new_unit, fork, entity, {key: found[key]})
 
     def check_unaffected(self, work: Work, heads: Mapping[str, Head]) -> None:
         """Call it after a unit's last read, with the other nodes' heads from before its first.  Raises Unavailable."""

@@ -16,7 +16,7 @@ from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.links.edit import EchoedEdit
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs.copies import Copy
+from crdtsync.hub.store.logs.copies import Copy, Head
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import CreatedBatch
@@ -52,14 +52,14 @@ class Part(Struct):
         fields += len(self.ledgers)
         return (3 if self.keys else 1) * values + ROW_OVERHEAD * len(self.rows) + FIELD_OVERHEAD * fields
 
-    def copy(self, *, is_join: bool) -> Copy:
+    def copy(self, joined: Head) -> Copy:
         rows = self.rows
         if self.expanded:  # without its conflicts and the like
             prefixes = state.merged_prefix(self.entity), state.entity_prefix(self.entity) + "l/"
             rows = {key: row for key, row in rows.items() if key.startswith(prefixes)}
         fields = {name.partition(":")[2]: _field_names(values) for name, values in self.updates.items()}
         deleted, renamed = self.keys if self.delete else [], self.keys if self.is_renamed else []
-        return Copy(self.entity, rows, fields, deleted, renamed, self.echoed, is_join=is_join)
+        return Copy(self.entity, rows, fields, deleted, renamed, self.echoed, joined=joined)
 
 
 def _field_names(updates: Updates) -> list[str]:

@@ -33,6 +33,7 @@ from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules, Time, just
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.store.logs.change_log import Change, ChangeKind
+from crdtsync.hub.store.logs.copies import Rename
 from crdtsync.hub.store.logs.site_renames import LAST_NOTICE, NOTICES, Notice, numbered
 from crdtsync.hub.store.pii import is_sealed
 
@@ -71,7 +72,8 @@ class Renamer:
                 Places(work, self._linked[prefix]).note_vacated(record.key, key, self._source.flow.system)
         record.inherited, target.inherited = {}, {}
         record.is_renamed = target.is_renamed = True
-        work.entity(self._entity).renames.append((record.key, key))
+        version = Places(work, self._source).last_change
+        work.entity(self._entity).renames.append(Rename(record.key, key, self._source.places, version))
         self._move_merged(work, record, target, arrival)
         for prefix, link in remote.items():
             self.notify(work, replace(notice, link=prefix), record, target, link)

@@ -96,7 +96,7 @@ def _place_created_row(places: Places, route: Route, key: str, renamer: _Side, s
         is_created = has_row and not had_row
     else:
         is_created = route.places in successor.rival.freed
-    if is_created and not (places.get(key).location or places.get(former).records):
+    if is_created and key != former and not (places.get(key).location or places.get(former).records):
         if planned := places.get(former).awaits:
             places.abandon_move(planned)
         places.relocate(key, former)

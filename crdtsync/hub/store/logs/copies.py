@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import packed_to_fit
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EchoedEdit
+from crdtsync.hub.store.links.edit import EchoedEdit, Version
 from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
 HEADS = state.ROOT + "copies/heads/"  # + node
@@ -41,6 +41,13 @@ class PlaceCopy(Struct, array_like=True, gc=False):
     after: bytes | None
 
 
+class Rename(Struct, array_like=True, gc=False):
+    old: str
+    new: str
+    source: str  # the `Route.places` of the system that has changed the key
+    version: Version  # its `Places.last_change` at that time
+
+
 class Copy(Struct, array_like=True, gc=False):
     """What one batch has written for some records of an entity."""
 
@@ -51,8 +58,8 @@ class Copy(Struct, array_like=True, gc=False):
     renamed: list[str] = []  # the keys that a record has come to or has left
     echoed: dict[str, list[EchoedEdit]] = {}  # by the key of a record.  A hub of release 0.3 passes over them
     place: PlaceCopy | None = None  # a copy that has one has nothing else
-    renames: list[tuple[str, str]] = []  # the old and the new key of each, in their order
-    is_join: bool = False  # the rows are the result of a join
+    renames: list[Rename] = []  # in their order
+    joined: Head = {}  # if the rows are the result of a join, its `Fork.joined`
 
     def records(self) -> Iterator[tuple[str, str, bytes | None]]:
         """For each row its prefix, the key of its record, and the row."""
@@ -89,6 +96,10 @@ class Fork(NamedTuple):
 
     common: Head  # what all of them knew
     joined: Head  # what they know together
+
+    def is_joined_in(self, copy: Copy, node: str) -> bool:
+        """Return whether a node's copy is from an interrupted join of this fork."""
+        return bool(copy.joined) and _covers(copy.joined, self.joined | {node: ""})
 
 
 _decode = codec.decoder(list[Copy])
@@ -188,4 +199,4 @@ def _fitting(copies: Sequence[Copy]) -> Iterator[bytes]:
             for key, edits in copy.echoed.items():
                 yield from (_compress([Copy(copy.entity, {}, echoed={key: [edit]})]) for edit in edits)
             for key, row in copy.rows.items():
-                yield _compress([Copy(copy.entity, {key: row}, is_join=copy.is_join)])
+                yield _compress([Copy(copy.entity, {key: row}, joined=copy.joined)])
