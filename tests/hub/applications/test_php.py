@@ -99,14 +99,21 @@ def add_categories_at_both(sites):
     assert ">category-main0a<" in sites.branch.call("open", "main0a")
 
 
+def answer_to(question):
+    """The guide names two questions.  That about the totals comes only if both sites have changed one at once."""
+    if question["kind"] == "counter":
+        assert question["entity"] in ("site_stats", "category"), question
+        return "--side", "no", "--reason", "MediaWiki counts them again"
+    assert question["entity"] == "job", question
+    return "--side", question["flow"].partition(".")[0], "--always", "--reason", "It is a queue"
+
+
 def run_jobs(sites):
     """That empties the table `job`.  If it had over 100 rows, the hub asks, and gets the answer of the guide."""
 
     def is_queue_empty():
         for question in json.loads(call("hub", "conflicts", "list", *sites.node, "-o", "json").out):
-            assert question["entity"] == "job", question
-            answer = ("--side", question["flow"].partition(".")[0], "--always", "--reason", "It is a queue")
-            print(call("hub", "conflicts", "resolve", question["id"], *answer, *sites.node).err)
+            print(call("hub", "conflicts", "resolve", question["id"], *answer_to(question), *sites.node).err)
         if sites.branch.database.run("SELECT 1 FROM job"):
             time.sleep(1)
             return False
