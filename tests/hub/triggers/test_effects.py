@@ -511,3 +511,20 @@ def test_a_trigger_keeps_its_guard_while_its_tables_are_renamed(database, write_
         has(office, stock, [(90,)])
     assert "lost its guard" not in caplog.text
     assert office.run(stock) == branch.run(stock) == [(90,)]
+
+
+@long
+@pytest.mark.parametrize("kind", ["sqlite", "postgres"])  # MySQL has no UPDATE OF
+def test_a_row_that_is_inserted_again_gets_the_stamp_of_one_side(database, write_file, start, kind):
+    office, branch = shops(database, kind, "sqlite")
+    office.add_number()
+    running = start(write_file(office, branch))
+    assert in_all(STAMP, office, branch) == [("Lamp", None)]
+    office.run("UPDATE product SET stock = 3 WHERE sku = 'lamp'")
+    assert in_all(STAMP, office, branch) == [("Lamp", 30)]
+    delete, insert = "DELETE FROM product WHERE sku = 'lamp'", "INSERT INTO product VALUES ('lamp', 'Light', 3, NULL)"
+    for statements in (["BEGIN", delete, insert, "COMMIT"], [insert.replace("INSERT", "REPLACE")]):
+        branch.run(*statements)
+        assert in_all(STAMP, office, branch) == [("Light", 30)]
+    branch.run("UPDATE product SET stamp = NULL WHERE sku = 'lamp'")
+    assert in_all(STAMP, office, branch) == [("Light", None)] and is_healthy(running)

@@ -14,9 +14,31 @@ from typing import Any
 
 from crdtsync.hub.kit.triggers import ANY_COLUMN
 from crdtsync.hub.mapping.sameness import is_stored_form, same
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, TICK, UNKNOWN, Edit, Rules, Snapshot, Time, time_of
 from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.link import Link, Written
+
+
+def reentered_values(merged: Merged, link: Link, rules: Rules, changed: Snapshot, stamped: Collection[str]) -> Snapshot:
+    """Return the unchanged values that an update has to name too, so that a trigger with UPDATE OF runs.
+
+    A row that another system has deleted and inserted again arrives as an update, which replaces its stamps.
+    """
+    insertion = merged.winners.get(EXISTS)
+    if insertion is None or insertion.time <= link.created_at or EXISTS in changed:
+        return {}
+    entered = {name for name, winner in merged.winners.items() if winner.system == insertion.system}
+    stamps = entered.intersection(_stamped_fields(link, rules, changed, stamped))
+    # An edit is dated after the value that it replaces, even if its system's clock is behind.
+    if all(merged.time_of(name) > max(insertion.time, link.last_certain(name) + TICK) for name in stamps):
+        return {}
+    return {
+        name: value
+        for name, value in merged.values.items()
+        if name in entered and name in link.known and link.has(name, value)
+        if rules.policies.get(name, "lww") == "lww" and not merged.held(name)
+    }
 
 
 def expect_stamps(

@@ -33,7 +33,7 @@ from crdtsync.hub.stages.outbound.items import item_for_intent
 from crdtsync.hub.stages.outbound.missing_rows import MissingRows, has_found_no_row
 from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
-from crdtsync.hub.stages.outbound.stamps import expect_stamps, take_stamps, take_unanswered_stamps
+from crdtsync.hub.stages.outbound.stamps import expect_stamps, reentered_values, take_stamps, take_unanswered_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
 from crdtsync.hub.stages.outbound.subsets import Subset
 from crdtsync.hub.stages.outbound.taken_keys import TakenKeys
@@ -261,6 +261,9 @@ class TwoWay:
             values = {name: value for name, value in values.items() if link.refused.get(name, UNKNOWN) != value}
         if not values:
             return None
+        if self._expects_stamps:
+            reentered = reentered_values(merged, link, self._route.rules, values, self._mapper.stamped_fields)
+            values = self._mapper.select(reentered) | values
         times = {name: merged.time_of(name) for name in values}
         known = {name: had for name in values if name != EXISTS and (had := link.present(name)) is not UNKNOWN}
         return Intent(self._pipeline.clock.unique_id(), values, times, known, link.version)
