@@ -13,6 +13,7 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.sql.multisets import Multiset
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.verify import verify
+from crdtsync.hub.schema.tables.keeper import TableKeeper
 from crdtsync.hub.spec import ROW
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.tasks.lifecycle import conditions
@@ -188,6 +189,33 @@ def test_verification_corrects_the_number_of_copies(databases, connect, first, s
     target.run("INSERT INTO log VALUES (2)", "DELETE FROM log WHERE level = 3")
     verify(running.pipeline.state, wait=60)
     has(target, LEVELS, [(1, 2), (2, 1), (3, 1)])
+
+
+@cases("postgres postgres one way", "mariadb mariadb one way", quick=["sqlite sqlite one way"])
+def test_an_own_column_of_a_copy_never_names_its_rows(databases, connect, monkeypatch, first, second, options):  # noqa: F811
+    source, target = databases
+    source.run("CREATE TABLE log (level int)", "INSERT INTO log VALUES (1), (2), (3)")
+    running = connect(source, target)
+    has(target, LEVELS, [(1, 1), (2, 1), (3, 1)])
+    assert is_in_step(running)
+    with monkeypatch.context() as patch:
+        skipped = []
+        patch.setattr(TableKeeper, "_look", lambda keeper, _: skipped.append(keeper))
+        patch.setattr(TableKeeper, "_is_retry_due", lambda _: True)
+        until(lambda: skipped)  # so no look is under way
+        target.run("ALTER TABLE log ADD own varchar(9) DEFAULT 'mine'")
+        source.run("DELETE FROM log WHERE level = 2", "INSERT INTO log VALUES (3), (4)")
+        has(target, "SELECT level FROM log WHERE level = 4", [(4,)])
+        verify(running.pipeline.state, wait=60)
+        assert target.run(LEVELS) == [(1, 1), (3, 2), (4, 1)]
+        assert target.run("SELECT own FROM log WHERE level = 1") == [("mine",)]
+
+    source.run("ALTER TABLE log ADD note varchar(9)", "INSERT INTO log VALUES (1, 'a'), (1, 'b')")
+    has(target, "SELECT count(*), count(note) FROM log WHERE level = 1", [(3, 2)])
+    source.run("ALTER TABLE log RENAME COLUMN note TO remark")
+    has(target, "SELECT count(remark) FROM log", [(2,)])
+    source.run("DELETE FROM log WHERE remark = 'a' OR remark IS NULL")
+    has(target, "SELECT level, remark FROM log", [(1, "b")])
 
 
 @cases("postgres postgres two ways", quick=["sqlite sqlite two ways"])

@@ -41,7 +41,6 @@ PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20
 DELETED_AT_ONCE = 100  # distinct rows in one statement; SQLite limits the depth of a condition
 REFERENCE_CHARACTERS = 30  # that a record's key keeps free for each local id
-OWN_COLUMNS = "own-columns/"  # + flow: a note with the columns that a person has added to a one-way copy
 
 Data = dict[str, Any]
 Key = tuple[str | None, ...]  # the row's local ids, and then its name
@@ -53,6 +52,11 @@ def row_name(values: Mapping[str, Any], references: int, personal: Collection[st
     return row_names.name_of(values, KEY_BYTES_MAX - REFERENCE_CHARACTERS * references, personal)
 
 
+def naming_note(flow: Flow) -> str:
+    """Return the note that lists the columns which name a copy's rows, by their first names.  Without it, all do."""
+    return f"naming-columns/{flow.name}/{flow.first_resource}"
+
+
 class Multiset:
     """The table of one flow, for one call of the connector.  Make and use it within a session or a transaction."""
 
@@ -60,7 +64,8 @@ class Multiset:
         self._db, self._flow, self._notes = db, flow, notes
         self._table = table = described or db.table_of(flow.resource)
         self._references = sql.columns_in(flow.key_paths)
-        self._unnamed = {*self._references, *(notes.get(OWN_COLUMNS + flow.name) or ())}
+        noted = notes.get(naming_note(flow)) if flow.table_like else None
+        self._naming = set(map(flow.column_for, noted or ()))
         self._kinds = {name: db.kind_of(table, name) for name in table.columns}
         # A computed column follows from the others, and PostgreSQL's log leaves it out.
         self._computed = {name for name, column in table.columns.items() if column.generated}
@@ -79,7 +84,7 @@ class Multiset:
         for field, column in self._mapped.items() or zip(
             map(self._flow.first_name, data) if self._flow.renamed else data, data, strict=True
         ):
-            if column in data and column not in self._unnamed:
+            if column in data and column not in self._references and (not self._naming or column in self._naming):
                 value = row_names.as_number(data[column]) if self._kinds.get(column) == "decimal" else data[column]
                 values[field] = str(value) if field in self._texts and isinstance(value, timedelta) else value
         return data | {ROW: row_name(values, len(self._references), self._personal), COPIES: copies}

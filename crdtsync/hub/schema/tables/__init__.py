@@ -46,6 +46,7 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `exact`            | chooses the exact copies, and runs their copiers                 |
 | `creation`         | creates the other tables                                         |
 | `columns`          | adds and widens columns                                          |
+| `naming_columns`   | notes which columns name the rows of a copy without a key        |
 | `redeliveries`     | retries refused rows after a change of the schema                |
 | `completion`       | publishes which tables still lack rows or keys                   |
 | `earlier_changes`  | says how far a model's changes have come in the copy             |

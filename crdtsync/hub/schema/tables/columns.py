@@ -6,8 +6,6 @@ import logging
 
 import msgspec
 
-from crdtsync.hub.config.checks import StoredNotes
-from crdtsync.hub.connectors.sql.multisets import OWN_COLUMNS
 from crdtsync.hub.kit.catalogue import Column, ObjectId, SchemaRefused
 from crdtsync.hub.rules.migrations.changes import holds_all_of
 from crdtsync.hub.schema.tables.copier import Copier
@@ -36,8 +34,6 @@ def follow(look: Look, likeness: Likeness, copier: Copier | None) -> list[str]:
         differences.lacking = _add_columns(look, likeness, differences.lacking)
         for column in differences.needlessly_required():
             _allow_null(look, flow, column)
-        if flow.is_keyless:
-            _note_own_columns(look, likeness)
     warnings = list(differences.warnings([id.name for id in look.copies.converted if id.table == flow.resource]))
     if known.refusal and flow.schema == "whole":
         warnings.append(
@@ -46,17 +42,6 @@ def follow(look: Look, likeness: Likeness, copier: Copier | None) -> list[str]:
             'schema = "columns".'
         )
     return warnings
-
-
-def _note_own_columns(look: Look, likeness: Likeness) -> None:
-    """A row without a key is found by its values, so the connector has to know which ones its source lacks."""
-    flow, notes = likeness.flow, StoredNotes(look.store, likeness.flow.system)
-    is_two_way = look.copies.pipeline.routes[flow.name].two_way
-    added = [] if is_two_way else look.copies.own_columns(flow, look.tables[flow.resource])
-    own = [name for name in added if not likeness.model.column(name)] or None
-    if own != notes.get(OWN_COLUMNS + flow.name):
-        notes.put(OWN_COLUMNS + flow.name, own)
-        look.redeliveries.retry([flow])
 
 
 def _widen(look: Look, flow: Flow, differences: Differences) -> None:

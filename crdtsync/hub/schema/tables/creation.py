@@ -12,6 +12,7 @@ from crdtsync.hub.schema.tables.keys import with_keys_of_model
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
 from crdtsync.hub.schema.tables.look import Look
+from crdtsync.hub.schema.tables.naming_columns import note_naming_columns
 from crdtsync.hub.schema.tables.sequences import skip_ids_of_model
 
 log = logging.getLogger("crdtsync.hub")
@@ -75,5 +76,6 @@ def note_creation(look: Look, missing: list[Likeness], *, is_exact: bool) -> Non
         new = Known(True, known.columns, copied, bool(known.columns), is_exact, refusal, names=known.names)
         new.lacks_keys = flow.schema == "whole"
         with_keys_of_model(new, look.config, likeness).save(look.store, flow)
+        note_naming_columns(look, likeness)
     if missing:
         look.store.node.sync()

@@ -9,6 +9,7 @@ from crdtsync.hub.rules.migrations.holds import HoldReader
 from crdtsync.hub.rules.migrations.recopies import may_get_hold
 from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.look import Look
+from crdtsync.hub.schema.tables.naming_columns import note_naming_columns
 from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.successors import has_notice
@@ -36,6 +37,8 @@ class Settling:
         for flow, likeness in zip(flows, look.models.likenesses(flows), strict=True):
             reader, table = config.model_of(flow), tables.get(flow.resource)
             assert reader is not None
+            if likeness:
+                note_naming_columns(look, likeness)
             is_held = likeness is not None and may_get_hold(config, look.store, reader, likeness.model)
             is_held |= any(flow.entity in self._holds.of(name).held for name in (flow.system, flow.table_like))
             is_held |= has_notice(look.store, flow.system, flow.entity)
