@@ -22,6 +22,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 # What `TwoSites.work` publishes in two days.  The other site revises all but the last two.
 NAMES = [f"{site}{day}" for day in ("0a", "0b", "1a", "1b") for site in ("main", "branch")]
 REVISED = NAMES[:-2]
+TOTALS = r"wp_term_taxonomy\.count|wp_posts\.comment_count|site_stats\.ss_\w+|category\.cat_(pages|subcats|files)"
 
 
 @pytest.fixture(scope="module")
@@ -50,8 +51,21 @@ def install(servers, tmp_path):
         yield make
 
 
+def answer_questions(sites):
+    """The guide names two kinds.  That about a total comes only if both sites have changed it at once."""
+    for question in json.loads(call("hub", "conflicts", "list", *sites.node, "-o", "json").out):
+        if question["kind"] == "counter":
+            assert re.fullmatch(TOTALS, f"{question['entity']}.{question['field']}"), question
+            answer = ("--side", "no", "--reason", "The application counts it again")
+        else:
+            assert question["entity"] == "job", question
+            answer = ("--side", question["flow"].partition(".")[0], "--always", "--reason", "It is a queue")
+        print(call("hub", "conflicts", "resolve", question["id"], *answer, *sites.node).err)
+
+
 def check_rows(sites):
     """The comparison includes every id."""
+    answer_questions(sites)
     status = sites.await_health()
     assert (status["dead_letters"], status["open_conflicts"]) == (0, 0)
     assert comparison.columns_of(sites.main.database) == comparison.columns_of(sites.branch.database)
@@ -99,21 +113,11 @@ def add_categories_at_both(sites):
     assert ">category-main0a<" in sites.branch.call("open", "main0a")
 
 
-def answer_to(question):
-    """The guide names two questions.  That about the totals comes only if both sites have changed one at once."""
-    if question["kind"] == "counter":
-        assert question["entity"] in ("site_stats", "category"), question
-        return "--side", "no", "--reason", "MediaWiki counts them again"
-    assert question["entity"] == "job", question
-    return "--side", question["flow"].partition(".")[0], "--always", "--reason", "It is a queue"
-
-
 def run_jobs(sites):
     """That empties the table `job`.  If it had over 100 rows, the hub asks, and gets the answer of the guide."""
 
     def is_queue_empty():
-        for question in json.loads(call("hub", "conflicts", "list", *sites.node, "-o", "json").out):
-            print(call("hub", "conflicts", "resolve", question["id"], *answer_to(question), *sites.node).err)
+        answer_questions(sites)
         if sites.branch.database.run("SELECT 1 FROM job"):
             time.sleep(1)
             return False
