@@ -214,6 +214,8 @@ class Result:
     is_committed: bool = False
     # With `rejected`: a CHECK constraint or the range of a number's type does not allow a value.
     is_out_of_bounds: bool = False
+    # With `stale`: the columns whose texts in `event` cannot be the system's forms of those in the write.
+    edited: Sequence[str] = ()
 
     @property
     def is_written(self) -> bool:

@@ -220,3 +220,9 @@ def test_a_first_copy_does_not_end_with_the_keys_of_a_page_that_was_put_back():
 @pytest.mark.long
 def test_a_first_copy_writes_the_pages_beside_one_that_has_lost_all_its_records():
     assert_passes(load("page-of-a-first-copy-is-emptied"))
+
+
+@pytest.mark.long
+def test_the_repeat_of_an_unanswered_write_spares_a_name_that_the_shop_has_edited():
+    """The hub is restored just after it, and so could not write that name back."""
+    assert_passes(load("repeat-meets-an-edited-name"))

@@ -39,6 +39,15 @@ def is_same_key(one: object, other: object) -> bool:
     return stored_sku(as_text(one)).casefold() == stored_sku(as_text(other)).casefold()
 
 
+def is_another_name(stored: object, sent: object) -> bool:
+    """Return whether a product's name cannot have come from the one that was sent.
+
+    The hub escapes a name, so the shop keeps its letters and digits.  It may fill in an empty one.
+    """
+    ours, theirs = (re.findall(r"\w", from_html(as_text(name))) for name in (sent, stored))
+    return bool(ours) and ours != theirs
+
+
 def unrendered(description: str) -> str:
     """A variation's description comes only rendered.  Undo that as far as it has only added paragraphs.
 

@@ -27,7 +27,7 @@ from crdtsync.hub.connectors.woocommerce.events import (
 )
 from crdtsync.hub.connectors.woocommerce.product_values import STOCK
 from crdtsync.hub.connectors.woocommerce.reader import QUERIES, Reader
-from crdtsync.hub.connectors.woocommerce.texts import as_text, is_same_key, stored_sku, to_html
+from crdtsync.hub.connectors.woocommerce.texts import as_text, is_another_name, is_same_key, stored_sku, to_html
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.spec import Flow
@@ -225,7 +225,8 @@ class Writer:
     def _reduced(self, write: Write, present: Event) -> Write:
         """An update with the fields that it has to send.  It may get its result instead."""
         if present.deleted or _has_other_values(present.data, write):
-            self._results[write.key] = Result("stale", "The product has changed in the shop.", present)
+            edited = _edited_texts(present.data, write)
+            self._results[write.key] = Result("stale", "The product has changed in the shop.", present, edited=edited)
             return write
         changed, about_price = values.with_both_prices(write.changed, write.data, present.data)
         changed, about_level = values.without_impossible_level(changed, present.data)
@@ -395,6 +396,12 @@ def _has_other_values(item: Item, write: Write) -> bool:
         name for name in write.known.keys() & COMPARED & item.keys() if not _same(item[name], write.known[name])
     )
     return any(name == STOCK or not _same(item[name], write.changed.get(name)) for name in differing)
+
+
+def _edited_texts(item: Item, write: Write) -> list[str]:
+    """Return the columns for `Result.edited`.  The shop filters descriptions, and derives a variation's name."""
+    has_own_name = "name" in item and item.get("type") != "variation"
+    return ["name"] if has_own_name and is_another_name(item["name"], write.changed.get("name")) else []
 
 
 def _has(item: Item, name: str, value: Any) -> bool:

@@ -429,7 +429,10 @@ class TwoWay:
         ignored_again = ignored_values.sent_before(link, intent, ignored)
         if result.status == "rejected" and after and after[EXISTS] and intent.creates and route.rules.history:
             link.assume_substitutes(route.rules, intent, after)
-        edited = link.answered(route.rules, intent, after, version, when, applied=applied, overtaken=result.overtaken)
+        foreign = self.updates.fields_in(intent, result.edited)
+        edited = link.answered(
+            route.rules, intent, after, version, when, applied=applied, overtaken=result.overtaken, foreign=foreign
+        )
         self._store_link(record, edited)
         if applied and after and intent.creates and route.rules.history:
             self._take_generated(record, link, after)

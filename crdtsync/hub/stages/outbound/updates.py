@@ -9,7 +9,7 @@ log has no such edit, as when that was refused as invalid, the column is overwri
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -93,11 +93,16 @@ class Updates:
             self._columns[name] = next(iter(self._route.mapper.shape({name: None})))
         return self._columns[name]
 
+    def fields_in(self, intent: Intent, columns: Sequence[str]) -> set[str]:
+        """Return the fields of a write that go to these columns."""
+        names = intent.values.keys() - {EXISTS} if columns else ()
+        return {name for name in names if self._column_of(name) in columns}
+
     def applied_part(
         self, item: Item, intent: Intent, result: Result, after: Snapshot | None, now: float
     ) -> tuple[Intent, Snapshot | None]:
         """Note the columns that an update has left alone.  Returns its intent and the row `after` it without them."""
-        left = {name for name in intent.values if self._column_of(name) in result.left_alone}
+        left = self.fields_in(intent, result.left_alone)
         unchanged = {name for name in left if after and after.get(name, UNKNOWN) == intent.known.get(name)}
         self._unguarded |= unchanged
         if left != unchanged and len(self._unread) < REMEMBERED_MAX:

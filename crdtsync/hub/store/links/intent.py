@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Any
 
 from msgspec import Struct
@@ -47,10 +48,10 @@ class Intent(Struct, array_like=True):
         """Those of the values whose fields the next attempt changes in a record that exists."""
         return {name: value for name, value in values.items() if name not in self.yielded} if self.yielded else values
 
-    def pass_obstacles(self, obstacles: Snapshot, version: Version) -> None:
+    def pass_obstacles(self, obstacles: Snapshot, version: Version, foreign: Container[str]) -> None:
         """Let the next repeat overwrite texts, to learn the system's form of its own.  Any other value is an edit."""
         self.known |= obstacles
-        self.yielded |= {name: version for name, value in obstacles.items() if not isinstance(value, str)}
+        self.yielded |= dict.fromkeys(sorted(obstacles.keys() - _possible_forms(obstacles, foreign)), version)
 
     def note_refusal(self, state: Snapshot) -> None:
         """A repeat was refused.  Note the values in `state` that may have replaced those of an earlier attempt."""
@@ -59,11 +60,11 @@ class Intent(Struct, array_like=True):
                 _, *earlier = self.found.get(name, [None])
                 self.found[name] = [self.times[name], *earlier[-1:], state[name]]
 
-    def obstacles(self, state: Snapshot, rules: Rules) -> Snapshot:
+    def obstacles(self, state: Snapshot, rules: Rules, foreign: Container[str]) -> Snapshot:
         """The values that made a repeat stale, if the record may hold the stored form of an earlier attempt."""
         known = self.sent(self.known)
         differing = {name: state[name] for name in known if name in state and state[name] != self.values[name]}
-        if not any(isinstance(value, str) for value in differing.values()):
+        if not _possible_forms(differing, foreign):
             return {}
         return {
             name: value
@@ -71,6 +72,11 @@ class Intent(Struct, array_like=True):
             # An old stock level is never forced on a system.
             if value != self.known[name] and rules.policies.get(name) not in ("ledger", IGNORED, NULLS_ONLY)
         }
+
+
+def _possible_forms(values: Snapshot, foreign: Container[str]) -> set[str]:
+    """Return the fields whose values may be the system's forms of other texts.  The `foreign` ones are not."""
+    return {name for name, value in values.items() if isinstance(value, str) and name not in foreign}
 
 
 class StampedWrite(Struct, array_like=True):

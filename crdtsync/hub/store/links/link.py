@@ -10,7 +10,7 @@ update, and the first marked one from there on is its echo, whatever their value
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any
 
 from msgspec import Struct
@@ -482,18 +482,20 @@ class Link(Struct, array_like=True):
         *,
         applied: bool,
         overtaken: bool = False,
+        foreign: Container[str] = (),
     ) -> list[str]:
         """Record the outcome of a write.  `state` is the system's record after it, if the system returned that.
 
         Unless the write was `applied`, only the values that show in `state` are the hub's.  Returns the edited fields.
         If it was `overtaken`, the other values there are edits that came after it.
+        The `foreign` fields have texts that no attempt of this write can have left.
         """
         after = state or {}
         if not applied and intent.failed:
             intent.note_refusal(after)
-            if version is not None and (obstacles := intent.obstacles(after, rules)):
+            if version is not None and (obstacles := intent.obstacles(after, rules, foreign)):
                 # Only a repeat that is applied shows whether these are edits.  If they are, they are written back then.
-                intent.pass_obstacles(obstacles, version)
+                intent.pass_obstacles(obstacles, version, foreign)
                 self._history().add_response(version, time, after, None)
                 return self._recompute(rules)
         stored = _stored_values(intent, after, applied)
