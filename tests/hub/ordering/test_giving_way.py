@@ -14,6 +14,7 @@ from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.applications import Applications
 from crdtsync.hub.stages.outbound.ordered import grouping
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
+from crdtsync.hub.store.first_copies import BEGUN, COPIED
 from crdtsync.support.clock import Clock
 from tests.hub.helpers import until
 from tests.hub.ordering.support import await_equal, hub_file
@@ -107,6 +108,8 @@ def test_a_split_transaction_deletes_a_parent_after_its_child_has_moved(sites, m
 @pytest.mark.parametrize("sites", SERVERS, indirect=True)
 def test_the_application_wins_in_any_order_of_tables_rows_and_parents(sites, given_way):
     office, branch, running = sites
+    state = running.pipeline.state
+    until(lambda: state.rows.get(COPIED + "copy.c", BEGUN) != BEGUN)  # a first copy locks no parents
     both = "UPDATE a SET theirs = theirs + 1; UPDATE b SET theirs = theirs + 1"
     trials = [
         (("b", 1), ("a", 1), "UPDATE a SET theirs = theirs + 1; INSERT INTO c VALUES (1, 1)"),
