@@ -4,6 +4,9 @@ The logs' delays decide the order of events: the hub writes the ERP's changes to
 move. So the cascade misses the order, and the later move fits into no database.
 """
 
+from pathlib import Path
+
+import msgspec
 import pytest
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
@@ -59,3 +62,19 @@ def test_the_operator_leaves_a_child_to_the_cascade_that_reaches_it():
     assert verdict.ok, verdict.summary()
     assert verdict.counters["excused: a cascade took a new child"]
     assert not verdict.counters[CORRECTIONS]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("local_ids", [True, False])
+def test_an_edit_that_waits_with_the_move_arrives_after_the_correction(local_ids):
+    edit = Action(5.3, "edit", {"system": "branch", "table": "orders", "pick": 0, "column": "name", "value": "v2"})
+    verdict = run_writes(ERP_MOVES, ERP_DELETES, BRANCH_MOVES, edit, local_ids=local_ids)
+    assert verdict.ok, verdict.summary()
+    assert verdict.counters[CORRECTIONS] == 1
+
+
+@pytest.mark.long
+def test_such_an_edit_arrives_with_two_nodes_and_faults():
+    stored = Path(__file__).with_name("plans") / "edit-waits-with-a-refused-move.json"
+    verdict = run(msgspec.json.decode(stored.read_bytes(), type=Plan))
+    assert verdict.ok, verdict.summary()

@@ -15,6 +15,7 @@ from crdtsync.devtools.hub_sim.scenarios.tables.application import Write
 from crdtsync.devtools.hub_sim.scenarios.tables.copies import last_messages
 from crdtsync.devtools.hub_sim.scenarios.tables.history import (
     Row,
+    Step,
     crossed_move,
     overwritten_move,
     present_rows,
@@ -238,6 +239,7 @@ class Tables(Scenario):
         The operator changes the reference, as the letter advises.  That comes last, when the applications have
         finished and the databases agree, so that it cannot hide a write which the hub still owes.  Only after
         opposite merges of two parents do the databases differ until then, since the hub holds both cascades.
+        The edits that were refused together with the move wait in its letter, and have to arrive afterwards.
         """
         table = letter["entity"]
         if self._is_about_reused_key(letter) and not self._has_row_of(letter):
@@ -250,7 +252,9 @@ class Tables(Scenario):
         if not record or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}"):
             return
         steps, tag = steps_by_tag(self.databases), record["tag"]
-        move = crossed_move(steps, tag) if any(self._unequal()) else overwritten_move(steps, tag)
+        move = crossed_move(steps, tag) if any(self._unequal()) else None
+        if move is None and not any(self._unequal(except_edits_of=_refused_moves(state, steps))):
+            move = overwritten_move(steps, tag)
         if move is None or self.databases[move.system].is_locked:
             return
         with self.databases[move.system].transaction() as transaction:
@@ -320,10 +324,16 @@ class Tables(Scenario):
         """Once the systems agree, the hub also has to say that all is well."""
         return list(self._unequal()) or self._complaints()
 
-    def _unequal(self) -> Iterator[str]:
+    def _unequal(self, except_edits_of: Container[str] = ()) -> Iterator[str]:
+        """Yield the differences.  Of the rows with the given tags, the databases only have to agree on the parent."""
+
+        def compared(by_tag: Mapping[str, list[Row]]) -> dict[str, Any]:
+            parents = {tag: [row[REFERENCE] for row in rows] for tag, rows in by_tag.items() if tag in except_edits_of}
+            return self._mapped(by_tag) | parents
+
         agreed = self.agreed_rows()
         for system, database in list(self.databases.items())[1:]:
-            yield from _compare(system, self._mapped(present_rows(database, self.layout.tables)), self._mapped(agreed))
+            yield from _compare(system, compared(present_rows(database, self.layout.tables)), compared(agreed))
         for table in self.layout.tables if not self.layout.local_ids else ():
             rows = {str(row["id"]): self._fields(table, row) for row in self._rows_to_copy(table)}
             copies = {CACHE: self.cache.records(table)} if self.layout.has_cache else {}
@@ -384,6 +394,13 @@ class Tables(Scenario):
     def is_ordinary(self, tag: str) -> bool:
         """A subclass has checks of its own for the other rows."""
         return not self.is_foreign(tag)
+
+
+def _refused_moves(state: State, steps: Mapping[str, list[Step]]) -> set[str]:
+    """Return the tags of the rows that have a dead letter after an overwritten move to a deleted parent."""
+    refused = (each for each in views.dead_letters(state) if each["kind"] == "delivery" and each["entity"] in PARENTS)
+    records = (state.bucket.get(f"{letter['entity']}:{letter['key']}") or {} for letter in refused)
+    return {record["tag"] for record in records if "tag" in record and overwritten_move(steps, record["tag"])}
 
 
 def _compare(system: str, found: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[str]:
