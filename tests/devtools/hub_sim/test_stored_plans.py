@@ -6,9 +6,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from crdtsync.devtools.hub_sim.plan import Plan
+from crdtsync import errors
+from crdtsync.devtools.hub_sim.plan import Action, Plan
 from crdtsync.devtools.hub_sim.runner import run
 from crdtsync.devtools.hub_sim.scenarios.shop.orders import Orders
+from crdtsync.hub.stages.edits.keys import KeyReader
 from tests.lengths import first_few
 
 PLANS = Path(__file__).with_name("plans")
@@ -226,3 +228,31 @@ def test_a_first_copy_writes_the_pages_beside_one_that_has_lost_all_its_records(
 def test_the_repeat_of_an_unanswered_write_spares_a_name_that_the_shop_has_edited():
     """The hub is restored just after it, and so could not write that name back."""
     assert_passes(load("repeat-meets-an-edited-name"))
+
+
+@pytest.mark.long
+def test_a_late_webhook_finds_a_moved_product_although_the_page_of_the_move_has_failed():
+    assert_passes(load("late-webhook-follows-a-failed-page"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", range(10))
+def test_a_late_webhook_does_not_undo_a_shops_rename_whose_page_has_failed(monkeypatch, order):
+    """The page fails just after the rename is committed, and so do up to four polls, until a webhook has come."""
+    origins, locate = [], KeyReader.locate
+
+    def locate_and_fail(self, work, reading):
+        located = locate(self, work, reading)
+        if reading.flow.system == "woo" and (origins or located.is_renamed):
+            origins.append(reading.arrival.origin.kind)
+            if len(origins) == 1 or (len(origins) <= 5 and "inbox" not in origins):
+                raise errors.DiskFull("The simulated disk is full.")
+        return located
+
+    monkeypatch.setattr(KeyReader, "locate", locate_and_fail)
+    plan, product = load("late-webhook-follows-a-failed-page"), {"system": "woo", "number": 0}
+    shop = plan.setup["shops"]["woo"] | {"poll_lag": 0, "webhook_faults": {"lost": 0, "doubled": 0.4, "late": 1}}
+    actions = [Action(at, "edit", product | {"field": "price", "value": f"{at:.2f}"}) for at in (3.1, 3.12, 3.14)]
+    actions.append(Action(3.141, "rename", product | {"sku": "0-x"}))
+    assert_passes(replace(plan, setup={"shops": {"woo": shop}, "origins": ["woo"]}, actions=actions, order=order))
+    assert origins

@@ -13,6 +13,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 
 DELETED = "/deleted"  # after the key of an alias: the version of its early deletion
+MOVED = "/moved"  # after the key of an alias: its row's latest new key, with the version that first showed it
 KEYS_MAX = 4000  # under one alias; a Shopify product has up to 2,048 variants
 
 
@@ -25,6 +26,23 @@ def note_aliases(work: Work, route: Route, key: str, event: Event) -> None:
         refs = work.get(row := _row(route, alias)) or {}
         if key not in refs or (event.ref is not None and refs[key] != event.ref):
             work.early[row] = dict([*list(refs.items())[-KEYS_MAX:], (key, event.ref)])
+
+
+def follow_row(work: Work, route: Route, arrival: Arrival, old_key: str, key: str) -> None:
+    """Index a row under its new key.  Call it in the unit of work that takes the row's record away from the old one.
+
+    The rest of the page may fail.  A late webhook would then find no record by its id, and create a second one.
+    """
+    event = arrival.event
+    if route.rules.history and event.aliases and has_had(work, route, event, old_key):
+        note_aliases(work, route, key, event)
+        work.early[_row(route, event.aliases[0]) + MOVED] = {key: arrival.version}
+
+
+def may_precede_move(work: Work, route: Route, arrival: Arrival, key: str) -> bool:
+    """Return whether an event may be from before its row got this key.  After a failed page, the link cannot tell."""
+    versions = work.get(_row(route, arrival.event.aliases[0]) + MOVED) or {}
+    return key in versions and bool(arrival.version <= versions[key])
 
 
 def note_early_deletion(work: Work, route: Route, arrival: Arrival) -> None:

@@ -19,6 +19,7 @@ from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.edits import aliases
 from crdtsync.hub.stages.edits.overlaps import note_survivor
 from crdtsync.hub.stages.merge.renaming import Renamer
 from crdtsync.hub.store import state
@@ -161,6 +162,7 @@ class KeyChanges:
         places = Places(work, self._route)
         moved = places.records_at(origin)
         places.finish_move(origin, key)
+        aliases.follow_row(work, self._route, arrival, origin, key)
         if not arrival.event.deleted:  # with its version in the link, the deletion would pass for a repeat
             for record_key in moved:
                 self._advance(work, record_key, arrival)
@@ -172,6 +174,7 @@ class KeyChanges:
         places = Places(work, self._route)
         location = places.system_key(record_key) or record_key
         places.relocate(record_key, key)
+        aliases.follow_row(work, self._route, arrival, location, key)
         self._advance(work, record_key, arrival)
         self.note_departure(work, location, arrival)
         return location

@@ -247,7 +247,10 @@ class KeyReader:
     ) -> Located:
         route, arrival = self._route, reading.arrival
         link = self._link(work, record_key)
-        if not is_news(route, link, arrival) or (is_former and arrival.version == link.version):
+        may_be_late = is_former and (
+            arrival.version == link.version or aliases.may_precede_move(work, route, arrival, old_key)
+        )
+        if may_be_late or not is_news(route, link, arrival):
             is_same_row = bool(arrival.event.aliases) and not route.exact
             return self._placed(work, [record_key]) if is_same_row else self._at(work, reading, key)
         rest = self._overlaps.rest(work, work.record(self._entity, record_key), reading)
