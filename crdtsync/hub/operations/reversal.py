@@ -1,7 +1,8 @@
 """Works out what reverts the selected changes of one record, from those and all its later changes.
 
 - A field goes back to its value before the selected changes.  If something else has changed it in between, it goes
-  back only that far, and if something else has changed it last, it is left alone.
+  back only that far, and if something else has changed it last, it is left alone.  Around a failover, a second node
+  can log the same edit again, from a row or an echo.  That is no further change.
 - A movement or a count gets an opposite movement, unless a later count has superseded it or it has one already.
 - A deleted record is restored, unless it was created again.  A created one is deleted, unless something else has
   changed it since, or its system may have had it before the hub saw it.
@@ -15,6 +16,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.stages.merge.policies import UNDO
@@ -50,6 +52,10 @@ class _FieldChange(Struct):
     new: Any
     obstacle: str = ""  # why it is to be left alone
 
+    def is_repeated_by(self, old: Any, new: Any) -> bool:
+        """Return whether the field's next change has the same result, and comes from a node that had not seen it."""
+        return equal(new, self.new) and not equal(old, self.new) and not self.obstacle
+
 
 class Reversal:
     """Give it a record's changes in order, from its first selected one on."""
@@ -63,6 +69,7 @@ class Reversal:
         self._last_count: dict[str, float] = {}  # by field
         self._created = False
         self._deleted: Values | None = None  # the values to restore
+        self._deleted_by = ""  # the system, while there are such values
         self._version = 0  # after the last change
 
     def take(self, entry: Entry, selected: bool) -> None:
@@ -83,13 +90,13 @@ class Reversal:
         if change.kind != "update" and self._rules.selection.fields:
             selected = False
         if not selected:
-            self._take_other(entry, change.new)
+            self._take_other(entry, change.old, change.new)
         elif change.movement is not None:
             self._take_movement(entry, change.movement)
         elif change.kind == "create":
             self._take_creation(entry, change.new)
         elif change.kind == "delete":
-            self._take_deletion(change.old)
+            self._take_deletion(change.system, change.old)
         else:
             self._take_update(change.old, change.new)
 
@@ -140,9 +147,9 @@ class Reversal:
         else:
             self._skip("", "it may have existed before, so it is not deleted")
 
-    def _take_deletion(self, values: Values) -> None:
+    def _take_deletion(self, system: str, values: Values) -> None:
         if not self._created:
-            self._deleted = dict(values)
+            self._deleted, self._deleted_by = dict(values), system
             for name, field in self._fields.items():
                 if field.obstacle:
                     self._skip(name, field.obstacle)
@@ -155,9 +162,11 @@ class Reversal:
 
     # -- other changes
 
-    def _take_other(self, entry: Entry, new: Values) -> None:
+    def _take_other(self, entry: Entry, old: Values, new: Values) -> None:
         change = entry.change
         if change.kind == "delete":
+            if self._deleted is not None and change.system == self._deleted_by:
+                return  # nothing has created it in between, so a second node has logged the same deletion
             undone = self._created and change.system == UNDO
             self._drop_all(ALREADY_UNDONE if undone else f"deleted since by {change.system}")
             return
@@ -172,7 +181,8 @@ class Reversal:
         for name in new.keys() & self._fields.keys():
             field = self._fields[name]
             if change.system != UNDO:
-                field.obstacle = f"edited since by {change.system}"
+                if not field.is_repeated_by(old.get(name), new[name]):
+                    field.obstacle = f"edited since by {change.system}"
             elif new[name] == field.new:  # the edits since were undone
                 field.obstacle = ""
             else:

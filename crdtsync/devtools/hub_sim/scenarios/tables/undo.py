@@ -121,12 +121,5 @@ class Undo(base.Tables):
         super().check()
         rows = self._reserved_rows(BRANCH)
         for tag, wanted in self._wanted.items():
-            if rows.get(tag) == wanted | {"colour": WRONG} and self._was_read_twice():
-                self.world.count("excused: an undo left a field alone that two nodes had read")
-            elif rows.get(tag) != wanted:
+            if rows.get(tag) != wanted:
                 raise Violation(f"undo: the branch has {rows.get(tag)}, and had {wanted} before the mistake")
-
-    def _was_read_twice(self) -> bool:
-        """The successor of a node that is cut off reads the rows, so to the undo the field is "edited since"."""
-        time = next(each.time for each in self.databases[SOURCE].journal if each.transaction == self._transaction)
-        return any(fault.kind == "partition" and fault.start < time < fault.end for fault in self.world.node_faults)
