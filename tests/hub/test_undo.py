@@ -497,3 +497,12 @@ def test_an_undo_through_another_node_is_carried_out_and_audited(hub, systems):
         with served(cluster[1]) as api:
             api.headers["Authorization"] = f"Bearer {dana}"
             until(lambda: outcome["id"] in api.get("audit", params={"user": "dana", "action": "hub.undo"}).text)
+
+
+def test_an_undo_tells_a_nested_boolean_from_a_number(hub, systems):
+    world = World(hub, systems)
+    since = world.put("erp", "K", flags=[1])
+    world.put("erp", "K", flags=[True])
+    assert world.everywhere("K", "flags")[0] is True
+    world.undo(since=since)
+    assert type(world.everywhere("K", "flags")[0]) is int

@@ -137,7 +137,7 @@ class Reversal:
             before, self._deleted = self._deleted, None
             for name in before | values:
                 old, new = before.get(name), values.get(name)
-                if old != new and name not in self._rules.ledgers:
+                if not equal(old, new) and name not in self._rules.ledgers:
                     self._fields[name] = _FieldChange(old, new)
                 elif old != new and type(old) is int and type(new) is int and name not in self._rules.totals:
                     counted_at = max(entry.committed, entry.change.time)
@@ -183,10 +183,10 @@ class Reversal:
             if change.system != UNDO:
                 if not field.is_repeated_by(old.get(name), new[name]):
                     field.obstacle = f"edited since by {change.system}"
-            elif new[name] == field.new:  # the edits since were undone
+            elif equal(new[name], field.new):  # the edits since were undone
                 field.obstacle = ""
             else:
-                field.obstacle = ALREADY_UNDONE if new[name] == field.old else "changed since by an undo"
+                field.obstacle = ALREADY_UNDONE if equal(new[name], field.old) else "changed since by an undo"
 
     def _take_other_movement(self, id: str, movement: Movement) -> None:
         name = movement.field
@@ -237,7 +237,7 @@ class Reversal:
         for name, field in self._fields.items():
             if obstacle := field.obstacle or self._present_obstacle(name, field, unlogged):
                 self._skip(name, obstacle)
-            elif field.old != field.new:
+            elif not equal(field.old, field.new):
                 step.fields[name] = FieldStep(field.old, state.digest(merged.values.get(name)), merged.time_of(name))
         return step if step.fields or step.movements else None
 
@@ -245,6 +245,6 @@ class Reversal:
         merged = self._merged
         if merged.held(name):
             return f"conflict {merged.holding(name)} is open"
-        if unlogged and merged.values.get(name) != field.new:
+        if unlogged and not equal(merged.values.get(name), field.new):
             return "edited since"
         return FOUND if field.old is None and merged.time_of(name) == INITIAL else ""
