@@ -79,7 +79,7 @@ def star(clusters, hub, tmp_path):
 @pytest.mark.parametrize("branches", [1, pytest.param(4, marks=pytest.mark.long)])
 def test_an_idle_line_carries_at_most_ten_megabytes_a_day(star, branches):
     sites = star(*(f"branch{number}" for number in range(branches)))
-    clock.sleep(65)
+    clock.sleep(REST_SECONDS + 30)  # the last messages of the start must not be multiplied to a day
     before, seconds = sites.line_bytes("branch0"), branches * REST_SECONDS
     clock.sleep(seconds)
     assert (sites.line_bytes("branch0") - before) * DAY / seconds <= 10e6
