@@ -22,7 +22,10 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 # What `TwoSites.work` publishes in two days.  The other site revises all but the last two.
 NAMES = [f"{site}{day}" for day in ("0a", "0b", "1a", "1b") for site in ("main", "branch")]
 REVISED = NAMES[:-2]
-TOTALS = r"wp_term_taxonomy\.count|wp_posts\.comment_count|site_stats\.ss_\w+|category\.cat_(pages|subcats|files)"
+TOTALS = (
+    r"wp_term_taxonomy\.count|wp_posts\.comment_count|"
+    r"site_stats\.ss_\w+|category\.cat_(pages|subcats|files)|user\.user_editcount"
+)
 
 
 @pytest.fixture(scope="module")
@@ -137,6 +140,7 @@ def test_mediawiki(install):
     sites.connect()
     sites.work(days=2)
     sites.branch.call("move", "mainfirst", "moved")
+    time.sleep(1)  # MediaWiki keeps a cached page that was touched in the same second as its template
     sites.branch.call("write", "Template:Note", "A new note")
     run_jobs(sites)
 
