@@ -27,7 +27,7 @@ IDS = [each.name for each in ALL]
 MAY_BE_ZERO = {
     "behind", "fairness", "rounds", "memory", "memory_mb", "memory_growth_mb", "written_mb",
     "rested_mb", "checkpoints", "new_checkpoints", "over_checkpoints", "rounds_of", "pulls_of_last", "failed_of_last",
-    "reader_cpu", "idle_load",
+    "reader_cpu", "idle_load", "failed",
 }  # fmt: skip
 # These systems have `long` tests in test_hub.py.
 SLOW = {"debezium", "hub-mariadb", "hub-pgbench", "hub-one-way", "hub-settled"}
