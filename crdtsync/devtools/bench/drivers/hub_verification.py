@@ -46,7 +46,8 @@ def measure(task: Task, params: Params) -> Sample:
         system.target.update(ids[-1:], 1)
         repaired = sum(row["repaired"] for row in system.hub.verify())
         is_equal = system.source.contents() == system.target.contents()
-        checks.append(Check("a row that is edited by hand is repaired", repaired == 1 and is_equal))
+        detail = f"{repaired} rows were repaired, and the tables {'agree' if is_equal else 'differ'}"
+        checks.append(Check("a row that is edited by hand is repaired", repaired == 1 and is_equal, detail))
     first, again = seconds
     rates = {"backfill": len(ids) / backfill, "first": len(ids) / first, "again": len(ids) / again}
     return Sample({"speed_up": backfill / again, **rates}, checks)
