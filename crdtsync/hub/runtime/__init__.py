@@ -21,7 +21,7 @@
 | `counters`        | makes a column a counter or ends that, and gives lost amounts back          |
 | `continuity`      | keeps records linked to their rows through such a change                    |
 | `keyless`         | renames the records of a table without a key that gets local ids to hold    |
-| `upgrade`         | moves the stored state from format 1 to format 2                            |
+| `upgrade`         | raises the format of the stored state                                       |
 
 | folder      | job                                                           |
 |-------------|---------------------------------------------------------------|
