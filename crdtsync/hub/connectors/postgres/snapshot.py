@@ -6,7 +6,7 @@ import zlib
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from psycopg2 import errors
+from psycopg2 import DataError, ProgrammingError, errors
 
 from crdtsync.hub.connector import Event, Page, Range, Unavailable
 from crdtsync.hub.connectors import sql
@@ -95,21 +95,24 @@ class Snapshot:
         if not self._horizon.safe:
             for _ in self._await_horizon():
                 pass
-        if known and self._has_checksum(first, last, known):
+        if known and self.has_checksum(after, until, known):
             found = Range(until, known, None)
         else:
             found = self._read_between(first, last)
         self._require_all_rows()
         return found
 
-    def _has_checksum(self, first: Key | None, last: Key | None, known: str) -> bool:
+    def has_checksum(self, after: Any, until: Any, known: str) -> bool:
         """One row more than the checksum is of shows a difference, however much the range has grown."""
+        first, last = self._key_in(after), self._key_in(until)
         limit = int(known.partition("-")[0]) + 1
         select = f"SELECT {', '.join(self._values)} FROM {self._between(first, last)} ORDER BY {self._order_sql}"
         rows = f"({select} LIMIT {limit}) page ({self._columns})"
         try:
             ((count, hashes),) = self._db.query(f"SELECT count(*), coalesce(sum({self._hash}), 0) FROM {rows}")
         except errors.QueryCanceled:  # the rows may have become huge, and reading them splits the range
+            return False
+        except (DataError, ProgrammingError):  # the table may have been altered.  If not, reading it fails too
             return False
         return self._checksum(count, int(hashes)) == known
 

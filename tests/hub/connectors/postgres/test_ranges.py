@@ -1,6 +1,7 @@
 """What verification needs of the PostgreSQL connector: ranges with checksums, bounded pages, backlogs and epochs."""
 
 import time
+from unittest.mock import patch
 
 import pytest
 
@@ -73,6 +74,42 @@ def test_a_checksum_covers_rows_and_columns(db, change):
     after = read(connector, None, before.end, before.checksum)
     assert after.events and after.checksum != before.checksum
     assert read(connector, None, after.end, after.checksum).events is None
+
+
+def three_ranges(db, connector):
+    """Return the arguments with which the next pass asks for each range."""
+    db.run(f"{FIVE}; INSERT INTO products (sku) VALUES ('F'), ('G')")
+    ranges, after = [], None
+    for _ in range(3):
+        found = read(connector, after)
+        ranges.append((after, found.end, found.checksum))
+        after = found.end
+    return ranges
+
+
+def test_an_unchanged_range_in_the_middle_of_a_pass_takes_one_request(db):
+    first, middle, _ = three_ranges(db, connector := db.connector())
+    read(connector, *first)
+    with patch.object(connector.db, "request", wraps=connector.db.request) as request:
+        assert read(connector, *middle).events is None
+    assert request.call_count == 1
+
+
+@pytest.mark.parametrize("change", ["UPDATE products SET name = 'new'", "ALTER TABLE products DROP notes"])
+def test_a_range_that_changes_in_the_middle_of_a_pass_is_read(db, change):
+    first, middle, _ = three_ranges(db, connector := db.connector())
+    read(connector, *first)
+    db.run(change)
+    assert skus(read(connector, *middle)) == "DEF"
+
+
+def test_a_policy_that_appears_in_the_middle_of_a_pass_fails_it(db):
+    first, middle, last = three_ranges(db, connector := db.connector(dsn=plain_role(db), direction="out"))
+    read(connector, *first)
+    db.run("ALTER TABLE products ENABLE ROW LEVEL SECURITY; CREATE POLICY most ON products USING (sku != 'E')")
+    for arguments in (middle, last):
+        with pytest.raises(Unavailable, match="Row-level security"):
+            read(connector, *arguments)
 
 
 def test_ranges_of_a_key_that_the_table_no_longer_has_are_refused(db):
