@@ -23,7 +23,8 @@ from .hub_objects import hub_objects
 ATTRIBUTE, PROTOCOL = "attribute", "protocol"  # PROTOCOL: a special method such as __iter__
 BINDING_ERROR = r"keyword|positional|required|takes .*argument|multiple values"
 TYPES = ("gcounter", "pncounter", "gset", "orset", "lwwregister", "mvregister", "flag", "map", "rankedregister",
-         "maxregister", "minregister", "fwwregister", "ledger", "boundedcounter")  # fmt: skip
+         "maxregister", "minregister", "fwwregister", "ledger", "boundedcounter", "sortedset",
+         "decimalcounter")  # fmt: skip
 MODULES = ("", ".aio", ".backup", ".client", ".node", ".service", ".ops.metrics", ".ops.logs", ".ops.cli.main", ".sim",
            ".sim.study", ".web", ".testing", ".testing.shopify", ".testing.woocommerce", ".redis")  # fmt: skip
 
