@@ -212,7 +212,7 @@ $(VENV)/.bench: $(VENV)/.kernels $(VENV)/.packages
 	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation -e '.[bench]'
 	@touch $@
 
-# Every target beside its peer, then the report: 30 to 60 minutes. After Ctrl-C, the report covers what has been measured.
+# Every target beside its peer, then the report: about an hour. After Ctrl-C, the report covers what has been measured.
 bench: $(VENV)/.bench
 	trap : INT; $(BIN)/crdtsync bench run $(BENCH_ARGS); status=$$?; $(BIN)/crdtsync bench report && exit $$status
 

@@ -14,7 +14,7 @@ from crdtsync.errors import ConfigError
 PACKAGED = Path(__file__).parent / "workloads"
 FULL = "full"
 QUICK = "quick"  # only checks that a workload runs
-SUITE = "suite"  # the size at which all targets together take about 25 minutes
+SUITE = "suite"  # the size at which all targets together take about an hour
 SIZES = (QUICK, SUITE, "default", FULL)
 LOOPS = ("closed", "open", "both", "fixed")
 Params = dict[str, int | float | str | bool]
