@@ -19,6 +19,7 @@ UNITS = {
     "again": Unit("1/s", higher=True, what="rows per second in the second"),
 }
 AT_ONCE = 10_000  # rows in one transaction
+SETTLE_SECONDS = 2.0  # verification does not judge a record of the last second, whose delivery may be under way
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
@@ -43,6 +44,7 @@ def measure(task: Task, params: Params) -> Sample:
             seconds.append(time.perf_counter() - began)
         found = [(row["state"], row["records"], row["repaired"]) for row in results]
         checks = [Check("both tables agree each time", found == [("verified", len(ids), 0)] * 4, str(found))]
+        time.sleep(SETTLE_SECONDS)
         system.target.update(ids[-1:], 1)
         repaired = sum(row["repaired"] for row in system.hub.verify())
         is_equal = system.source.contents() == system.target.contents()
