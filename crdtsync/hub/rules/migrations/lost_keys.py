@@ -40,6 +40,11 @@ def _fields(flow: Flow, columns: Iterable[str]) -> tuple[str, ...]:
     return tuple(sorted(mapped.get(column) or flow.first_name(column) for column in columns))
 
 
+def _effects(table: TableDefinition) -> set[tuple[tuple[str, ...], str, str]]:
+    """Return what its foreign keys do.  The parents' names are left out, since a rename changes no key."""
+    return {(key.columns, key.on_delete, key.on_update) for key in table.foreign_keys}
+
+
 class Migration(NamedTuple):
     """What one look has found.  `flows` and `changes` are by the earlier names of the tables."""
 
@@ -104,6 +109,7 @@ class SystemKeys:
         self._config, self._holds, self._system = config, holds, system
         self._tables: dict[str, tuple[Flow, TableDefinition]] = {}  # by entity
         self.copies: set[str] = set()  # the entities whose tables the hub has created
+        self.changes = 0  # how often a table was found with other foreign keys than before
 
     @cached_property
     def others(self) -> list[str]:
@@ -117,6 +123,9 @@ class SystemKeys:
     def note(self, flow: Flow, table: TableDefinition | None, *, is_copy: bool = False) -> None:
         """Take a table as it has just been read.  `is_copy`: the hub has created it."""
         self.copies.update([flow.entity] if is_copy else ())
+        earlier = self._tables.get(flow.entity)
+        if table is not None and _effects(table) != (_effects(earlier[1]) if earlier else set()):
+            self.changes += 1
         if table is None:
             self._tables.pop(flow.entity, None)
         else:

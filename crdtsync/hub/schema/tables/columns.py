@@ -51,6 +51,7 @@ def _widen(look: Look, flow: Flow, differences: Differences) -> None:
                 if column.dialect == "mysql":
                     look.reader.note_keys_at_risk()
                 look.copies.alterations.widen_column(flow.resource, model)
+                look.note_schema_change()  # MySQL has been without the column's foreign keys meanwhile
                 differences.note_widened(model)
                 log.info("%s: widened the column %s of %s", look.copies.system, column.name, flow.resource)
                 look.redeliveries.retry([flow])

@@ -118,11 +118,11 @@ class Keys:
                 self._note(flow, f"the unique key on {', '.join(key)}")
         replace(known, unique_keys=wanted.unique_keys).save(self._store, flow)
 
-    def restore(self, likeness: Likeness, parents: Sequence[Likeness], tables: Mapping[str, TableDefinition]) -> None:
-        """Add the dropped foreign keys that the model has again, if they refer to one of the `parents`."""
+    def restore(self, likeness: Likeness, parents: Sequence[Likeness], tables: Mapping[str, TableDefinition]) -> bool:
+        """Add the dropped foreign keys to the `parents` that the model has again.  Return whether any is back."""
         flow, known = likeness.flow, Known.load(self._store, likeness.flow)
         if DROPPED not in known.foreign_keys.values():
-            return
+            return False
         wanted = with_keys_of_model(known, self._config, likeness).foreign_keys
         present = {key_id(flow, key.columns) for key in tables[flow.resource].foreign_keys}
         for key in foreign_keys_for(likeness, parents, tables):
@@ -135,6 +135,7 @@ class Keys:
                     self.warnings.append(f"The table {place} cannot get its foreign key to {key.table} back: {error}.")
         back = {id: effect for id, effect in wanted.items() if id in present and known.foreign_keys.get(id) == DROPPED}
         replace(known, foreign_keys=known.foreign_keys | back).save(self._store, flow)
+        return bool(back)
 
     def _note(self, flow: Flow, what: str) -> None:
         log.info("%s: dropped %s from %s, as %s has", flow.system, what, flow.resource, flow.table_like)

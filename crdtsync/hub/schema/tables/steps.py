@@ -141,7 +141,8 @@ class LookSteps:
 
     def _add_keys(self, look: Look) -> None:
         for each in look.followed:
-            look.keys.restore(each, [] if each.flow.name in look.exact else look.followed, look.tables)
+            if look.keys.restore(each, [] if each.flow.name in look.exact else look.followed, look.tables):
+                look.note_schema_change()
         look.lacking_keys = self.awaited_keys.add(look.copies, look.followed, look.tables)
         look.warnings += [text for texts in look.lacking_keys.values() for text in texts]
 

@@ -79,7 +79,9 @@ class Grouping(Batches):
         self._is_between = False  # it has taken those of all its flows
 
     def _read_tables(self) -> Tables:
-        changes = self._worker.context.schema_changes[self._worker.system]
+        """Read them again after a migration, since no deletion would wait for a cascade that they lack."""
+        context, system = self._worker.context, self._worker.system
+        changes = context.schema_changes[system] + context.tracker(system).keys.changes
         if self._tables is None or changes != self._schema_changes:
             config, connector = self._pipeline.config, self._worker.connector
             if config.file and (tie := next(related_tables(config.file, connector), None)):
