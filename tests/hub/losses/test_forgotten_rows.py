@@ -11,6 +11,8 @@ NUMBERED = "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT,
 NAMED = "CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT, price INTEGER, colour TEXT)"
 FLOWS = flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0")
 LAMP = "INSERT INTO items VALUES (1, 'Lamp', 10, 'red')"
+PLAIN = "[entities.items]\n"
+COUNTED = PLAIN + 'fields = { name = "lww", price = "sum", colour = "lww" }\n'
 
 
 @pytest.fixture
@@ -18,9 +20,9 @@ def pair(site):
     return site.database("erp", NUMBERED), site.database("branch", NUMBERED)
 
 
-def forget(site, how, databases, work):
+def forget(site, how, databases, work, entities=PLAIN):
     """Let a hub do some work, and then start one that knows nothing of it, while the logs still have it."""
-    site.start(FLOWS, nodes="ab" if how == "takeover" else "a")
+    site.start(FLOWS, entities=entities, nodes="ab" if how == "takeover" else "a")
     if how == "takeover":
         site.kill("a")
         site.until(lambda: site.hubs["b"].roles)
@@ -244,3 +246,45 @@ def test_an_update_that_shows_a_restored_hub_the_original_first_does_not_undo_th
     site.network.before_call = lambda call: None
     site.until(lambda: rows(erp) == rows(branch) and not site.status())
     assert rows(erp) == []
+
+
+def start_with_record_from_branch(site, erp, key, entities=PLAIN):
+    """Keep the ERP down until the branch's row has become a record."""
+    erp.go_down()
+    site.start(FLOWS, entities=entities)
+    site.until(lambda: site.record(key), 90)
+    erp.come_up()
+    site.wait(40)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("is_logged", "entities"), [(True, PLAIN), (True, COUNTED), (False, PLAIN)], ids=["echoed", "counter", "found"]
+)
+def test_a_change_of_key_does_not_collide_with_the_forgotten_copy_of_its_row(site, pair, is_logged, entities):
+    erp, branch = pair
+
+    def copy():
+        execute(erp, LAMP)
+        execute(erp, "UPDATE items SET id = 2")
+        site.until(lambda: rows(branch) == rows(erp))
+        execute(branch, "UPDATE items SET price = price + 1")
+        site.wait(3)
+
+    forget(site, "restore", pair if is_logged else [erp], copy, entities)
+    start_with_record_from_branch(site, erp, "2", entities)
+    assert rows(erp) == rows(branch) == [(2, "Lamp", 11, "red")]
+    assert not site.status()
+
+
+@pytest.mark.long
+def test_a_restored_hub_refuses_a_change_to_the_key_of_a_row_that_an_application_has_inserted(site, pair):
+    erp, branch = pair
+    execute(erp, LAMP)
+    forget(site, "restore", pair, lambda: site.wait(3))
+    execute(branch, "INSERT INTO items VALUES (2, 'Desk', 90, 'oak')")
+    execute(erp, "UPDATE items SET id = 2")
+    start_with_record_from_branch(site, erp, "2")
+    assert rows(erp) == rows(branch) == [(1, "Lamp", 10, "red"), (2, "Desk", 90, "oak")]
+    (letter,) = site.letters()
+    assert "belongs to a record of another system" in letter["reason"]

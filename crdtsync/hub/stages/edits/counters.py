@@ -41,7 +41,8 @@ class Counters:
             self._forget_deleted_rows(work, record, link)
         if snapshot[EXISTS] and link.known and (arrival.event.type == "insert" or not link.known.get(EXISTS)):
             self._take_kept_row(work, record, link, snapshot, arrival)
-        if arrival.event.type == "insert" and record.merged.exists and not (link.known or arrival.event.own):
+        is_new_key = arrival.event.type == "insert" or arrival.event.previous
+        if is_new_key and record.merged.exists and not (link.known or arrival.event.own):
             self._discount_copied(work, record, link, snapshot)
 
     def mark_copied(self, link: Link, edited: Sequence[str]) -> None:
@@ -50,7 +51,7 @@ class Counters:
             link.marks[name] = Mark(Basis.ECHOED, link.edits[name].time, link.known[name])
 
     def _discount_copied(self, work: Work, record: Record, link: Link, row: Snapshot) -> None:
-        """Let a logged insert add only what the echo of its copy in another database has not added already."""
+        """Let a logged insert or change of key add only what the echo of the row's copy has not added already."""
         for copy in (work.link(record, other.link_prefix) for other in self._others):
             for name in self._names & copy.marks.keys() & copy.edits.keys() & row.keys():
                 if copy.marks[name].basis is Basis.ECHOED and copy.marks[name].share is not None:

@@ -22,6 +22,7 @@ from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.overlaps import Overlaps, has_survived, is_news, likeliest
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
 
 
@@ -292,11 +293,28 @@ class KeyReader:
         return work.record(self._entity, record_key).merged.exists or is_parking_key(record_key)
 
     def _is_overtaken(self, work: Work, key: str, arrival: Arrival) -> bool:
-        """Whether a scan has found the row under its new key before the log reported the change."""
+        """Return whether the hub has met the row or its copy under the new key before the log reported the change."""
         link = self._link(work, key)
         if self._route.rules.history or Places(work, self._route).system_key(key) != key:
             return False
-        return bool(arrival.version < link.version or (link.exists and not is_news(self._route, link, arrival)))
+        if arrival.version < link.version:
+            return True
+        if link.exists:
+            return not is_news(self._route, link, arrival)
+        return not arrival.event.own and self._is_forgotten_copy(work, key)
+
+    def _is_forgotten_copy(self, work: Work, key: str) -> bool:
+        """Return whether a record rests only on rows that the hub may have written before it was restored.
+
+        The hub has then delivered this change of key already, and the row would collide with its own copy.
+        """
+        gap = verifications.open_gap(work.state, self._route.flow.name)
+        if gap is None or not gap.state_time:
+            return False
+        record = work.record(self._entity, key)
+        links = (work.link(record, prefix) for prefix in work.entity(self._entity).layout.links)
+        bases = {link.basis(EXISTS, edit.time) for link in links if (edit := link.edits.get(EXISTS)) and edit.value}
+        return record.merged.exists and bool(bases) and bases <= {Basis.ECHOED, Basis.FOUND}
 
     def _replace(self, work: Work, reading: Reading, record_key: str, key: str) -> Located:
         """Delete the record under the old key, and create one under the new."""
