@@ -11,8 +11,9 @@ from crdtsync.hub.kit import jsontext
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.letters import replay_stored
-from crdtsync.hub.operations.reading import Row, shown
+from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.views import stored_letter
+from crdtsync.hub.records.display import shown
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.pieces import Reference

@@ -12,8 +12,9 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.operations import undo_kept
 from crdtsync.hub.operations.description import Description
-from crdtsync.hub.operations.reading import Row, instant, shown
+from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
+from crdtsync.hub.records.display import shown
 from crdtsync.hub.stages.kept import pages
 from crdtsync.hub.stages.merge.policies import UNDO
 from crdtsync.hub.store.logs import undo_log

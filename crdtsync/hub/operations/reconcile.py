@@ -29,9 +29,10 @@ from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatc
 from crdtsync.hub.operations.description import check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.listing import Listed, Listing
-from crdtsync.hub.operations.reading import Row, shown
+from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
 from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.records.display import shown
 from crdtsync.hub.rules.identity.checks import require_known
 from crdtsync.hub.rules.ids.connecting import connect
 from crdtsync.hub.rules.privacy.screen import Withheld

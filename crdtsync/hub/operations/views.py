@@ -16,8 +16,9 @@ from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.previews import with_results
-from crdtsync.hub.operations.reading import Row, chunks, instant, is_key, record_keys, shown
+from crdtsync.hub.operations.reading import Row, chunks, instant, is_key, record_keys
 from crdtsync.hub.operations.status import outbound_lags
+from crdtsync.hub.records.display import shown
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work

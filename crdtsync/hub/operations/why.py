@@ -15,7 +15,8 @@ from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record
-from crdtsync.hub.operations.reading import Row, instant, is_key, shown
+from crdtsync.hub.operations.reading import Row, instant, is_key
+from crdtsync.hub.records.display import shown
 from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record

@@ -28,5 +28,6 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `ledger_reads`   | a record's ledgers as the store has them now                                 |
 | `claims`         | the rows that are not the hub's, or whose writes wait                        |
 | `members`        | the rows that belong to a system's subset                                    |
+| `display`        | a value in the form that operators get                                       |
 | `flow_conflicts` | the questions about a whole flow                                             |
 """

@@ -26,6 +26,7 @@ from typing import Any, Literal
 import msgspec
 
 from crdtsync.hub.kit.effects import Effect
+from crdtsync.hub.records import display
 from crdtsync.hub.spec import STORE, Field, Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import masked
@@ -97,8 +98,9 @@ def result(record: str, field: str, now: dict[str, Any], value: Any) -> Row:
 
 
 def _brief(value: Any) -> Any:
-    text = str(value := masked(value))
-    return value if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "..."
+    """Cut a long value short, in the spelling that operators get elsewhere.  A short one keeps its type for sums."""
+    text = str(display.shown(value))
+    return masked(value) if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "..."
 
 
 def show_results(store: State, id: str, results: Sequence[tuple[Row, Row]], more: int, synced: Row) -> None:

@@ -7,6 +7,7 @@ import pytest
 
 from crdtsync.hub import Unavailable
 from crdtsync.hub.operations import actions, views
+from crdtsync.hub.records.flow_conflicts import result
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.pii import MASK
 from tests.hub.losses.site import execute, flow, rows
@@ -197,3 +198,22 @@ def test_the_question_about_a_loaded_dump_stays_when_later_edits_settle_most_of_
     site.wait(5)
     site.until(lambda: not site.status())
     assert rows(erp) == rows(branch) == [("1", "Alicia", 10), ("2", "Alison", 20), ("3", "Alison", 30)]
+
+
+def test_a_long_binary_value_is_previewed_in_base64(site):
+    table = "CREATE TABLE items (id TEXT PRIMARY KEY, name BLOB, price INTEGER)"
+    erp, _ = site.database("erp", table), site.database("branch", table)
+    execute(erp, f"INSERT INTO items VALUES ('1', x'{'00' * 90}', 10)")
+    site.start(FLOWS, entities=PUBLIC)
+    backup = erp.back_up()
+    execute(erp, f"UPDATE items SET name = x'{'ff' * 300}'")
+    site.wait(3)
+    erp.restore(backup)
+    question = site.question()
+    assert results(question, "erp") == [("items:1", "name", "A" * 120)]
+    assert results(question, "hub") == [("items:1", "name", "/" * 200 + "...")]
+
+
+@pytest.mark.parametrize(("item", "start"), [(b"\xff", "['/w==', "), (Decimal("1.50"), "['1.50', ")])
+def test_a_shortened_list_spells_its_items_as_a_whole_one_does(item, start):
+    assert result("items:1", "name", {}, [item] * 100)["value"].startswith(start)
