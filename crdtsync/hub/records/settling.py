@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Container, Mapping
 from typing import Any
 
 from msgspec.structs import replace
@@ -133,6 +133,17 @@ def settle(
     taken = {name: edits for name, edits in (merged.taken or {}).items() if name in branches} or None
     plain = replace(merged, inputs=inputs, taken=taken, traces=settled.traces, mirrored=None, last_settled=None)
     return settled if expand(settled) == (plain, wanted) else None
+
+
+def awaits_original(links: Collection[Link]) -> bool:
+    """Return whether a counter rests on the echo of a forgotten insert, and a log may still bring the original row.
+
+    A settled row has no place for the mark that keeps the original from counting again.
+    """
+    if not any(mark.is_copied_total for link in links for mark in link.marks.values()):
+        return False
+    bases = {link.basis(EXISTS, edit.time) for link in links if (edit := link.edits.get(EXISTS))}
+    return bases == {Basis.ECHOED} and not all(link.known for link in links)
 
 
 def without_doubts(link: Link, merged: Merged, counters: Container[str]) -> Link:

@@ -288,3 +288,69 @@ def test_a_restored_hub_refuses_a_change_to_the_key_of_a_row_that_an_application
     assert rows(erp) == rows(branch) == [(1, "Lamp", 10, "red"), (2, "Desk", 90, "oak")]
     (letter,) = site.letters()
     assert "belongs to a record of another system" in letter["reason"]
+
+
+def take_over_with_record_from_branch(site, erp, branch, key):
+    """Let a node copy a row while its standby is down, and fail.  The standby returns while the ERP is down."""
+    site.start(FLOWS, entities=COUNTED, nodes="ab")
+    site.kill("b")
+    site.wait(22)  # until creations no longer wait for the standby
+    execute(erp, LAMP)
+    if key != 1:
+        execute(erp, f"UPDATE items SET id = {key}")
+    site.until(lambda: rows(branch) == rows(erp))
+    site.wait(0.5)
+    site.kill("a")
+    erp.go_down()
+    site.cluster.start("b")
+    site.start(FLOWS, entities=COUNTED, nodes="b")
+    site.until(lambda: site.record(key), 90)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", ["erp", "node"])
+@pytest.mark.parametrize("added", [0, 1])
+@pytest.mark.parametrize("key", [1, 2], ids=["same key", "changed key"])
+def test_a_row_counts_once_if_a_successor_reads_its_copy_first(site, pair, key, added, first):
+    """The original comes with the ERP's log or with the failed node's state, whichever returns first."""
+    erp, branch = pair
+    take_over_with_record_from_branch(site, erp, branch, key)
+    if added:
+        execute(branch, f"UPDATE items SET price = price + {added}")
+        site.wait(2)
+    expected = [(key, "Lamp", 10 + added, "red")]
+    returns = [erp.come_up, lambda: site.cluster.start("a")]
+    for bring_back in returns if first == "erp" else reversed(returns):
+        bring_back()
+        site.wait(25)
+        assert rows(branch) == expected
+    site.until(lambda: rows(erp) == expected)
+    assert not site.letters()
+    assert not site.conflicts()
+
+
+@pytest.mark.long
+def test_a_successor_refuses_a_change_to_the_key_of_a_row_that_an_application_has_inserted(site, pair):
+    erp, branch = pair
+    execute(erp, LAMP)
+    forget(site, "takeover", pair, lambda: site.wait(3))
+    execute(branch, "INSERT INTO items VALUES (2, 'Desk', 90, 'oak')")
+    execute(erp, "UPDATE items SET id = 2")
+    start_with_record_from_branch(site, erp, "2")
+    assert rows(erp) == rows(branch) == [(1, "Lamp", 10, "red"), (2, "Desk", 90, "oak")]
+    (letter,) = site.letters()
+    assert "belongs to a record of another system" in letter["reason"]
+
+
+@pytest.mark.long
+def test_a_row_counts_once_if_the_failed_node_is_evicted_before_the_original_is_read(site, pair):
+    """The successor settles records again after the eviction, which must not drop the mark of the copy."""
+    erp, branch = pair
+    take_over_with_record_from_branch(site, erp, branch, 1)
+    site.cluster.node("b").evict("a", force=True)
+    site.wait(15)
+    execute(branch, "UPDATE items SET price = price + 1")
+    site.wait(2)
+    erp.come_up()
+    site.wait(40)
+    assert rows(erp) == rows(branch) == [(1, "Lamp", 11, "red")]

@@ -11,7 +11,7 @@ from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
-from crdtsync.hub.records.settling import settle, without_doubts
+from crdtsync.hub.records.settling import awaits_original, settle, without_doubts
 from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.links.edit import EchoedEdit
@@ -170,6 +170,8 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
         return None
     branches = {info.name: links.pop(info.name) for prefix, info in layout.links.items() if prefix in record.apart}
     has_doubts = any(link.marks or link.restated for link in links.values())
+    if has_doubts and awaits_original((links | branches).values()):
+        return None
     if has_doubts and records.is_compared(record, links | branches):
         links = {name: without_doubts(link, record.merged, layout.counters) for name, link in links.items()}
     links = {name: link for name, link in links.items() if link != NO_LINK}

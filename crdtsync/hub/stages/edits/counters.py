@@ -54,7 +54,7 @@ class Counters:
         """Let a logged insert or change of key add only what the echo of the row's copy has not added already."""
         for copy in (work.link(record, other.link_prefix) for other in self._others):
             for name in self._names & copy.marks.keys() & copy.edits.keys() & row.keys():
-                if copy.marks[name].basis is Basis.ECHOED and copy.marks[name].share is not None:
+                if copy.marks[name].is_copied_total:
                     link.assume(name, copy.marks[name].share)
 
     def follow_skipped(self, work: Work, records: Sequence[Record], arrival: Arrival) -> None:

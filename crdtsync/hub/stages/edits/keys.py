@@ -301,20 +301,24 @@ class KeyReader:
             return True
         if link.exists:
             return not is_news(self._route, link, arrival)
-        return not arrival.event.own and self._is_forgotten_copy(work, key)
+        return not arrival.event.own and self._is_forgotten_copy(work, key, arrival)
 
-    def _is_forgotten_copy(self, work: Work, key: str) -> bool:
-        """Return whether a record rests only on rows that the hub may have written before it was restored.
+    def _is_forgotten_copy(self, work: Work, key: str, arrival: Arrival) -> bool:
+        """Return whether a record rests only on rows that the hub may have written before a restore or a takeover.
 
         The hub has then delivered this change of key already, and the row would collide with its own copy.
         """
         gap = verifications.open_gap(work.state, self._route.flow.name)
-        if gap is None or not gap.state_time:
+        if gap is not None and gap.state_time:
+            copied = {Basis.ECHOED, Basis.FOUND}
+        elif arrival.origin.follows_failure:
+            copied = {Basis.ECHOED}
+        else:
             return False
         record = work.record(self._entity, key)
         links = (work.link(record, prefix) for prefix in work.entity(self._entity).layout.links)
         bases = {link.basis(EXISTS, edit.time) for link in links if (edit := link.edits.get(EXISTS)) and edit.value}
-        return record.merged.exists and bool(bases) and bases <= {Basis.ECHOED, Basis.FOUND}
+        return record.merged.exists and bool(bases) and bases <= copied
 
     def _replace(self, work: Work, reading: Reading, record_key: str, key: str) -> Located:
         """Delete the record under the old key, and create one under the new."""

@@ -297,7 +297,8 @@ class RecordReader:
         if edited and (event.own or arrival.follows_move):
             echoes.backdate(route, link, self._unknown_writes(record, link, arrival, edited))
         self._counters.date_edits(record, link, edited or [])
-        self._counters.mark_copied(link, edited if edited and is_forgotten else [])
+        may_be_copy = is_forgotten or (event.own and route.two_way and arrival.origin.follows_failure)
+        self._counters.mark_copied(link, edited if edited and may_be_copy else [])
         self._reinsertions.keep_totals(work, record, snapshot)
         if edited and before is not None:
             echoes.note_echoed_edits(record, route.link_prefix, before)

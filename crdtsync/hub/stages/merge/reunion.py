@@ -31,7 +31,7 @@ from crdtsync.hub.stages.merge.publishing import Earlier, publish
 from crdtsync.hub.stages.merge.renaming import resealed
 from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import AS_IT_IS, UNKNOWN, time_of
+from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, UNKNOWN, moved, time_of
 from crdtsync.hub.store.links.link import Link
 
 NO_LINK = Link()
@@ -165,6 +165,7 @@ def _choose_links(records: EntityWork, record: Record, sides: Sequence[_Side], l
             continue
         link = _joined([side.links.get(prefix, NO_LINK) for side in sides])
         _undo_echoed_edits(link, prefix, sides)
+        _undo_copied_totals(link, prefix, sides)
         if record.merged.erased and link != NO_LINK:
             link = link.erased()
         if prefix in records.link_rows(record.key):
@@ -203,6 +204,30 @@ def _undo_echoed_edits(link: Link, prefix: str, sides: Sequence[_Side]) -> None:
                 link.edits[name] = found.replaced
             if name in link.known and name not in link.pending:
                 link.take_echo(name, link.known[name])
+
+
+def _undo_copied_totals(link: Link, prefix: str, sides: Sequence[_Side]) -> None:
+    """Stop counting the echo of a forgotten insert if the side that has sent it brings the original's amounts."""
+    for name in [name for name, mark in link.marks.items() if mark.is_copied_total and name in link.edits]:
+        senders = (side for side in sides if _has_sent(side.links.get(prefix, NO_LINK), name))
+        if any(_brings_amounts(sender, prefix, name, sides) for sender in senders):
+            edit = link.edits[name]
+            edit.value = moved(edit.value, link.marks.pop(name).share, 0)
+
+
+def _has_sent(link: Link, name: str) -> bool:
+    """Return whether the hub has inserted the link's row with this field."""
+    return name in link.written and EXISTS not in link.edits
+
+
+def _brings_amounts(sender: _Side, prefix: str, name: str, sides: Sequence[_Side]) -> bool:
+    """Return whether a side's edits of a counter in the other systems survive the join.
+
+    If they do not, the successor has read the original too, and has deducted the copy's total from it.
+    """
+    edits = {other: link.edits[name] for other, link in sender.links.items() if other != prefix and name in link.edits}
+    joined = {other: _joined([side.links.get(other, NO_LINK) for side in sides]).edits.get(name) for other in edits}
+    return bool(edits) and joined == edits
 
 
 def _add_edits(merged: Merged, other: Merged) -> None:

@@ -30,6 +30,11 @@ class Mark(Struct, array_like=True, frozen=True):
     share: Any = None  # of a counter: the total of the system's changes, up to and including the marked one
     setback: Any = None  # of a counter: the change that was found, if a restore of the system may have made it
 
+    @property
+    def is_copied_total(self) -> bool:
+        """Return whether `share` is a counter's value in the echo of an insert that the hub has forgotten."""
+        return self.basis is Basis.ECHOED and self.share is not None
+
 
 _PACKED_TIMES = {
     Mark(Basis.NO_DEFAULT, BLANK): -1.5 - TICK,
