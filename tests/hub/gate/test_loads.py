@@ -163,6 +163,25 @@ def test_a_table_that_is_reset_every_night_asks_once(shop):
     assert len(shop.questions()) == 1
 
 
+@pytest.mark.parametrize("ending", ["follow", "keep", "load"])
+def test_an_update_from_elsewhere_waits_while_a_truncated_table_lacks_its_row(shop, ending):
+    shop = shop("postgres").begin(3, two_way=True)
+    shop.reload(rows([3]))
+    shop.question()
+    shop.branch.run("UPDATE item SET price = 50 WHERE id = 1")
+    for price in 11, 12:  # an update that finds no row is repeated as an insert in a later batch
+        shop.branch.run(f"UPDATE item SET price = {price} WHERE id = 3")
+        has(shop.office, "SELECT price FROM item WHERE id = 3", [(price,)])
+    assert shop.office.run(ITEMS) == rows([3], 12)
+    if ending == "load":
+        shop.insert(rows([1, 2]))
+    else:
+        shop.answer("hub" if ending == "keep" else "")
+    shop.await_equal()
+    returned = [] if ending == "follow" else rows([1], 50) + rows([2])
+    assert shop.office.run(ITEMS) == returned + rows([3], 12)
+
+
 # -- migrations
 
 

@@ -97,11 +97,6 @@ class Questions:
         return self.is_cascade or (self._load is not None and self._load.may_stay_empty)
 
     @property
-    def expects_rows(self) -> bool:
-        """Whether a reload is about to bring the missing rows back."""
-        return self._gap is not None and self._gap.is_reload and not (self.is_restore or "held" in self._kinds)
-
-    @property
     def reload_pause(self) -> float:
         """See `Report.reload_pause`."""
         return self._load.pause if self._load else 0

@@ -413,8 +413,7 @@ class SourcePass(Pass):
         tally.records += len(vanished)
         if not answer:
             tally.different += len(vanished) + len(outside)
-            if not self._questions.expects_rows:
-                self.repairs.note_absence(vanished)
+            self.repairs.note_absence(vanished)
             return
         self._take(self._left_filter)
         if vanished and not (flow.repair or self._questions.answer):
