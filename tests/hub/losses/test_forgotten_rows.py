@@ -278,10 +278,11 @@ def test_a_change_of_key_does_not_collide_with_the_forgotten_copy_of_its_row(sit
 
 
 @pytest.mark.long
-def test_a_restored_hub_refuses_a_change_to_the_key_of_a_row_that_an_application_has_inserted(site, pair):
+@pytest.mark.parametrize("cause", ["restore", "takeover"])
+def test_a_change_to_the_key_of_a_row_that_an_application_has_inserted_is_refused(site, pair, cause):
     erp, branch = pair
     execute(erp, LAMP)
-    forget(site, "restore", pair, lambda: site.wait(3))
+    forget(site, cause, pair, lambda: site.wait(3))
     execute(branch, "INSERT INTO items VALUES (2, 'Desk', 90, 'oak')")
     execute(erp, "UPDATE items SET id = 2")
     start_with_record_from_branch(site, erp, "2")
@@ -327,19 +328,6 @@ def test_a_row_counts_once_if_a_successor_reads_its_copy_first(site, pair, key, 
     site.until(lambda: rows(erp) == expected)
     assert not site.letters()
     assert not site.conflicts()
-
-
-@pytest.mark.long
-def test_a_successor_refuses_a_change_to_the_key_of_a_row_that_an_application_has_inserted(site, pair):
-    erp, branch = pair
-    execute(erp, LAMP)
-    forget(site, "takeover", pair, lambda: site.wait(3))
-    execute(branch, "INSERT INTO items VALUES (2, 'Desk', 90, 'oak')")
-    execute(erp, "UPDATE items SET id = 2")
-    start_with_record_from_branch(site, erp, "2")
-    assert rows(erp) == rows(branch) == [(1, "Lamp", 10, "red"), (2, "Desk", 90, "oak")]
-    (letter,) = site.letters()
-    assert "belongs to a record of another system" in letter["reason"]
 
 
 @pytest.mark.long
