@@ -179,11 +179,11 @@ class Postgres(
     def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
         with unavailable_on_error():
             snapshot = self._passes.get(flow.name)
-            # The catalog is asked at both ends of a pass and whenever rows are read, which saves two requests here.
+            # An unchanged range in the middle of a pass skips the catalog, which the first and the last range check.
             if snapshot is not None and known and after is not None and until is not None:
                 if snapshot.has_checksum(after, until, known):
                     return Range(until, known, None)
-                known = ""
+                known = ""  # it has changed, so its rows are read without a second comparison
             if after is None or snapshot is None or snapshot.table != self.db.table(flow.resource):
                 snapshot = self._passes[flow.name] = Snapshot(self.db, flow, self.flows, self._offset_for(flow))
             return snapshot.read_range(after, until, known)
