@@ -50,22 +50,43 @@ def test_the_deletion_of_a_row_that_the_hub_has_forgotten_is_delivered(site, tmp
         assert count(site.erp) == 5
 
 
-def test_an_old_value_in_a_later_update_of_the_row_reverts_no_edit(site, tmp_path):
+@pytest.mark.parametrize(
+    ("forgotten", "in_erp", "in_shop", "answers", "row"),
+    [
+        ("kind = 10", "kind = 20", "name = 'Renamed'", {"name": "shop", "kind": "erp"}, (1, "Renamed", 20)),
+        (
+            "name = 'Renamed'",
+            "name = 'Lamp 1', kind = 20",
+            "kind = 10",
+            {"name": "erp", "kind": "shop"},
+            (1, "Lamp 1", 10),
+        ),
+    ],
+    ids=["the shop renames", "erp takes its renaming back"],
+)
+def test_an_old_value_in_a_later_update_of_the_row_reverts_no_edit(
+    site, tmp_path, forgotten, in_erp, in_shop, answers, row
+):
+    """Neither log has old values, so both histories look the same.  They need opposite outcomes, so the hub asks."""
     site = site("postgres", "sqlite")
     copy_a_filled_hub(site, tmp_path)
     with running(site, tmp_path / "node"):
-        site.erp.run("UPDATE item SET kind = 10 WHERE id = 1")
+        site.erp.run(f"UPDATE item SET {forgotten} WHERE id = 1")
         site.await_equal()
         site.verify()
     site.shop.run("DELETE FROM crdtsync_shop_changes")  # as the hub does in time
-    site.erp.run("UPDATE item SET kind = 20 WHERE id = 1")
-    site.shop.run("UPDATE item SET name = 'Renamed' WHERE id = 1")
+    site.erp.run(f"UPDATE item SET {in_erp} WHERE id = 1")
+    site.shop.run(f"UPDATE item SET {in_shop} WHERE id = 1")
     with running(site, tmp_path / "older"):
-        has(site.erp, "SELECT name FROM item WHERE id = 1", [("Renamed",)])
+        until(lambda: len(list(views.conflict_log(site.store, status="open"))) == 2)
         site.verify()
-        (conflict,) = views.conflict_log(site.store, status="open")
-        assert (conflict["field"], status(site.store)["state"]) == ("kind", "degraded")
-        assert (items(site.erp)[0][2], items(site.shop)[0][2]) == (20, 10)
-        actions.resolve(site.store, conflict["id"], side="erp", by="test", reason="Checked.")
-        has(site.shop, "SELECT * FROM item WHERE id = 1", [(1, "Renamed", 20)])
+        conflicts = list(views.conflict_log(site.store, status="open"))
+        sides = {each["field"]: {side["system"]: side["value"] for side in each["sides"]} for each in conflicts}
+        assert sides == {"name": {"erp": "Lamp 1", "shop": "Renamed"}, "kind": {"erp": 20, "shop": 10}}
+        assert status(site.store)["state"] == "degraded"
+        assert (items(site.erp)[0], items(site.shop)[0]) == ((1, "Lamp 1", 20), (1, "Renamed", 10))
+        for conflict in conflicts:
+            actions.resolve(site.store, conflict["id"], side=answers[conflict["field"]], by="test", reason="Checked.")
+        for each in site.erp, site.shop:
+            has(each, "SELECT * FROM item WHERE id = 1", [row])
         site.await_equal()
