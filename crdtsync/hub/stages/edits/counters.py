@@ -56,6 +56,7 @@ class Counters:
             for name in self._names & copy.marks.keys() & copy.edits.keys() & row.keys():
                 if copy.marks[name].is_copied_total:
                     link.assume(name, copy.marks[name].share)
+                    link.marks[name] = Mark(Basis.REPORTED, NEVER, copy.marks[name].share)  # for `merge/reunion.py`
 
     def follow_skipped(self, work: Work, records: Sequence[Record], arrival: Arrival) -> None:
         """Take the hub's increments from an event that is quarantined or filtered, or they would count as edits later.

@@ -31,7 +31,7 @@ from crdtsync.hub.stages.merge.publishing import Earlier, publish
 from crdtsync.hub.stages.merge.renaming import resealed
 from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, UNKNOWN, moved, time_of
+from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, NEVER, UNKNOWN, Edit, moved, time_of
 from crdtsync.hub.store.links.link import Link
 
 NO_LINK = Link()
@@ -163,9 +163,9 @@ def _choose_links(records: EntityWork, record: Record, sides: Sequence[_Side], l
     for prefix, present in list(record.links.items()):
         if prefix in record.apart:
             continue
-        link = _joined([side.links.get(prefix, NO_LINK) for side in sides])
+        link = _joined(prefix, sides)
         _undo_echoed_edits(link, prefix, sides)
-        _undo_copied_totals(link, prefix, sides)
+        _count_copied_totals_once(link, prefix, sides)
         if record.merged.erased and link != NO_LINK:
             link = link.erased()
         if prefix in records.link_rows(record.key):
@@ -177,12 +177,17 @@ def _choose_links(records: EntityWork, record: Record, sides: Sequence[_Side], l
             record.dirty[prefix] = AS_IT_IS
 
 
-def _joined(links: Sequence[Link]) -> Link:
+def _furthest(prefix: str, sides: Sequence[_Side]) -> Link:
+    """Return the link of the side that has read furthest in a system."""
+    return max((side.links.get(prefix, NO_LINK) for side in sides), key=lambda link: (link.version, link.synced))
+
+
+def _joined(prefix: str, sides: Sequence[_Side]) -> Link:
     """The echo of another side's write may still come, and must not pass for an edit."""
-    furthest = max(links, key=lambda link: (link.version, link.synced))
+    furthest = _furthest(prefix, sides)
     written = dict(furthest.written)
-    for link in links:
-        for name, write in link.written.items():
+    for side in sides:
+        for name, write in side.links.get(prefix, NO_LINK).written.items():
             if name not in written or write.time > written[name].time:
                 written[name] = write
     return Link.unpack(replace(furthest, written=written).pack({}))  # a copy that shares nothing
@@ -206,28 +211,39 @@ def _undo_echoed_edits(link: Link, prefix: str, sides: Sequence[_Side]) -> None:
                 link.take_echo(name, link.known[name])
 
 
-def _undo_copied_totals(link: Link, prefix: str, sides: Sequence[_Side]) -> None:
-    """Stop counting the echo of a forgotten insert if the side that has sent it brings the original's amounts."""
-    for name in [name for name, mark in link.marks.items() if mark.is_copied_total and name in link.edits]:
-        senders = (side for side in sides if _has_sent(side.links.get(prefix, NO_LINK), name))
-        if any(_brings_amounts(sender, prefix, name, sides) for sender in senders):
-            edit = link.edits[name]
-            edit.value = moved(edit.value, link.marks.pop(name).share, 0)
+def _count_copied_totals_once(link: Link, prefix: str, sides: Sequence[_Side]) -> None:
+    """Take back a copied total or its deduction from the original, if the join keeps only one of the two.
+
+    A successor that reads the echo of a forgotten insert first has both.  The side that has sent it has neither.
+    """
+    for name, mark in list(link.marks.items()):
+        if mark.is_copied_total and name in link.edits and _is_counted_twice(prefix, name, sides):
+            link.edits[name].value = moved(link.edits[name].value, link.marks.pop(name).share, 0)
+        elif mark.is_deduction and name in link.known and _is_copied_total_dropped(name, sides):
+            edit = link.edits.setdefault(name, Edit(link.created_at, 0, None, NEVER))
+            edit.value = moved(edit.value, 0, link.marks.pop(name).share)
+
+
+def _is_counted_twice(prefix: str, name: str, sides: Sequence[_Side]) -> bool:
+    """Return whether a side brings the amounts that it has sent to a system, and no chosen link deducts them."""
+    marks = (_furthest(other, sides).marks.get(name) for side in sides for other in side.links)
+    is_deducted = any(mark and mark.is_deduction for mark in marks)
+    return not is_deducted and any(_has_sent(side.links.get(prefix, NO_LINK), name) for side in sides)
+
+
+def _is_copied_total_dropped(name: str, sides: Sequence[_Side]) -> bool:
+    """Return whether a link that counts a copied total gives way to that of the side which has sent the row."""
+    return any(
+        link.marks[name].is_copied_total and _has_sent(_furthest(prefix, sides), name)
+        for side in sides
+        for prefix, link in side.links.items()
+        if name in link.marks and name in link.edits
+    )
 
 
 def _has_sent(link: Link, name: str) -> bool:
     """Return whether the hub has inserted the link's row with this field."""
     return name in link.written and EXISTS not in link.edits
-
-
-def _brings_amounts(sender: _Side, prefix: str, name: str, sides: Sequence[_Side]) -> bool:
-    """Return whether a side's edits of a counter in the other systems survive the join.
-
-    If they do not, the successor has read the original too, and has deducted the copy's total from it.
-    """
-    edits = {other: link.edits[name] for other, link in sender.links.items() if other != prefix and name in link.edits}
-    joined = {other: _joined([side.links.get(other, NO_LINK) for side in sides]).edits.get(name) for other in edits}
-    return bool(edits) and joined == edits
 
 
 def _add_edits(merged: Merged, other: Merged) -> None:

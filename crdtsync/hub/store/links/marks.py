@@ -20,7 +20,7 @@ class Basis(IntEnum):
     NO_DEFAULT = 0  # the null in a column that the hub's insert has left out
     DEFAULT = 1  # a column's default, which nobody has entered
     ECHOED = 2  # a write that the hub knows only from its echo.  It has the earliest time that is possible
-    REPORTED = 3  # it has no mark
+    REPORTED = 3  # it needs no mark
     FOUND = 4  # only the row shows it, so the hub may have written it.  A value has the latest time that is possible
 
 
@@ -34,6 +34,11 @@ class Mark(Struct, array_like=True, frozen=True):
     def is_copied_total(self) -> bool:
         """Return whether `share` is a counter's value in the echo of an insert that the hub has forgotten."""
         return self.basis is Basis.ECHOED and self.share is not None
+
+    @property
+    def is_deduction(self) -> bool:
+        """Return whether the original row's edit lacks `share`, because another link has that as a copied total."""
+        return self.basis is Basis.REPORTED and self.share is not None
 
 
 _PACKED_TIMES = {
