@@ -27,6 +27,7 @@ class Rival(Struct, gc=False):
     fields: set[str] = field(default_factory=set)  # of its map
     has_deleted_map: bool = False
     has_renamed: bool = False  # a record has come to the key, or has left it
+    is_only_holder: bool = False  # a record has come to the key, and no other has had it since the fork
     echoed: list[EchoedEdit] = []
     has_joined: bool = False  # its rows already take another node's into account
     # The node has written all this under another key, from which a second node has renamed the record.
@@ -50,13 +51,16 @@ class _Writer:
 
     def add(self, copy: Copy) -> None:
         self.renames += copy.renames
+        for key in copy.renamed:
+            is_unused = key not in self.records
+            self.records[key].has_renamed, self.records[key].is_only_holder = True, is_unused
+        for key in self.records.keys() & {rename.old for rename in copy.renames}:
+            self.records[key].is_only_holder = False
         for prefix, key, row in copy.records():
             self.records[key].rows[prefix] = row
             self.records[key].has_joined |= bool(copy.joined)
         for key in copy.deleted:
             self.records[key].has_deleted_map = True
-        for key in copy.renamed:
-            self.records[key].has_renamed = True
         for key, names in copy.fields.items():
             self.records[key].fields.update(names)
         for key, edits in copy.echoed.items():

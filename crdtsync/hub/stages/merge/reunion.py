@@ -33,6 +33,7 @@ from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, NEVER, UNKNOWN, Edit, moved, time_of
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.marks import Basis
 
 NO_LINK = Link()
 
@@ -50,6 +51,10 @@ class _Side(NamedTuple):
         """Some changes give no new version, such as a conflict that opens.  They all expand the record."""
         return self.merged.erased, self.merged.version, self.row is not None and not stored.is_settled(self.row)
 
+    @property
+    def is_deleted(self) -> bool:
+        return not self.merged.exists and self.merged.deleted_at > NEVER
+
 
 def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival], routes: Collection[Route]) -> None:
     """Join and merge a record that the unit of work has just loaded."""
@@ -59,9 +64,11 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival],
     copied = [_side_of(records, rival) for rival in rivals if not rival.former_key]
     sides = _of_one_record(shown, copied)
     latest = max(sides, key=lambda side: side.rank)
-    if latest.rival.has_renamed:
+    if (renamer := sides[0]).rival.has_renamed:
         left = [rival for rival in rivals if rival.former_key]
-        sides += [_follow_rename(work, merger.fields, record, latest, rival, routes) for rival in left]
+        if len(sides) > 1:  # a side that knew the copy has read the change of key as a deletion and a creation
+            left = [rival for rival in left if not _side_of(records, rival).is_deleted]
+        sides += [_follow_rename(work, merger.fields, record, renamer, rival, routes) for rival in left]
     record.merged, record.merged_changed = stored.read_merged(records.with_shared_links(latest.row)), True
     record.merged.taken = None  # the sides have counted the branches' changes separately
     records.review_stand_ins(record.merged)
@@ -143,13 +150,25 @@ def _links_in(records: EntityWork, row: bytes | None) -> dict[str, Link]:
 
 
 def _of_one_record(shown: _Side, copied: list[_Side]) -> list[_Side]:
-    """After a rename, the other sides have another record under the key.  It writes all the office's links."""
+    """Return the sides that have the same record, beginning with the one that has renamed it, if any.
+
+    A rename writes all the office's links.  Another side has another record under the key, unless it has read a copy.
+    """
     renaming = [side for side in copied if side.rival.has_renamed]
     if not renaming:
         return [shown, *copied]
     if _has_no_copy(shown, copied):
         return [shown]
-    return [max(renaming, key=lambda side: side.rank)]
+    renamer = max(renaming, key=lambda side: side.rank)
+    return [renamer, *(side for side in copied if _has_read_insert_of(renamer, side))]
+
+
+def _has_read_insert_of(renamer: _Side, side: _Side) -> bool:
+    """Return whether a side knows the renamed record from the echo of a row that was inserted under the new key."""
+    if side.rival.has_renamed or not renamer.rival.is_only_holder:
+        return False
+    links = (link for prefix, link in side.links.items() if _has_sent(renamer.links.get(prefix, NO_LINK), EXISTS))
+    return any(link.basis(EXISTS, time_of(link.edits.get(EXISTS))) is Basis.ECHOED for link in links)
 
 
 def _has_no_copy(shown: _Side, copied: Sequence[_Side]) -> bool:
