@@ -17,6 +17,7 @@ from crdtsync.hub.records.merged import WHOLE_RECORD, is_parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.core.restores import lost_since
 from crdtsync.hub.stages.edits import aliases
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.overlaps import Overlaps, has_survived, is_news, likeliest
@@ -308,8 +309,7 @@ class KeyReader:
 
         The hub has then delivered this change of key already, and the row would collide with its own copy.
         """
-        gap = verifications.open_gap(work.state, self._route.flow.name)
-        if gap is not None and gap.state_time:
+        if lost_since(work.state.rows, self._route.flow.name):
             copied = {Basis.ECHOED, Basis.FOUND}
         elif arrival.origin.follows_failure:
             copied = {Basis.ECHOED}

@@ -19,6 +19,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen
+from crdtsync.hub.stages.core.restores import lost_since
 from crdtsync.hub.stages.edits import echoes, forgotten_increments, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
@@ -297,8 +298,7 @@ class RecordReader:
         if edited and (event.own or arrival.follows_move):
             echoes.backdate(route, link, self._unknown_writes(record, link, arrival, edited))
         self._counters.date_edits(record, link, edited or [])
-        may_be_copy = is_forgotten or (event.own and route.two_way and arrival.origin.follows_failure)
-        self._counters.mark_copied(link, edited if edited and may_be_copy else [])
+        self._counters.mark_copied(link, edited if edited and self._may_be_forgotten_copy(work, arrival) else [])
         self._reinsertions.keep_totals(work, record, snapshot)
         if edited and before is not None:
             echoes.note_echoed_edits(record, route.link_prefix, before)
@@ -326,6 +326,12 @@ class RecordReader:
         record.note_steps(self._flow.link, link.edits, edited or [], is_certain=is_certain)
         self._hand_to_merge(record, snapshot, arrival, edited or [], is_new_row=is_new_row)
         return bool(edited)
+
+    def _may_be_forgotten_copy(self, work: Work, arrival: Arrival) -> bool:
+        """Return whether an event may be the echo of a write from before a takeover or the hub's restore."""
+        if not (arrival.event.own and self._route.two_way):
+            return False
+        return arrival.origin.follows_failure or lost_since(work.state.rows, self._flow.name) > 0
 
     def _take_forgotten_writes(self, work: Work, record: Record, echo: Snapshot, arrival: Arrival) -> list[str]:
         forgotten_increments.note(work, self._route, self._readers, record, echo)
