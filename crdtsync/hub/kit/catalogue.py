@@ -170,6 +170,13 @@ class Catalogue(Protocol):
     def table(self, name: str) -> TableDefinition | None:
         """None if there is no such table."""
 
+    def cascades_from(self, name: str) -> list[tuple[str, tuple[str, ...]]]:
+        """Return the table and columns of each foreign key through which a deletion in this table changes rows.
+
+        It is asked before deletions, so it must be cheap, and must not wait for a lock on an unrelated table.
+        """
+        return []
+
     def one_look(self) -> AbstractContextManager[None]:
         """Within it, the connector may read all its flows' tables at the first question, and remember the answers.
 
@@ -269,6 +276,11 @@ class CreatesAtOnce(Protocol):
 
     def create_at_once(self, objects: Sequence[SchemaObject]) -> bool:
         """Within `one_change`, create all of them in one request, or none.  Returns whether it has."""
+
+
+def cascades_from(catalogue: Catalogue, name: str) -> list[tuple[str, tuple[str, ...]]]:
+    """Call `Catalogue.cascades_from`, which a catalogue that was written for an earlier release may lack."""
+    return catalogue.cascades_from(name) if hasattr(catalogue, "cascades_from") else []
 
 
 def one_look(catalogue: Catalogue | None) -> AbstractContextManager[None]:

@@ -20,6 +20,7 @@ from crdtsync.hub.connectors.mysql.sequences import MySQLSequences
 from crdtsync.hub.connectors.mysql.switching import MySQLSwitch
 from crdtsync.hub.connectors.mysql.tables import HOLDS_UTC, HOLDS_UUID, Relation
 from crdtsync.hub.connectors.mysql.tables import Column as TableColumn
+from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.sql import ddl
 from crdtsync.hub.connectors.sql.closest import closest
 from crdtsync.hub.connectors.sql.formula_reader import NoCounterpart
@@ -292,6 +293,12 @@ class MySQLCatalogue(Catalogue):
             names = self._schema.reader.kinds(self._db.address.database)
             found = self._tables.listed(name for name in names if not name.startswith(OWN_PREFIXES))
             return list(map(self._definition, found.values()))
+
+    def cascades_from(self, name: str) -> list[tuple[str, tuple[str, ...]]]:
+        with unavailable_on_error():
+            table = self._tables.get(name)
+            keys = [] if table is None else MySQLRows(self._schema).foreign_keys_to(table)
+        return [(key.label, tuple(key.columns)) for key in keys if key.columns and key.on_delete != "none"]
 
     def one_look(self) -> AbstractContextManager[None]:
         return self._schema.reader.one_look()

@@ -176,6 +176,15 @@ class PostgresCatalogue(Catalogue):
             rows = self._db.catalog.about(table_name(name), aspects.DEFINITION)
         return _table(*rows[0]) if rows else None
 
+    def cascades_from(self, name: str) -> list[tuple[str, tuple[str, ...]]]:
+        with unavailable_on_error():
+            rows = self._db.catalog.about(table_name(name), aspects.REFERRERS)
+        return [
+            (child if is_visible else f"{schema}.{child}", tuple(columns))
+            for schema, child, is_visible, _, columns, _, _, action, _ in rows
+            if action
+        ]
+
     def one_look(self) -> AbstractContextManager[None]:
         return self._db.catalog.one_look()
 

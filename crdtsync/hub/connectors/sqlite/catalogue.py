@@ -13,6 +13,7 @@ from typing import Any, ClassVar
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.connectors.sql.closest import closest
+from crdtsync.hub.connectors.sql.dialect import ACTIONS
 from crdtsync.hub.connectors.sql.formula_reader import NoCounterpart
 from crdtsync.hub.connectors.sqlite import details, fitting, guards, migrations, object_writer, objects, rules
 from crdtsync.hub.connectors.sqlite.alterations import SQLiteAlterations
@@ -22,6 +23,7 @@ from crdtsync.hub.connectors.sqlite.definitions import drop_not_null, edit_defin
 from crdtsync.hub.connectors.sqlite.installation import Installation, is_current
 from crdtsync.hub.connectors.sqlite.layout import ROW_ID, Layout, address_of, foreign_keys_of, layout_of
 from crdtsync.hub.connectors.sqlite.switching import SQLiteSwitch
+from crdtsync.hub.connectors.sqlite.whole_rows import REFERRERS
 from crdtsync.hub.kit.catalogue import (
     OWN_PREFIXES,
     Catalogue,
@@ -126,6 +128,14 @@ class SQLiteCatalogue(Catalogue):
             return None
         with self._database.reading() as db:
             return _table(db, name)
+
+    def cascades_from(self, name: str) -> list[tuple[str, tuple[str, ...]]]:
+        if not self._database.path.exists():
+            return []
+        with self._database.reading() as db:
+            keys = [(child, key) for (child,) in db.rows(REFERRERS, name) for key in foreign_keys_of(db, child)]
+        acting = ((child, key) for child, key in keys if key.on_delete in ACTIONS)
+        return [(child, key.columns) for child, key in acting if address_of(key.table) == address_of(name)]
 
     def one_look(self) -> AbstractContextManager[None]:
         return self._database.one_look()

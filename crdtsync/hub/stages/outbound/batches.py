@@ -223,6 +223,10 @@ class Batches:
     def batch(self, dues: Dues, attempts: Attempts) -> Batch:
         return Batch(dues, attempts)
 
+    def is_outdated(self, batch: Batch) -> bool:
+        """Return whether to end the turn, since the batch was planned for an earlier schema.  Raises Unavailable."""
+        return False
+
     def sets_aside(self, batch: Batch) -> bool:
         """Return whether to end the turn, since the next can do without what this postponed batch waits for."""
         return False

@@ -260,6 +260,8 @@ class DeliveryLoop:
         while True:
             with self._before_sending([batch]):
                 yield from self._await_standby(dues, batch)
+                if self._batches.is_outdated(batch):
+                    raise Interrupted
             self._write(batch)
             self._rested_at = self._clock.monotonic() + batch.pause
             if not batch.is_postponed:

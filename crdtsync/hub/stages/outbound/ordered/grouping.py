@@ -9,12 +9,13 @@ from itertools import islice
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit.catalogue import cascades_from
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Batches, Dues, Piece, Reasons
-from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.delivery import Delivery, FlowUnavailable
 from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.ordered.absent_flows import AbsentFlows
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
@@ -257,6 +258,25 @@ class Grouping(Batches):
         )
         batch.giving_way = locking.giving_way
         return batch
+
+    def is_outdated(self, batch: Batch) -> bool:
+        """Ask for the cascades of the batch's deletions, since the application may have added one at any time."""
+        assert isinstance(batch, Transaction)
+        for name, part in batch.parts.items():
+            keys = self._cascades_from(part.delivery) if any(item.write.deleted for item in part.items) else []
+            if keys and (unknown := batch.tables.unknown_cascades(name, keys)):
+                self._tables = None
+                # Some keys stay unknown, such as one to a single partition.  Those must not end every turn.
+                if self._read_tables().unknown_cascades(name, keys) < unknown:
+                    return True
+        return False
+
+    def _cascades_from(self, delivery: Delivery) -> list[tuple[str, tuple[str, ...]]]:
+        connector = self._worker.connector
+        try:
+            return cascades_from(connector.catalogue(), delivery.flow.resource) if connector.can("catalogue") else []
+        except Unavailable as error:
+            raise FlowUnavailable(delivery.flow.name, error) from error.__cause__ or error
 
     def sets_aside(self, batch: Batch) -> bool:
         return bool(self._overtaking and batch.giving_way and self._overtaking.set_aside(batch.giving_way))

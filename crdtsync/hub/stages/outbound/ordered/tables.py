@@ -59,6 +59,7 @@ class Tables:
             definitions = {flow.name: catalogue.table(flow.resource) if catalogue else None for flow in flows}
         by_entity = grouped(flows, lambda flow: flow.entity)
         by_table = grouped(flows, lambda flow: found.name if (found := definitions[flow.name]) else "")
+        self._by_table = by_table
         self._tables = {
             each.name: _describe(config, each, definitions[each.name], by_entity, by_table) for each in flows
         }
@@ -91,6 +92,11 @@ class Tables:
             found |= parents
             pending += parents
         return found
+
+    def unknown_cascades(self, flow: str, keys: Iterable[tuple[str, tuple[str, ...]]]) -> int:
+        """Count those keys of `Catalogue.cascades_from` that reach the table of a flow, and are not described here."""
+        known = {(child, reference.columns) for child, reference in self[flow].cascades}
+        return len({(child.name, columns) for name, columns in keys for child in self._by_table.get(name, ())} - known)
 
     def relatives(self, flows: Iterable[str]) -> set[str]:
         """The flows that foreign keys connect with these, in either direction and over any number of steps."""

@@ -95,6 +95,10 @@ class Transaction(Batch):
     def planning_late(self, part: Part, keys: list[str], *, force: bool) -> AbstractContextManager[list[str]]:
         return self._late_plans.unchanged(part, keys, force=force)
 
+    @property
+    def tables(self) -> Tables:
+        return self._tables
+
     def _complete(self) -> None:
         self._add_elements(self._items())
         children = {flow: items for flow, items in self._items().items() if self._needs_parents(flow)}
