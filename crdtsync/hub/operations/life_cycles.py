@@ -10,11 +10,11 @@ from crdtsync.hub.operations.health import verified_flow
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.rules.roles import MERGE
-from crdtsync.hub.stages.core.restores import OUTDATED
 from crdtsync.hub.stages.gate.addresses import holds_records
 from crdtsync.hub.store.first_copies import BEGUN, COPIED, INCOMPLETE, is_read
 from crdtsync.hub.store.inventory import draining
 from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert

@@ -23,7 +23,6 @@ from crdtsync.hub.operations.undecided import Undecided
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import WITHHELD
 from crdtsync.hub.rules.roles import MERGE
-from crdtsync.hub.stages.core.restores import OUTDATED
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import COPIED
 from crdtsync.hub.store.inventory import removed_sites, retirement, usage
@@ -32,6 +31,7 @@ from crdtsync.hub.store.logs import cursors, queues
 from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings
 from crdtsync.hub.store.logs.cursors import Lag
 from crdtsync.hub.store.logs.heartbeats import absences, silence_allowed
+from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.logs.runs import RUNS
 from crdtsync.hub.store.state import Rows, State

@@ -23,6 +23,7 @@ from crdtsync.hub.stages.core.worker import REST, Worker, WorkerContext
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
+from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.logs.stats import CHANGES
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.activity import Poll
@@ -129,7 +130,7 @@ class Watcher:
         is_troubled = self._has_failed or (guard is not None and bool(guard.doubt or guard.has_waiting_mark))
         if self._busy or is_troubled or pipeline.stats.updates != updates or not pipeline.layouts.standing.alone:
             return False
-        return next(iter(pipeline.state.bucket.keys(restores.OUTDATED)), None) is None
+        return next(iter(pipeline.state.bucket.keys(OUTDATED)), None) is None
 
     def _rest(self, worker: Worker, updates: int) -> Steps[None]:
         """Until the next look, a change or a restore."""
@@ -138,7 +139,7 @@ class Watcher:
         is_skipped = seconds < -TICK_SECONDS  # as while the system is paused
         with (
             pipeline.stats.counted.passed_on_to(worker.woken),
-            closing(Changes(pipeline.state, restores.OUTDATED, worker.woken)),
+            closing(Changes(pipeline.state, OUTDATED, worker.woken)),
         ):
             if self._is_quiet(updates):
                 yield from worker.rest(seconds=REST if is_skipped else seconds)

@@ -23,13 +23,13 @@ from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import lost_since
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.merge.doubted_counts import HELD_LEVELS
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import idle_refresh_seconds
 from crdtsync.hub.store.logs import queues, verifications
+from crdtsync.hub.store.logs.lost_time import lost_since
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.budget import Budget
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait

@@ -19,15 +19,13 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
+from crdtsync.hub.store.logs.lost_time import LOST_SINCE, OUTDATED, RESTORED, lost_since
 from crdtsync.hub.store.state import Rows
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
 log = logging.getLogger("crdtsync.hub")
 
-RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or last finished reading a flow again
-OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
-LOST_SINCE = state.ROOT + "lost-since/"  # + such a flow: when the restored state was last current
 # RULE: it is above the versions that the last restore has lost, and below those of all changes since that was noticed.
 # A record that is delivered again gets at least this version, or a target that compares them would keep a lost value.
 VERSION_FLOOR = state.ROOT + "version-floor"
@@ -71,11 +69,6 @@ def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:
 def is_before_recovery(rows: Rows, moment: float) -> bool:
     """Whether the records, as the hub had them at a time, may be older than what the targets have."""
     return bool(moment <= rows.get(RESTORED, 0))
-
-
-def lost_since(rows: Rows, flow: str) -> float:
-    """Return when a restored hub's state was last current, or 0 once it has read this flow again."""
-    return 0 if rows.get(OUTDATED + flow) is None else float(rows.get(LOST_SINCE + flow, 0))
 
 
 def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:

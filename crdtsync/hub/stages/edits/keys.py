@@ -17,7 +17,6 @@ from crdtsync.hub.records.merged import WHOLE_RECORD, is_parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.stages.core.restores import lost_since
 from crdtsync.hub.stages.edits import aliases
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.overlaps import Overlaps, has_survived, is_news, likeliest
@@ -25,6 +24,7 @@ from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs.lost_time import lost_since
 
 
 class KeyReader:

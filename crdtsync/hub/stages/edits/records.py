@@ -19,7 +19,6 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen
-from crdtsync.hub.stages.core.restores import lost_since
 from crdtsync.hub.stages.edits import echoes, forgotten_increments, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
@@ -46,6 +45,7 @@ from crdtsync.hub.store.links.edit import (
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import queues, verifications
+from crdtsync.hub.store.logs.lost_time import lost_since
 from crdtsync.hub.store.pii import masked
 
 if TYPE_CHECKING:

@@ -17,7 +17,6 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import lost_since
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.edits.stage import find_edits, reader_for
 from crdtsync.hub.stages.inbound.arrivals import arrivals_of, date_lost_changes
@@ -30,6 +29,7 @@ from crdtsync.hub.stages.inbound.reporting import Reporter, summarise
 from crdtsync.hub.stages.inbound.resumption import Resumption
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.logs.lost_time import lost_since
 from crdtsync.hub.store.state import REREADS
 
 EVENTS_AT_ONCE = 1000  # under the pipeline's lock
