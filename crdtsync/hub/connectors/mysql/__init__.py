@@ -16,6 +16,7 @@
 | `binlog`, `table_maps`, `row_events`, `statements` | the replica's connection, and its events                   |
 | `idle_statements`                                  | the logged statements that have changed nothing            |
 | `cells`, `decimals`, `binary_json`                 | values in the log                                          |
+| `declared_types`                                   | remembers the types that the log does not show             |
 | `decoder`, `layouts`, `completion`                 | turn that into the hub's events, or into gaps              |
 | `cascades`, `referrers`                            | work out what foreign keys do, which is not logged         |
 | `lineage`                                          | tells a restart from a purged log, a failover or a restore |

@@ -14,6 +14,7 @@ from uuid import UUID
 from crdtsync.hub.connectors.mysql import binary_json, values
 from crdtsync.hub.connectors.mysql.charsets import WITH_ASCII, Charsets
 from crdtsync.hub.connectors.mysql.decimals import decimal_reader
+from crdtsync.hub.connectors.mysql.declared_types import DeclaredType
 from crdtsync.hub.connectors.mysql.table_maps import LoggedColumn, Type, Unreadable
 from crdtsync.hub.connectors.mysql.tables import Column
 from crdtsync.hub.connectors.mysql.values import Form, Parser
@@ -39,8 +40,10 @@ class Cell(NamedTuple):
     digits: tuple[int, int] = (0, 0)  # of a DECIMAL: in all, and after the point
 
 
-def cell_of(logged: LoggedColumn, column: Column | None, charsets: Charsets, json_nulls: Mapping[str, bool]) -> Cell:
-    """`column` is the table's present one of that name.  It tells what the log does not, as that a text is JSON."""
+def cell_of(
+    logged: LoggedColumn, column: Column | DeclaredType | None, charsets: Charsets, json_nulls: Mapping[str, bool]
+) -> Cell:
+    """`column` is the table's latest one of that name.  It tells what the log does not, as that a text is JSON."""
     if logged.type in (Type.TIMESTAMP2, Type.DATETIME2, Type.TIME2):
         return _temporal(logged, is_in_utc=column is not None and column.holds == "timestamp")
     if logged.type in (Type.ENUM, Type.SET):

@@ -223,8 +223,11 @@ class Decoder:
         if statements.RESERVATION.fullmatch(statement.text):
             return
         if (migration := statements.migration_in(statement)) is not None:
-            self._watch.schema.has_logged_rename |= any(each.name for each in statements.renames_in(statement))
+            renamings = statements.renames_in(statement)
+            self._watch.schema.has_logged_rename |= any(each.name for each in renamings)
             self._migration(migration)
+            for renaming in renamings:
+                self._layouts.follow_renames(renaming)
         elif statements.mentions(statement, {name[0].lower() for name in self._names()}):
             self._note(Gap("A session has logged a statement instead of its rows. Keep binlog_format = ROW in all."))
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from crdtsync.hub.connectors.mysql import marks, table_maps
+from crdtsync.hub.connectors.mysql import declared_types, marks, table_maps
 from crdtsync.hub.connectors.mysql.cascades import Cascades
 from crdtsync.hub.connectors.mysql.migrations import Step, is_replaced, present_names
 from crdtsync.hub.connectors.mysql.row_events import TABLE_NUMBER, RowReader
 from crdtsync.hub.connectors.mysql.rows import Source
+from crdtsync.hub.connectors.mysql.statements import Renaming
 from crdtsync.hub.connectors.mysql.table_maps import NAME_AT, Unreadable
 from crdtsync.hub.connectors.mysql.tables import Name
 from crdtsync.hub.connectors.mysql.transactions import Tally
@@ -51,6 +52,12 @@ class Layouts:
         matters = present in self._watch.names.values() or present in self._cascades.tables
         return present if matters or is_replaced(present) else name
 
+    def follow_renames(self, renaming: Renaming) -> None:
+        """Keep the types of the columns that a statement at this point of the log renames."""
+        schema = self._watch.schema
+        for source in self._watch.sources.get(self.name_now(schema.tables.folded(renaming.table)), ()):
+            declared_types.follow_renames(schema.notes(), source, renaming.columns)
+
     def take(self, table_map: bytes) -> None:
         description = table_map[NAME_AT:]
         if description not in self._by_description:
@@ -80,7 +87,10 @@ class Layouts:
             for column, present in zip(columns, names, strict=True):
                 column.name = present
             counters = {name for source in layout.sources for name in source.counters}
-            reader = RowReader(columns, table, schema.charsets, json_nulls, compared, counters)
+            former = declared_types.of_former_columns(schema.notes(), first) if first else {}
+            if first:
+                json_nulls = {**json_nulls, **schema.json_nulls(first.resource, former)}
+            reader = RowReader(columns, table, schema.charsets, json_nulls, compared, counters, former)
             if absent := {key for source in layout.sources for key in source.keys} - reader.names:
                 raise Unreadable(f"it had no column {min(absent)}")
             layout.reader = reader

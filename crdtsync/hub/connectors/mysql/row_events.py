@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.hub.connectors.mysql.binlog import HEADER, KIND_AT, Reader, inflated
 from crdtsync.hub.connectors.mysql.cells import Cell, cell_of
 from crdtsync.hub.connectors.mysql.charsets import Charsets
+from crdtsync.hub.connectors.mysql.declared_types import DeclaredType
 from crdtsync.hub.connectors.mysql.rows import compiled_columns
 from crdtsync.hub.connectors.mysql.table_maps import LoggedColumn, Type
 from crdtsync.hub.connectors.mysql.tables import Relation
@@ -40,6 +41,7 @@ class RowReader:
     """Reads the events of a table with certain columns.  Raises Unreadable.
 
     Of the row before an update it parses only the columns `compared` and the `counters`.
+    `former` has the types of columns that `table` no longer has.
     """
 
     def __init__(
@@ -50,11 +52,14 @@ class RowReader:
         json_nulls: Mapping[str, bool],
         compared: Collection[str],
         counters: Collection[str] = (),
+        former: Mapping[str, DeclaredType] | None = None,
     ) -> None:
         present = table.columns if table else {}
+        former = former or {}
         self._columns, self._old_names = columns, {*compared, *counters}
         self._cells: list[Cell] = [
-            cell_of(column, present.get(column.name), charsets, json_nulls) for column in columns
+            cell_of(column, present.get(column.name) or former.get(column.name), charsets, json_nulls)
+            for column in columns
         ]
         self.names = {c.name for c in columns if c.name in present or not c.name.startswith(HIDDEN)}
         self._json = [column.name for column in columns if column.type == Type.JSON]

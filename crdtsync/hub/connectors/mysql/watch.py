@@ -6,7 +6,7 @@ import pymysql
 
 from crdtsync.hub.connector import Gap, Unavailable
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.mysql import horizon, queries, requirements
+from crdtsync.hub.connectors.mysql import declared_types, horizon, queries, requirements
 from crdtsync.hub.connectors.mysql.database import DENIED, error_number, error_text
 from crdtsync.hub.connectors.mysql.freshness import Freshness
 from crdtsync.hub.connectors.mysql.position import Position
@@ -55,6 +55,7 @@ class Watch:
                 reasons[resource] = str(error)
             else:
                 self.sources.setdefault(name, []).append(source)
+                declared_types.remember(self.schema.notes(), source)
         self.blocked = {flow.name: reasons[flow.resource] for flow in self._flows if flow.resource in reasons}
         if reasons and not self.sources:  # the log keeps the changes meanwhile
             raise Unavailable(next(iter(reasons.values())))

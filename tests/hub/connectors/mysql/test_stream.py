@@ -6,7 +6,7 @@ import pytest
 
 from crdtsync.hub import Unavailable
 from crdtsync.hub.connectors.mysql import decoder, replication, rows, transactions
-from tests.hub.connectors.mysql.support import ITEMS, flow, put, scan
+from tests.hub.connectors.mysql.support import ITEMS, Stream, flow, put, scan
 from tests.hub.contract import SECONDS
 from tests.hub.servers.mysql import connect
 from tests.system.integration.waiting import until
@@ -224,6 +224,31 @@ def test_rows_are_read_with_the_columns_of_their_time(site, stream):
     site.run("INSERT INTO items VALUES (1, 'a', 1); ALTER TABLE items DROP name, ADD price int FIRST")
     site.run("INSERT INTO items VALUES (5, 2, 1)")
     assert stream.changes() == [("insert", item(1)), ("insert", {"price": 5, "id": 2, "quantity": 1})]
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+@pytest.mark.parametrize("ending", ["dropped columns", "replaced table"])
+def test_columns_that_are_gone_are_read_with_their_declared_types(site_at, mariadb_url, ending, is_stopped):
+    site, uuid = site_at(mariadb_url), "'2e8ba2e8-ba2e-4ba2-a8ba-2e8ba2e8ba2e'"
+    site.run(
+        "CREATE TABLE items (id int PRIMARY KEY, a uuid, b inet4, c inet6, d json, e json, f bool, g binary(16), "
+        "h char(36) COMMENT 'crdtsync: UUID', i datetime COMMENT 'crdtsync: UTC')"
+    )
+    first, second = site.connector(flow("items")), site.connector(flow("items"))
+    first.keeps_json_null = second.keeps_json_null = lambda _: True
+    second.stored_notes = first.stored_notes
+    with closing(Stream(first, None)) as running:
+        site.run("ALTER TABLE items COMMENT 'Here the stream reads the catalogue again.'")
+        site.run(f"INSERT INTO items VALUES (1, {uuid}, '10.0.0.1', '::1', '[1]', 'null', 1, 'x', {uuid}, NOW())")
+        expected = scan(second)
+        site.run("ALTER TABLE items RENAME COLUMN a TO z; UPDATE items SET f = 0")
+        expected += scan(second)
+        drop = "ALTER TABLE items " + ", ".join(f"DROP {name}" for name in "zbcdefghi")
+        site.run(drop if ending == "dropped columns" else "CREATE OR REPLACE TABLE items (id int PRIMARY KEY)")
+        if is_stopped:
+            running.close()
+        with closing(Stream(second, running.position) if is_stopped else running) as stream:
+            assert [repr(event.data) for event in stream.read()] == [repr(event.data) for event in expected]
 
 
 def test_a_missing_table_blocks_only_its_flow(site):
