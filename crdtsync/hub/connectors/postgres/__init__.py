@@ -16,6 +16,7 @@
 | `values`      | PostgreSQL's text format to Python values, and JSON back  |
 | `rows`        | rows to events, and their versions                        |
 | `page_ends`   | ends the stream's pages between transactions              |
+| `partition_moves` | joins the halves of a move between partitions         |
 | `pgoutput`    | the parser of the replication protocol                    |
 | `publication` | creates the publication and the slot                      |
 | `old_rows`    | which tables have to log their old rows, for counters     |

@@ -8,6 +8,7 @@ position is before their commit, and a new connection brings the transaction aga
 from __future__ import annotations
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.connectors.postgres.partition_moves import PartitionMoves
 from crdtsync.hub.connectors.postgres.pgoutput import Decoder
 from crdtsync.hub.connectors.postgres.rows import Source
 
@@ -16,7 +17,7 @@ READS_MAX = 2  # The held rows come from at most so many reads, each of which is
 
 class PageEnds:
     def __init__(self, decoder: Decoder) -> None:
-        self._decoder = decoder
+        self._decoder, self._moves = decoder, PartitionMoves(decoder)
         self._divided = ""  # the last transaction of which a page has had only a part
         self._held = ""  # the last transaction that was held back
         self._counts: set[int] = set()  # how many events that one had after each read
@@ -28,8 +29,10 @@ class PageEnds:
 
     def take(self, events_max: int) -> tuple[list[Event], list[tuple[Source, Event]]]:
         """Take a page's `events` and `moved` out of the decoder.  Call it before the decoder's gaps are taken."""
-        decoder = self._decoder
+        decoder, halves = self._decoder, self._moves.join()
         events, moved, end = decoder.events, decoder.moved, len(decoder.events) - self._hold(events_max)
+        # Even a large transaction is not divided within a move, unless a whole page has followed its first half.
+        end = min([end, *(index for index in halves if len(events) - index <= events_max)])
         held = set(map(id, events[end:]))
         decoder.events, decoder.moved = events[end:], [each for each in moved if id(each[1]) in held]
         return events[:end], [each for each in moved if id(each[1]) not in held]

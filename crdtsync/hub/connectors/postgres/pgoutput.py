@@ -30,6 +30,7 @@ BEGIN, COMMIT, DELETE, INSERT, MESSAGE, RELATION, TRUNCATE, UPDATE = b"BCDIMRTU"
 NEW, KEY_ONLY, TEXT, NULL = b"NKtn"
 OPERATIONS = {INSERT: "insert", UPDATE: "update", DELETE: "delete"}
 MARK = "crdtsync"  # the prefix of the logical message that announces the hub's own writes
+MOVE_MARK = "crdtsync-move"  # the prefix of the one that names the keys which the hub's rows are about to leave
 NO_KEY = [""]  # in a mark.  No row shows this column, so earlier releases also take it for all rows
 
 Limits = tuple[int, int, int]  # of a page: its messages, events and bytes
@@ -154,6 +155,7 @@ class Decoder:
         self.sources: Sequence[Source] = ()
         self.events: list[Event] = []
         self.moved: list[tuple[Source, Event]] = []  # rows under a new key that lack an unchanged TOAST value
+        self.old_keys: dict[str, _Mark] = {}  # by transaction, until `partition_moves.py` has seen all of it
         self.lsn = 0  # every transaction that committed before it has been decoded in full
         self.in_transaction = False
         self.gaps: list[Gap] = []
@@ -242,9 +244,10 @@ class Decoder:
             if any(name in old and old[name] != data[name] for name in source.keys):
                 previous = {name: old[name] for name in source.keys if name in old}
         event = Event(source.resource, data, kind == DELETE, "", transaction.time)
+        old_keys = self.old_keys.get(transaction.id) if kind == DELETE else None
         if transaction.version < transaction.version_max:
             transaction.version += 1
-        elif previous or source.unique_at_commit:
+        elif previous or source.unique_at_commit or (old_keys and source.splits_moves):
             transaction.version = transaction.version_max = transaction.version + KEY_CHANGE_STEP
         else:
             event.current = True
@@ -257,6 +260,8 @@ class Decoder:
                 self.moved.append((source, event))
         if transaction.mark is not None and transaction.mark.table == oid:
             event.own = transaction.mark.covers(layout, data)
+        if old_keys and old_keys.table == oid and source.splits_moves:
+            event.own = old_keys.covers(layout, data)
         self.events.append(event if source.plain else source.complete(event))
 
     def _string(self, message: bytes, at: int) -> tuple[str, int]:
@@ -265,11 +270,17 @@ class Decoder:
 
     def _mark(self, message: bytes) -> None:
         prefix, at = self._string(message, 10)
-        if prefix == f"{MARK}:{self._slot}":
-            try:
-                self._transaction.mark = _Mark(*_parse_mark(_text(message[at + 4 :], self.codec)))
-            except ValueError:  # any role can emit a message
-                return
+        kind, _, slot = prefix.partition(":")
+        if slot != self._slot or kind not in (MARK, MOVE_MARK):
+            return
+        try:
+            mark = _Mark(*_parse_mark(_text(message[at + 4 :], self.codec)))
+        except ValueError:  # any role can emit a message
+            return
+        if kind == MARK:
+            self._transaction.mark = mark
+        else:
+            self.old_keys[self._transaction.id] = mark
 
     def _relation(self, message: bytes) -> _Layout | None:
         (oid,) = _uint32(message, 1)

@@ -10,8 +10,10 @@ from urllib.parse import unquote
 import psycopg2
 
 from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import PATIENCE, Transaction, refusal
 from crdtsync.hub.connectors.postgres.ids import advance_sequences
+from crdtsync.hub.connectors.postgres.pgoutput import MOVE_MARK
 from crdtsync.hub.connectors.postgres.writer import Stored, Writer
 from crdtsync.hub.connectors.sql import KEY_TAKEN, quote, quoted
 from crdtsync.hub.connectors.sql.refusals import Results
@@ -50,12 +52,18 @@ class Renamer(Writer):
     def _upsert(self, transaction: Transaction, batch: list[int]) -> Results:
         if self.slot:
             self._mark(transaction, batch)
+            self._mark_old_keys(transaction, batch)
         names = ", ".join(map(self.db.literal, self.keys))
         copies = not self.reads_back and transaction.query(IS_FIXED.format(oid=self.table.oid, names=names))[0][0]
         lasting = [self.writes[index] for index in batch if not _has_spare_key(self.writes[index])]
         advance_sequences(self.db, self.flow, lasting, is_two_way=self.reads_back)
         with nullcontext() if copies else self._updatable_keys(transaction):
             return self._move(transaction, batch, copies=copies)
+
+    def _mark_old_keys(self, transaction: Transaction, batch: list[int]) -> None:
+        """Tell the stream which keys the rows leave; see `partition_moves.py`."""
+        keys = [[str((self.writes[index].previous or {})[name]) for name in self.keys] for index in batch]
+        transaction.add(self._emission(values.dumps([self.table.oid, self.keys, keys]).decode(), MOVE_MARK))
 
     def _refusal(self, error: psycopg2.Error) -> Result:
         return refusal(error, PENDING_TRIGGERS) if error.pgcode == PENDING_TRIGGERS else super()._refusal(error)

@@ -55,6 +55,11 @@ class Source(TableSource):
         self.unique_at_commit = self.is_unique and not self.always_unique and not self.outbox
         self.plain = self.plain and not (self.alias or self.unique_at_commit)
 
+    @property
+    def splits_moves(self) -> bool:
+        """Return whether the log may show a change of key as a DELETE and an INSERT."""
+        return self.table.partitioned and not (self.is_keyless or self.outbox)
+
     @cached_property
     def used(self) -> set[str]:
         """The columns that the flows read."""

@@ -328,8 +328,8 @@ class Writer:
         columns = [list(map(str, column_values(writes, name))) for name in self.keys]
         return self._emission(values.dumps([self.table.oid, self.keys, list(zip(*columns, strict=True))]).decode())
 
-    def _emission(self, mark: str) -> str:
-        prefix, content = self.db.literal(f"{MARK}:{self.slot}"), self.db.literal(mark)
+    def _emission(self, mark: str, kind: str = MARK) -> str:
+        prefix, content = self.db.literal(f"{kind}:{self.slot}"), self.db.literal(mark)
         return f"SELECT pg_logical_emit_message(true, {prefix}, {content}::text)"
 
     def _maybe_new(self, batch: list[int]) -> list[int]:
