@@ -7,6 +7,7 @@ from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.safety.verification.passes import Job, Pass
+from crdtsync.hub.store.logs.verifications import has_unread_cascade
 from crdtsync.hub.tasks.steps import Steps
 
 DELETIONS_MAX = 20_000  # that wait for the end of the listing, so that the gate judges them together
@@ -45,7 +46,9 @@ class TargetPass(Pass):
         self.tally.foreign += standings.count("foreign") + len(strangers)
         if strangers and self._flow.name in self._job.source.surveyed:
             self._report_forgotten(strangers)
-            self._claims.note_foreign(strangers)
+            pipeline = self._job.pipeline
+            if not has_unread_cascade(pipeline.state, pipeline.config.flows_about(self._flow.entity)):
+                self._claims.note_foreign(strangers)
         return own
 
     def _report_forgotten(self, keys: list[str]) -> None:

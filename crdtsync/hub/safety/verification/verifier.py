@@ -246,6 +246,8 @@ class Verifier:
             return flow.inbound  # the writes wait for the passes over the sources
         if flow.inbound and self._source.gaps.holds_writes(schedule.side.route):
             return True  # the deliveries wait for this pass
+        if not flow.inbound and gap is not None and gap.kinds == ["cascaded"] and delivery.delivered_until < gap.since:
+            return False  # the write that sets off the copy's cascade may be under way
         has_first_copy = flow.inbound or delivery.delivered_until > 0
         return has_first_copy and not queues.depth(self._store, queues.outbox(schedule.side.writer.flow.name))
 
@@ -377,10 +379,24 @@ class Verifier:
         """Unless a further gap has come since."""
         with self._pipeline.lock:
             if gap is not None and verifications.open_gap(self._store, flow.name) == gap:
+                if verifications.has_unread_cascade(self._store, [flow]):
+                    self._pass_on_cascade(flow)
                 self._store.rows.delete(state.GAPS + flow.name)
                 self._source.gaps.stop_watching(flow)
         if gap is not None:
             self._source.gaps.release_brake(flow, was_asked=was_asked)
+
+    def _pass_on_cascade(self, source: Flow) -> None:
+        """Have the one-way copies verified, since no delivery deletes the rows that their own cascades have made."""
+        config = self._pipeline.config
+        for route in self._pipeline.routes.values():
+            flow = route.flow
+            is_copy = flow.entity == source.entity and flow.outbound and not route.two_way
+            if not (is_copy and is_database(config, flow.system)):
+                continue
+            if verifications.load_report(self._store, flow.name, route.fingerprint) is not None:  # it is verified
+                reason = f"A foreign key may have changed rows of {flow.resource}, as in {source.system}."
+                verifications.note_gap(self._store, flow.name, "cascaded", reason, is_only_of_table=True)
 
     def _note_failure(self, schedule: Schedule, message: str) -> None:
         if self.worker.stopping:

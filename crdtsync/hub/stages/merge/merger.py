@@ -10,7 +10,7 @@ from crdtsync.hub.kit.equality import equal, equal_fields
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.validation import threshold
 from crdtsync.hub.mapping.values import plain
-from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key
+from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key, next_version
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import POLICIES, STORE, HubConfig
@@ -29,7 +29,7 @@ from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
 from crdtsync.hub.stages.merge.undated import UndatedEdits
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
-from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.state import LinkInfo
 
 log = logging.getLogger("crdtsync.hub")
@@ -57,6 +57,8 @@ class Merger:
         specs = fields.entity.fields
         self.fields, self._routes, self.conflicts = fields, routes, conflicts
         self._filters = [route for route in routes if route.flow.where or route.flow.transform]
+        flows = config.whole.flows_about(fields.entity.name)
+        self._has_one_way_target = bool({flow.link for flow in flows} - {flow.link for flow in flows if flow.inbound})
         self._policies = Policies(specs)
         self._service_edits = ServiceEdits(fields, self._policies)
         self._ledgers = Ledgers(fields, routes, conflicts)
@@ -125,12 +127,19 @@ class Merger:
             for change in publish(record, earlier if existed else None, levels):
                 change.was_withdrawn = merged.withdrawn != has_turned
                 records.changes.append(change)
+        elif not merged.version and merged.deleted_at > NEVER and self._has_one_way_target:
+            self._note_unseen_row(work, record)
         if existed and not merged.exists and records.layout.format >= 2:
             merged.former = Former(merged.version, sorted({*before, *merged.dropped_fields} - self.fields.ledgers))
         elif merged.former and not merged.dropped_fields:
             merged.former = None
         if has_turned and merged.exists:
             records.changes.append(withdrawal(record))
+
+    def _note_unseen_row(self, work: Work, record: Record) -> None:
+        """Count a deleted row as one that the hub has had if a cascade may have made it, so that its copies go too."""
+        if verifications.has_unread_cascade(work.state, (route.flow for route in self._routes)):
+            record.merged.version, record.merged_changed = next_version(0, work.clock.time()), True
 
     def _merge_rows(self, work: Work, record: Record, editors: list[Editor], before: dict[str, Any]) -> None:
         """Merge the edits, unless the systems' rows are different things under one key."""

@@ -5,6 +5,7 @@ Both are stored as dicts, by the name of the flow.  Of the two flows of a two-wa
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Literal
 
 import msgspec
@@ -109,6 +110,15 @@ class Report(Struct):
 def open_gap(store: State, flow: str) -> OpenGap | None:
     row = store.rows.get(state.GAPS + flow)
     return None if row is None else msgspec.convert(row, OpenGap)
+
+
+def has_unread_cascade(store: State, flows: Iterable[Flow]) -> bool:
+    """Return whether any of the flows reads a table without a key whose rows a foreign key has changed unseen.
+
+    A copy's foreign key does the same, so the hub's own rows there can have values, and thus keys, that no record has.
+    """
+    gaps = (open_gap(store, flow.name) for flow in flows if flow.inbound and flow.is_keyless)
+    return any(gap is not None and "cascaded" in gap.kinds for gap in gaps)
 
 
 def note_gap(

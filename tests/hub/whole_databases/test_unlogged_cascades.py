@@ -1,0 +1,45 @@
+"""A cascade that MariaDB does not log changes rows without a key, and the copy's foreign key does the same.
+
+The application then changes those rows again, so the copy has them with values that no record has ever had.
+"""
+
+import pytest
+
+from crdtsync.hub.operations.verify import verify
+from tests.hub.helpers import until
+from tests.hub.whole_databases.copying import become_equal
+from tests.hub.whole_databases.databases import status_of
+
+pytestmark = pytest.mark.long
+
+SETUP = (
+    "CREATE TABLE shelf (id varchar(9) PRIMARY KEY)",
+    "CREATE TABLE note (shelf varchar(9), words varchar(9), "
+    "FOREIGN KEY (shelf) REFERENCES shelf (id) ON UPDATE CASCADE ON DELETE SET NULL)",
+    "INSERT INTO shelf VALUES ('a'), ('b'), ('c')",
+    "INSERT INTO note VALUES ('a', 'old'), ('a', 'old'), ('a', 'doomed'), ('a', 'kept'), ('b', 'other')",
+)
+CASCADES = {"a new key": "UPDATE shelf SET id = 'd' WHERE id = 'a'", "set null": "DELETE FROM shelf WHERE id = 'a'"}
+EDITS = ("UPDATE note SET words = 'new' WHERE words = 'old'", "DELETE FROM note WHERE words = 'doomed'")
+
+
+def notes_of(database):
+    return [tuple(row) for row in database.run("SELECT shelf, words FROM note ORDER BY words")]
+
+
+@pytest.mark.parametrize("cascade", CASCADES)
+def test_the_copy_loses_the_rows_of_its_cascade_and_keeps_its_own(database, connect, hub, cascade):
+    source, target = database("mariadb"), database("sqlite")
+    source.run(*SETUP)
+    running = connect(source, target)
+    become_equal(source, target)
+    until(lambda: status_of(running)["state"] == "healthy")
+    running.stop()
+    target.run("INSERT INTO note VALUES ('c', 'a guest')")
+    source.run(CASCADES[cascade], *EDITS)
+
+    running = hub(running.pipeline.config)
+    until(lambda: notes_of(target) == [("c", "a guest"), *notes_of(source)], 60)
+    assert sum(row["foreign"] for row in verify(running.pipeline.state, wait=60)) == 1
+    until(lambda: status_of(running)["state"] == "healthy")
+    running.stop()
