@@ -151,6 +151,30 @@ def test_a_change_of_keys_waits_without_holding_other_rows(shops, kind):
 
 
 @pytest.mark.parametrize("kind", ["postgres", "mariadb"])
+def test_a_waiting_transaction_is_overtaken_once_its_rows_have_their_new_keys(shops, monkeypatch, kind):
+    sites, undelivered, end_turn = shops(kind), {}, Delivery.end_turn
+
+    def noting_moved_keys(delivery, *args):
+        end_turn(delivery, *args)
+        if delivery.flow.entity == "stock":
+            undelivered[delivery.flow.system] = sorted(delivery._mover.freed)
+
+    stock = "SELECT sku, quantity FROM stock ORDER BY sku"
+    rename = "UPDATE stock SET sku = concat(sku, '2'), quantity = 50 WHERE sku = '{}'".format
+    with holding(sites.far, "stock WHERE sku = 'a'"):
+        sites.near.run("BEGIN", "UPDATE stock SET quantity = 50 WHERE sku = 'a'", rename("b"), "COMMIT")
+        sell(sites, "follows", "b2")
+        sell(sites, "free", "c")
+        has(sites.far, SALES, [("free",)])
+        sites.near.run(rename("d"))
+        has(sites.far, stock, [("a", 100), ("b2", 100), ("c", 99), ("d2", 50)])
+        monkeypatch.setattr(Delivery, "end_turn", noting_moved_keys)
+        until(lambda: ["b", "b2"] in list(undelivered.values()))  # otherwise every turn would plan d2 again
+    assert_ends_right(sites)
+    assert sites.far.run(stock) == [("a", 50), ("b2", 49), ("c", 99), ("d2", 50)]
+
+
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
 def test_a_transaction_that_had_to_be_split_waits_without_holding_other_rows(shops, monkeypatch, kind):
     sites = shops(kind)
     monkeypatch.setattr(transaction, "REFUSALS_MAX", 0)

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
+from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from crdtsync.hub.config.routes import Route
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("crdtsync.hub")
 
 MOVING_SECONDS = 0.5  # of renames between two batches of other records
+PLACES_MAX = 1_000  # that a turn reads under the pipeline's lock, to see whether all moves have ended
 STALE_ROUNDS = 3  # then a record that keeps changing in the system waits for the next batch
 OUTCOMES = {"ok": "delivered", "retry": "retried", "stale": "retried", "rejected": "dead"}  # by a result's status
 
@@ -221,8 +223,8 @@ class Delivery:
         if not due.is_partial:
             self.dues.commit()
         self.is_new = False
-        if self._mover is not None and self._mover.freed and not due.is_partial:
-            self._mover.delivered()
+        if self._mover is not None and self._mover.freed and not self.has_postponed:
+            self._mover.delivered(due.keys if due.is_partial else self._mover.freed)
         if self._mover is not None and due.is_all:
             self._mover.release_deletions(due.carried)
         if self._old_files is not None and due.is_all:
@@ -245,8 +247,11 @@ class Delivery:
 
     @property
     def has_moves(self) -> bool:
-        """Whether any of its rows is on the way to another key."""
-        return self._mover is not None and Places(Work(self._pipeline.state), self.route).any
+        """Whether any of its rows may be on the way to another key.  A place outlasts its move until a delivery."""
+        if self._mover is None or not (places := Places(Work(self._pipeline.state), self.route)).any:
+            return False
+        keys = list(islice(places.all_keys(), PLACES_MAX + 1))
+        return not self.writes_present or len(keys) > PLACES_MAX or any(map(places.is_moving, keys))
 
     @property
     def has_moves_under_way(self) -> bool:

@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.row_locks import RowLocks, lock_behind
 from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.records.key_requests import is_provisional, open_request
@@ -123,13 +124,13 @@ class Mover:
                 yield from self._send(batch, below)
         return True
 
-    def delivered(self) -> None:
-        """The keys in `freed` are delivered."""
-        while self.freed:
+    def delivered(self, keys: Iterable[str]) -> None:
+        """Remove the places of those delivered keys that are in `freed`."""
+        for some in chunks(sorted(self.freed.keys() & keys), KEYS_AT_ONCE):
             with self._pipeline.work() as work:
                 work.atomic = True
-                for _ in range(min(len(self.freed), KEYS_AT_ONCE)):
-                    Places(work, self._route).delivered(*self.freed.popitem())
+                for key in some:
+                    Places(work, self._route).delivered(key, self.freed.pop(key))
 
     def _next_keys(self, places: Places) -> list[str]:
         moves = ((key, places.get(key).move) for key in self._unechoed)

@@ -151,6 +151,8 @@ class Grouping(Batches):
             return renaming, None
         for each in renaming:
             each.take_moved(dues[each])
+        if renaming and self._overtaking is not None:
+            self._overtaking.keep(dues)
         if self._has_places and is_between:
             self._places.note_planned(dues)
         pieces = list(self.pieces(dues))
@@ -208,6 +210,8 @@ class Grouping(Batches):
 
     def after_moves(self, dues: Dues, *, has_written: bool) -> bool:
         """A turn that `has_written` a part of its windows goes on with those, and postpones only the other flows."""
+        if self._overtaking is not None:
+            self._overtaking.keep(dues)
         present = [each for each in dues if each.writes_present]
         if not (self._has_places and self._is_time and any(dues[each].keys or dues[each].forced for each in present)):
             return False

@@ -4,8 +4,8 @@
   records that depend on that row; see `ties.py`.  They are due again once the row is free.
 - A flow stores no position while any of its records waits, so a restart loses none.  What has overtaken is then
   planned again, and needs no write.  That is true only of two-way flows, which write differences.
-- Nothing overtakes if the dependencies are unknown or too many, or reach a one-way flow, a first copy or a change of
-  key.  The turn then has all records, and waits for the row.
+- Nothing overtakes if the dependencies are unknown or too many, or reach a one-way flow, a first copy or a row that has
+  yet to change its key.  The turn then has all records, and waits for the row.
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ class Overtaking:
             self._forget(list(self._held))
         self._released = [each for each in self._waiting.groups if is_between_transactions and not each.held]
         if self._waiting.groups:
-            self._keep(dues)
+            self.keep(dues)
             self._release(dues)
 
     def _follow_log(self, dues: Dues) -> bool:
@@ -137,7 +137,8 @@ class Overtaking:
             return False
         return not any(each.flow.name in related and (each.has_moves or not each.first_copy.is_done) for each in dues)
 
-    def _keep(self, dues: Dues) -> None:
+    def keep(self, dues: Dues) -> None:
+        """Take the records that wait out of the turn.  Call it again whenever ended moves have made records due."""
         groups = set(self._waiting.groups).difference(self._released)
         flows = {flow for group in groups for flow in group.flows}
         for delivery, due in dues.items():
