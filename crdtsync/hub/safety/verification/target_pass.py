@@ -48,16 +48,31 @@ class TargetPass(Pass):
             self._report_forgotten(strangers)
             pipeline = self._job.pipeline
             if not has_unread_cascade(pipeline.state, pipeline.config.flows_about(self._flow.entity)):
+                self._report_cascaded(strangers)
                 self._claims.note_foreign(strangers)
         return own
 
     def _report_forgotten(self, keys: list[str]) -> None:
         """A restored hub may have written these rows, and their source may have deleted them since."""
-        store, gap = self._job.pipeline.state, self._job.gap
-        if gap and gap.state_time and not flow_conflicts.open_conflicts_of(store, self._flow.name, "gap"):
+        if (gap := self._job.gap) and gap.state_time:
+            self._ask_about(keys, "The hub was restored")
+
+    def _report_cascaded(self, keys: list[str]) -> None:
+        """Report the rows that the copy's own cascade may have made, which look like any that its users have added.
+
+        If the source has changed a row between two cascades, the copy gives it values that the source never had.
+        """
+        self._timing.go_on()  # if the source has just passed its gap on, these rows are left to the pass for that gap
+        if (gap := self._job.gap) and "cascaded" in gap.kinds:
+            self._ask_about(keys, f"A foreign key has changed rows of {self._flow.resource} without a log entry")
+
+    def _ask_about(self, keys: list[str], cause: str) -> None:
+        store = self._job.pipeline.state
+        if not flow_conflicts.open_conflicts_of(store, self._flow.name, "gap"):
             reason = (
-                f"The hub was restored, and {self._flow.system} has got rows since that no source has, such as "
-                f"{', '.join(keys[:5])}. Delete them there, unless they are its own."
+                f"{cause}, and {self._flow.system} has got rows since that no source has, such as "
+                f"{', '.join(keys[:5])}. Delete them there, unless they are its own. "
+                "`crdtsync hub reconcile` lists the rows that are not the hub's."
             )
             flow_conflicts.open_conflict(store, self._flow, "gap", reason, keep="Leave the remaining rows alone.")
 
