@@ -43,6 +43,8 @@ def test_rows_that_take_a_detour_in_a_transaction_that_starts_again(sell, monkey
 
     def refuse_once(transaction):
         check(transaction)
+        if not transaction._count_detours():  # with MyISAM, the first copy's transaction may not have ended yet
+            return
         attempts.append(transaction._count_detours())
         if len(attempts) == 1:
             raise TransactionRefused("A deferred constraint has failed.")
