@@ -173,6 +173,7 @@ class Delivery:
     def open(self, on_news: Signal) -> None:
         self.news, self.is_new = Signal(on_news), True
         self.dues.open(self.news)
+        self.failures.look_for_letters()
 
     def close(self) -> None:
         if self._numbers is not None:

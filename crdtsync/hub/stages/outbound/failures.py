@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
@@ -43,6 +43,20 @@ class Failures:
     def keep_trying(self) -> None:
         """From now on, mark the letters whose cause can end by itself.  The caller tries those again."""
         self._keeps_trying, self.may_be_cured = True, self.any
+
+    def look_for_letters(self) -> None:
+        """Call it when the flow starts to write.  Nothing has watched its letters until then."""
+        if self.has_letters():
+            self.any, self.may_be_cured = True, self._keeps_trying
+
+    def notice_letters(self, ids: Iterable[str]) -> None:
+        """Look at letters that have changed.  Those of the node that ran the flow before may arrive at any time."""
+        for row in (state.DEAD_LETTERS + id for id in ids):
+            if row.startswith(self._prefix) and (letter := self._store.rows.get(row)) is not None:
+                self.any = True
+                if self._keeps_trying and letter.get("curable"):
+                    self.may_be_cured, self._additions = True, self._additions + 1
+                    return
 
     def curable(self) -> Iterator[str]:
         """The keys of the records with such a letter, or with one about fields that the file now lets differ."""

@@ -16,6 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 
+from crdtsync.errors import SlowConsumer
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.outbound.batches import LINGER, Batch, Batches, BeforeWrite, Dues, Piece
@@ -57,12 +58,14 @@ class DeliveryLoop:
                 suppress(Interrupted),
                 closing(Changes(store, state.PAUSED, self._news)) as pauses,
                 closing(Changes(store, OPEN, self._news)) as spans,
+                closing(Changes(store, state.DEAD_LETTERS, Signal())) as letters,  # they can wait for the next review
                 self._worker.woken.passed_on_to(self._news),
             ):
                 while not (self._worker.stopping or self._worker.is_in_doubt) and (flows := candidates()):
                     yield from self._give_way()
                     self._news.clear()
                     spans.take()
+                    self._notice_letters(letters)
                     if pauses.take() or flows != self._candidates:
                         self._candidates, self._next_review = flows, 0
                     self.turn_began = self._clock.monotonic()
@@ -78,6 +81,14 @@ class DeliveryLoop:
             self._batches.close()
             for delivery in self.active:
                 delivery.close()
+
+    def _notice_letters(self, letters: Changes) -> None:
+        try:
+            ids = letters.take()
+        except SlowConsumer:  # the next run opens the flows again, and they look for their letters
+            raise Interrupted from None
+        for each in self.active if ids else ():
+            each.failures.notice_letters(ids)
 
     def _give_way(self) -> Steps[None]:
         if (pause := self._rested_at - self._clock.monotonic()) > 0:
