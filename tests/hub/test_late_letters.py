@@ -38,8 +38,9 @@ def test_they_end_if_their_cause_has_passed(node, hub, tmp_path, count, caplog):
     store = hub(running.config, node=node).pipeline.state
     office.run("INSERT INTO item VALUES ('C', 'Chair')")
     has(branch, "SELECT count(*) FROM item", [(count + 2,)])
+    caplog.clear()
     for id, letter in letters.items():
         store.rows.put(state.DEAD_LETTERS + id, letter)
     assert len(list(views.dead_letters(store))) == count
     until(lambda: not any(views.dead_letters(store)))
-    assert "Traceback" not in caplog.text
+    assert [each.message for each in caplog.records if (each.name, each.levelname) == ("crdtsync.hub", "WARNING")] == []
