@@ -296,7 +296,7 @@ class RecordReader:
         before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
         if edited and (event.own or arrival.follows_move):
-            echoes.backdate(route, link, self._unknown_writes(record, link, arrival, edited))
+            echoes.backdate(route, link, self._unknown_writes(work, record, link, arrival, edited))
         self._counters.date_edits(record, link, edited or [])
         self._counters.mark_copied(link, edited if edited and self._may_be_forgotten_copy(work, arrival) else [])
         self._reinsertions.keep_totals(work, record, snapshot)
@@ -311,7 +311,8 @@ class RecordReader:
         if forgotten:
             edited = list({*(edited or ()), *forgotten})
         is_new_row = EXISTS in (edited or ()) and event.type == "insert" and not event.own
-        if is_reinserted and not (gap and gap.may_have_gone_back):
+        is_repeated = is_reinserted or (not edited and self._reinsertions.was_counted_early(work, link, arrival))
+        if is_repeated and not (gap and gap.may_have_gone_back):
             edited = self._reinsertions.repeat_edits(link, rules, snapshot, edited or [], time)
         if edited is None and not echoed:
             return False
@@ -366,7 +367,7 @@ class RecordReader:
             if is_dated(time := link.edits[name].time) and link.basis(name, time) is Basis.REPORTED:
                 link.mark(name, Basis.FOUND)
 
-    def _unknown_writes(self, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> list[str]:
+    def _unknown_writes(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> list[str]:
         """Return those of an echo's edits that may be the hub's own writes.  The others are a trigger's."""
         route, merged = self._route, record.merged
         if arrival.may_be_unknown_write and (merged.exists or not self._written_counts):
@@ -374,7 +375,10 @@ class RecordReader:
         if not (EXISTS in edited and link.exists and route.two_way and route.exact):
             return []
         # A shop dates a deletion in whole seconds.  After an earlier one, the insert has created the record again.
-        if merged.deleted_at > NEVER and not (self._has_coarse_rival and merged.deleted_at >= arrival.time // 1):
+        may_be_later = self._has_coarse_rival and merged.deleted_at >= arrival.time // 1
+        # Without a key, the original insert reads as a deletion if the row has gone since, as by an unlogged cascade.
+        may_be_later |= self._flow.is_keyless and self._may_be_forgotten_copy(work, arrival)
+        if merged.deleted_at > NEVER and not may_be_later:
             return []
         return [EXISTS, *self._plain_fields(edited)]
 

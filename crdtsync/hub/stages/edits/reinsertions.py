@@ -27,6 +27,7 @@ from crdtsync.hub.store.links.edit import (
 )
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs.lost_time import lost_since
 
 ONLY_CHANGES_COUNT = (*ACCUMULATING, "ledger")
 
@@ -73,6 +74,17 @@ class Reinsertions:
         may_be_another_row = flow.is_keyless or event.previous or event.shares_key
         may_be_known = flow.name in origin.filling or arrival.version <= link.version
         return not (may_be_another_row or may_be_known or verifications.open_gap(work.state, flow.name))
+
+    def was_counted_early(self, work: Work, link: Link, arrival: Arrival) -> bool:
+        """Return whether `repeat_edits` has to follow an event in which the link has found no edit.
+
+        A row without a key is counted as the table has it now, so its first event shows the result of its last.  At
+        that early time, the result would lose to the echoes of the writes that a restored hub has made in between.
+        """
+        if not (self._flow.is_keyless and self._competes and arrival.is_logged_edit):
+            return False
+        is_latest = arrival.version >= link.version and EXISTS not in link.pending
+        return is_latest and lost_since(work.state.rows, self._flow.name) > 0
 
     def repeat_edits(self, link: Link, rules: Rules, snapshot: Snapshot, changed: list[str], time: Time) -> list[str]:
         """Make edits of the values that the insertion has not `changed`.  Returns all edited fields."""
