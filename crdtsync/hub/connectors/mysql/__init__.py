@@ -4,7 +4,7 @@
 |----------------------------------------------------|------------------------------------------------------------|
 | `settings`, `sessions`, `database`                 | the keys of the hub file; connections and transactions     |
 | `reader`, `queries`, `batches`, `freshness`        | ask the catalogue, in few requests and only when needed    |
-| `tables`, `schema`                                 | what the server says about a table                         |
+| `tables`, `defaults`, `schema`                     | what the server says about a table                         |
 | `catalogue`, `fitting`, `ids`                      | describe and create tables, in shared terms; local ids     |
 | `sequences`                                        | reads and sets MariaDB's sequences, for ranges             |
 | `details`, `rules`, `alterations`                  | read and add the rules of a copy of another kind           |

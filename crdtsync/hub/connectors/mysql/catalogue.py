@@ -334,7 +334,7 @@ class MySQLCatalogue(Catalogue):
             found = self._tables.get(table)
             if found is None or column not in found.columns or found.columns[column].nullable:
                 return
-            line = re.search(rf"^  ({re.escape(quote(column))} .*?) NOT NULL(.*?),?$", found.definition, re.MULTILINE)
+            line = re.match(rf"({re.escape(quote(column))} .*?) NOT NULL(.*)", details.column_line(found, column))
             if line is not None:
                 self._db.run([f"ALTER TABLE {table_name(table)} MODIFY {line[1]} NULL{line[2]}"])
 

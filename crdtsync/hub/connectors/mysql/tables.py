@@ -12,7 +12,7 @@ from typing import Any
 import pymysql
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.mysql import queries
+from crdtsync.hub.connectors.mysql import defaults, queries
 from crdtsync.hub.connectors.mysql.database import DENIED, Database, Ignoring, error_number, quote
 from crdtsync.hub.connectors.mysql.queries import Name as Name
 from crdtsync.hub.connectors.mysql.queries import qualified as qualified
@@ -101,6 +101,7 @@ class Relation(Table):
     engine: str
     has_transactions: bool
     references: list[Reference]
+    restored_definition: str  # with the characters that `definition` lacks in defaults.  DDL is made from this one
 
     quote = staticmethod(quote)
 
@@ -314,7 +315,25 @@ class Tables:
         references = [self._reference(name, match) for match in FOREIGN_KEY.finditer(definition)]
         indexes = [index for index in _indexes(index_rows) if set(index.columns) <= columns.keys()]
         shared = (*self.address_of(name), self.resource_of(name), qualified(name), qualified(name), columns, indexes)
-        return Relation(*shared, name, definition, kind, engine or "", bool(has_transactions), references)
+        restored = definition
+        for each in columns.values():
+            restored = self._restore_default(name, each, restored)
+        return Relation(*shared, name, definition, kind, engine or "", bool(has_transactions), references, restored)
+
+    def _restore_default(self, table: Name, column: Column, definition: str) -> str:
+        """Correct a default that the server has garbled, in `column` and in the definition, which is returned."""
+        listed = column.default or ""
+        if (listed.isascii() and "?" not in listed) or not (found := defaults.shown_in(definition, column.name)):
+            return definition
+        shown = found[1]
+        if self._db.server.is_mariadb:
+            if "?" in listed and shown.startswith("'") and column.charset and column.is_readable:
+                column.default = shown = defaults.of_mariadb(self.reader, table, column.name, shown)
+        elif shown.startswith("(") and "_utf8" in listed:
+            column.default, shown = defaults.of_mysql_expression(listed, shown)
+        elif shown.startswith("0x") and column.charset:
+            column.default = defaults.of_mysql_constant(self.reader, column.charset, shown)
+        return definition[: found.start(1)] + shown + definition[found.end(1) :]
 
     def _reference(self, child: Name, match: re.Match[str]) -> Reference:
         *database, table = _names(match["table"])

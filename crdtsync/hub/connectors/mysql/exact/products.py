@@ -19,6 +19,7 @@ VECTOR_STAND_IN = "blob"  # which takes the same bytes, and has room for the lon
 NOT_ENFORCED = "/*!80016 NOT ENFORCED */"
 INVISIBLE_COLUMN, INVISIBLE_INDEX = "/*!80023 INVISIBLE */", "/*!80000 INVISIBLE */"
 VERSIONED = re.compile(rf"{ESCAPED_STRING}|{QUOTED}|/\*!\d+ \w+ \*/")  # texts and names too, which may look like one
+INTRODUCED = re.compile(rf"(?:\b_utf8mb4)?({ESCAPED_STRING}|{QUOTED})")  # names too, which may contain a quote
 COLUMN = re.compile(rf"(?:(?<=\n  )|(?<=ADD COLUMN )|(?<= MODIFY ))({QUOTED}) (\w+)([^\n]*?)(?=,?\n|$)")
 TEXT_FORM = re.compile(r"^ CHARACTER SET \w+ COLLATE \w+")
 PLAIN_DEFAULT = re.compile(r"NULL|\(.*|current_timestamp\(\d?\)", re.DOTALL)
@@ -66,6 +67,8 @@ def _for_mariadb(server: Server, wanted: MySQLObject, statement: str) -> str:
     if wanted.id.kind == "check" and wanted.line.endswith(NOT_ENFORCED):
         # MariaDB enforces every check.  This one keeps the name, so that a change of the model can replace it.
         return statement.replace(wanted.line, f"CONSTRAINT {quote(wanted.id.name)} CHECK (1)")
+    # After the name of a character set, MariaDB would store 'é' as 'xC3xA9'.
+    statement = INTRODUCED.sub(lambda match: match[0] if match[0].isascii() else match[1], statement)
     spellings = {INVISIBLE_COLUMN: "INVISIBLE"} | ({INVISIBLE_INDEX: "IGNORED"} if server.version >= (10, 6) else {})
     return VERSIONED.sub(lambda match: spellings.get(match[0], match[0]), statement)
 
