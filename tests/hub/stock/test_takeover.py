@@ -193,6 +193,17 @@ def test_the_doubt_ends_when_the_node_returns_with_its_writes(in_doubt):
     day.until_stock(sold=88, counted=50)
 
 
+def test_the_doubt_stays_if_an_unwritten_sale_arrives_before_the_nodes_writes(in_doubt):
+    day = in_doubt
+    day.cluster.partition(day.a)
+    until(lambda: day.stock(day.b, "sold") == 90)
+    day.cluster.heal()
+    until(lambda: day.stock(day.b, "sold") == 88 and "counted" not in day.conflicts())
+    assert day.row("sold")[1] == 98
+    day.resolve("sold", side="hub")
+    day.until_stock(sold=88, counted=50)
+
+
 def test_a_new_count_ends_the_doubt(in_doubt):
     day = in_doubt
     day.erp("UPDATE products SET stock = 51 WHERE sku = 'counted'")
@@ -231,6 +242,8 @@ def test_an_answer_releases_a_level_that_the_failed_node_has_seen_in_doubt(in_do
 
 def test_an_answer_outlasts_the_failed_nodes_mark_of_an_earlier_question(in_doubt):
     day = in_doubt
+    day.cluster.partition(day.till)  # if its sale came first, the question would stay open
+    until(lambda: not day.conflicts())
     day.cluster.heal()
     day.until_stock(sold=88)
     day.fail_back()
