@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.stages.outbound.first_copy import FirstCopy
 from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -69,6 +70,22 @@ def test_the_condition_follows_a_renamed_column_and_applies_to_new_tables(chain,
     holds(york, "ra rb t2", tables=["refund", "till"])
     holds(leeds)
     assert chain.is_in_step()
+
+
+@long
+def test_a_row_leaves_with_its_parent_during_the_first_copy_of_its_table(chain, monkeypatch):
+    office, leeds, _ = chain.open()
+    states = chain.states_of(leeds)
+    with monkeypatch.context() as patch:
+        patch.setattr(FirstCopy, "note", lambda *_: None)  # as while another branch's new table is unread
+        office.run(
+            f"CREATE TABLE refund ({numbered(office)}, name varchar(9), sale_id int REFERENCES sale (id))",
+            f"INSERT INTO refund (name, sale_id) VALUES ('ra', {id_of('sale', 'a1')})",
+        )
+        holds(leeds, "ra", tables=["refund"])
+        office.run(edit("ann", "branch_id = 2"))
+        holds(leeds, tables=["customer", "refund"])
+    assert chain.is_in_step() and states == [sorted(ANN.split()), []]
 
 
 @long

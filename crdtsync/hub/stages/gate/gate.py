@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -69,10 +69,18 @@ class Gate:
     """Of one flow.  Only the task that writes it uses it."""
 
     def __init__(
-        self, pipeline: Pipeline, witnesses: Witnesses, route: Route, is_copied: Callable[[], bool] = lambda: True
+        self,
+        pipeline: Pipeline,
+        witnesses: Witnesses,
+        route: Route,
+        is_copied: Callable[[], bool] = lambda: True,
+        moved_out: Container[str] = (),
     ) -> None:
-        """`is_copied`: whether the flow, as it is now, has delivered all records."""
-        self._screen, self._is_copied = Screen.of(pipeline.state, route), is_copied
+        """`is_copied`: whether the flow, as it is now, has delivered all records.
+
+        Until then, a removal is put down to a changed file, unless its key is among those that an edit has `moved_out`.
+        """
+        self._screen, self._is_copied, self._moved_out = Screen.of(pipeline.state, route), is_copied, moved_out
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         self._claims, self._keeper = Claims(pipeline.state, route.flow), Keeper(pipeline, route)
         self._witnesses, self._started = witnesses, pipeline.clock.time()
@@ -186,7 +194,7 @@ class Gate:
         """`usual` is that of a one-way flow's writes in general: not `event` while it delivers all records again."""
         write = item.write
         if self._is_removal(write):
-            return "event" if self._is_copied() else "changed file"
+            return "event" if self._is_copied() or write.key in self._moved_out else "changed file"
         if write.correlation.startswith(undo_log.ID_PREFIX):
             return "undo"
         if self._route.two_way:

@@ -11,6 +11,7 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
@@ -56,6 +57,8 @@ class Subset:
         # By flow, the stored lists of due keys, and how many of them the turn has taken.
         self._lists = {flow.name: list(store.bucket.keys(self._due_prefix(flow))) for flow in flows}
         self._taken: dict[str, int] = {}
+        # By flow, the keys that an edit has taken out during its first copy, together with rows of a copied table.
+        self.moved_out: dict[str, set[str]] = {flow.name: set() for flow in flows}
         self._clear: set[str] = set()  # the flows whose turn may remove rows
         self._needs_log = True
         self._awaited: float | None = None  # the moment up to which the log has to be read
@@ -177,9 +180,8 @@ class Subset:
         if is_current and (self._awaited is not None or self._selection.graph.has_departures()):
             self._clear |= dues.keys()
         self._clear, self._awaited = self._clear | copying, None
-        note = partial(self._note_moves, {name: set(due.keys) for name, due in dues.items()})
-        while is_current and self._selection.store_moves(note):
-            pass
+        if is_current:
+            self._store_moves(dues, dues.keys() - copying)
         for name, due in dues.items():
             lists = self._lists[name][: COPIED_LISTS_MAX if name in copying else None]
             self._taken[name] = len(lists)
@@ -188,6 +190,28 @@ class Subset:
             if len(lists) < len(self._lists[name]) or not is_current:
                 due.is_all, due.has_more = False, True
         return any(self._taken[name] for name in dues.keys() - copying)
+
+    def _store_moves(self, dues: Mapping[str, Due], copied: set[str]) -> None:
+        """Store the moves that edits have caused, and update `moved_out`.
+
+        The gate withholds a first copy's other removals until its end.  A withheld child would keep its parent from
+        leaving a `copied` table, and so undo every turn, including the one that ends the first copy.
+        """
+        due_keys = {name: set(due.keys) for name, due in dues.items()}
+        left: dict[str, list[str]] = defaultdict(list)
+
+        def note(entity: str, moves: list[Move]) -> None:
+            self._note_moves(due_keys, entity, moves)
+            for flow in self._flows.get(entity, ()):
+                left[flow.name] += (each.key for each in moves if not each.is_member)
+
+        while self._selection.store_moves(note):
+            pass
+        if any(map(left.get, copied)):
+            for name in left.keys() - copied:
+                self.moved_out[name].update(left[name])
+        for name in self.moved_out.keys() & copied:
+            self.moved_out[name].clear()
 
     def _note_moves(self, due: Mapping[str, set[str]], entity: str, moves: list[Move]) -> None:
         """A new member that is `due` in a flow anyway needs no list."""
