@@ -18,14 +18,14 @@ from crdtsync.hub.connectors.mysql.charsets import Charsets
 from crdtsync.hub.connectors.mysql.database import quote, text_literal
 from crdtsync.hub.connectors.mysql.queries import Name, qualified
 from crdtsync.hub.connectors.mysql.reader import Reader
+from crdtsync.hub.connectors.sql.tokens import ESCAPED_STRING
 
-STRING = r"'(?:[^'\\]|''|\\.)*'"
 BEYOND_UTF8MB3 = re.compile("[\U00010000-\U0010ffff]")
 
 
 def shown_in(definition: str, column: str) -> re.Match[str] | None:
     """Find a column's default in its table's SQL.  Group 1 is a text, or the line from an expression on."""
-    return re.search(rf"\n  {re.escape(quote(column))} [^'\n]*? DEFAULT ({STRING}|0x\w+|\(.*)", definition)
+    return re.search(rf"\n  {re.escape(quote(column))} [^'\n]*? DEFAULT ({ESCAPED_STRING}|0x\w+|\(.*)", definition)
 
 
 def of_mariadb(reader: Reader, table: Name, column: str, shown: str) -> str:
