@@ -30,7 +30,7 @@ def unquoted(name: str) -> str:
 
 def lines_of(table: Relation) -> list[str]:
     """The definitions of its columns, keys and constraints."""
-    body = table.restored_definition.partition("\n)")[0]
+    body = table.corrected_definition.partition("\n)")[0]
     return [line.removesuffix(",") for line in body.split("\n  ")[1:]]
 
 

@@ -101,7 +101,7 @@ class Relation(Table):
     engine: str
     has_transactions: bool
     references: list[Reference]
-    restored_definition: str  # with the characters that `definition` lacks in defaults.  DDL is made from this one
+    corrected_definition: str  # with the characters that `definition` lacks in defaults.  DDL is made from this one
 
     quote = staticmethod(quote)
 
@@ -315,12 +315,12 @@ class Tables:
         references = [self._reference(name, match) for match in FOREIGN_KEY.finditer(definition)]
         indexes = [index for index in _indexes(index_rows) if set(index.columns) <= columns.keys()]
         shared = (*self.address_of(name), self.resource_of(name), qualified(name), qualified(name), columns, indexes)
-        restored = definition
+        corrected = definition
         for each in columns.values():
-            restored = self._restore_default(name, each, restored)
-        return Relation(*shared, name, definition, kind, engine or "", bool(has_transactions), references, restored)
+            corrected = self._correct_default(name, each, corrected)
+        return Relation(*shared, name, definition, kind, engine or "", bool(has_transactions), references, corrected)
 
-    def _restore_default(self, table: Name, column: Column, definition: str) -> str:
+    def _correct_default(self, table: Name, column: Column, definition: str) -> str:
         """Correct a default that the server has garbled, in `column` and in the definition, which is returned."""
         listed = column.default or ""
         if (listed.isascii() and "?" not in listed) or not (found := defaults.shown_in(definition, column.name)):
