@@ -3,14 +3,17 @@
 Virtual time passes only while the test waits: in `clock.sleep`, `clock.until`, and an operation that waits for the hub.
 """
 
+import os
 import sqlite3
 import time
+from collections import Counter
 from contextlib import contextmanager
 
 import pytest
 
 from crdtsync.devtools.hub_sim.nodes import open_node
 from crdtsync.devtools.hub_sim.virtual import EPOCH, VirtualTime
+from crdtsync.hub.connectors.sqlite import database, file_watch, housekeeping
 from tests.system.integration import waiting
 
 JULIAN_DAY_OF_1970 = 2440587.5
@@ -45,10 +48,13 @@ class PresentClock:
         return open_node(self.virtual, skew=self.skew, **settings)
 
     @contextmanager
-    def made_virtual(self):
-        """The time of day goes on from the machine's, which has dated what the test has done so far."""
-        self.virtual = VirtualTime()
-        self.skew = time.time() - EPOCH - self.virtual.now
+    def made_virtual(self, seed=None):
+        """The time of day goes on from the machine's, which has dated what the test has done so far.
+
+        With a `seed`, nothing depends on the machine's clock, so a run repeats exactly.
+        """
+        self.virtual = VirtualTime(seed or 0)
+        self.skew = time.time() - EPOCH - self.virtual.now if seed is None else 0.0
         self._machine, connect = self.virtual.clock(self.skew), sqlite3.connect
 
         def julian_day(now):
@@ -69,9 +75,30 @@ class PresentClock:
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(sqlite3, "connect", connect_on_this_clock)
                 patch.setattr(time, "sleep", refuse_to_sleep)
+                if seed is not None:
+                    _count_writes_of_files(patch)
                 yield
         finally:
             self.virtual = None
+
+
+def _count_writes_of_files(patch):
+    """The SQLite connector watches a file's time stamp, which two writes within a tick of the machine's clock share.
+
+    In its place it gets the number of looks that have found the file written.  Each of those clears the stamp.
+    """
+    writes, stamped_state = Counter(), file_watch.file_state
+
+    def counted_state(names):
+        for name in names:
+            if (state := stamped_state([name])) and state[0][-1]:
+                os.utime(name, ns=(0, 0))
+                writes[name] += 1
+        return [(0, 0, writes[name]) for name in names]
+
+    patch.setattr(file_watch, "file_state", counted_state)
+    patch.setattr(housekeeping, "file_state", counted_state)
+    patch.setattr(database, "settled_state", lambda path: str(counted_state(file_watch.names_of(path))))
 
 
 clock = PresentClock()
