@@ -49,7 +49,6 @@ WITHOUT_KEYS = (
     f"This query runs only without the columns of keys, so `*` stands for {KEY} and then the fields by name. "
     "Name the columns, with their tables."
 )
-WITH = "with recursive"
 PLAN_COLUMNS = [("id", types.INT), ("parent", types.INT), ("unused", types.INT), ("detail", types.TEXT)]
 
 
@@ -83,8 +82,6 @@ def compile_query(
         return compile_query(statement, tables, parameters, True, lenient)
     if compiler.buffers > BUFFERS_MAX:
         raise error_at(statement.text, 0, "The query is too complex", "Simplify it.")
-    if bound := len(parameters) + len(compiler.operators.constants):
-        sql = _binding(sql, bound)
     if statement.explain:
         # SQLite would not prepare a cached `explain` again when an index has come or gone.
         versions = [table.schema_version for table in tables.values()]
@@ -121,12 +118,6 @@ def _compiled(new_compiler: Callable[..., _Compiler], statement: Statement) -> t
                 compiler.warnings[WITHOUT_KEYS] = None
                 return compiler, sql, heading
         raise
-
-
-def _binding(sql: str, parameters: int) -> str:
-    """Make SQL take this many parameters, also if it does not use the last one."""
-    unused = f"{WITH} unused as (select ?{parameters})"
-    return f"{unused}, {sql.removeprefix(WITH)}" if sql.startswith(WITH) else f"{unused} {sql}"
 
 
 def _distinct(names: list[str]) -> tuple[str, ...]:
@@ -209,7 +200,7 @@ class _Compiler(ExpressionCompiler):
     def _query(self, select: Select, outer: Scope | None) -> tuple[str, Heading, _Origin]:
         common = [self._common_table(each, outer) for each in select.common]
         parts = [self._part(each, outer) for each in select.parts]
-        words = [WITH, ", ".join(common), parts[0].sql] if common else [parts[0].sql]
+        words = ["with recursive", ", ".join(common), parts[0].sql] if common else [parts[0].sql]
         for operator, node, part in zip(select.operators, select.parts[1:], parts[1:], strict=True):
             if part.starred and parts[0].starred and _names(part.outputs) != _names(parts[0].outputs):
                 problem = f"`*` stands for different fields on the two sides of `{operator}`"

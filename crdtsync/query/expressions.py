@@ -31,6 +31,7 @@ from crdtsync.query.syntax import (
 from crdtsync.query.tables import COLUMNS_MAX
 from crdtsync.query.tokens import Token, TokenKind, error_at
 from crdtsync.query.types import Kind, Type
+from crdtsync.support.placeholders import placeholder
 
 SIZE_MAX = 20_000_000  # characters of SQL written for all expressions, including those that are part of another
 NULL = Compiled("null", types.NULL)
@@ -97,7 +98,7 @@ class ExpressionCompiler(ABC):
             case Literal():
                 return self._literal(node.token)
             case Parameter():
-                return Compiled(f"?{node.slot + 1}", self._parameters[node.slot], constant=True)
+                return Compiled(placeholder(node.slot), self._parameters[node.slot], constant=True)
             case Column():
                 return self.column(node, scope)
             case Operation(operator="+" | "-", operands=[_, _]):

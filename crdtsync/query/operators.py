@@ -10,6 +10,7 @@ from crdtsync.query.callbacks import PATTERN_MAX
 from crdtsync.query.decimals import Cell
 from crdtsync.query.scopes import Compiled
 from crdtsync.query.types import Kind, Type
+from crdtsync.support.placeholders import placeholder
 
 ARITHMETIC = {"+": "add", "-": "subtract", "*": "multiply", "/": "divide", "%": "remainder"}
 EQUALITIES = frozenset(("=", "!=", "is", "is not"))
@@ -38,7 +39,7 @@ class Operators:
     def __init__(self, wide: bool, parameters: int) -> None:
         self.wide = wide
         self.needs_wide = False  # the query holds a wide literal
-        self.constants: dict[Cell, int] = {}  # bound after the caller's parameters; the number of each
+        self.constants: dict[Cell, int] = {}  # bound after the caller's parameters; the index of each
         self._parameters = parameters
 
     # -- operands
@@ -48,7 +49,7 @@ class Operators:
         return Compiled(self._constant(float(number)), types.FLOAT, literal=number, constant=True)
 
     def _constant(self, cell: Cell) -> str:
-        return f"?{self.constants.setdefault(cell, self._parameters + len(self.constants) + 1)}"
+        return placeholder(self.constants.setdefault(cell, self._parameters + len(self.constants)))
 
     def alike(self, operands: list[Compiled]) -> list[Compiled]:
         """Prepare operands that meet: beside a decimal, a literal is exact."""

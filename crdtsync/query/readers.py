@@ -24,6 +24,7 @@ from crdtsync.query.database import Database
 from crdtsync.query.decimals import Cell
 from crdtsync.query.results import Rows
 from crdtsync.query.tokens import error_at
+from crdtsync.support.placeholders import bindings
 
 IDLE_MAX = 8  # connections that are kept for the next queries
 TICK = 0.02  # s between two looks at the deadlines of running queries
@@ -93,7 +94,7 @@ class Reader:
         rows, room, overhead = Rows(), self._bytes_max, ROW_BYTES + CELL_BYTES * len(columns)
         rows.columns = columns
         try:
-            for row in self._cursor.execute(plan.sql, cells):
+            for row in self._cursor.execute(plan.sql, bindings(cells)):
                 room -= overhead + len(_pack(row))
                 if room < 0:
                     raise QueryTooLarge(f"The result needs more than {self._bytes_max:,} bytes of memory.")

@@ -1,1 +1,1 @@
-"""Small modules that any layer may use: the clock, system calls, thread pools, extras and moved modules."""
+"""Small modules for any layer: the clock, system calls, thread pools, SQL placeholders, extras and moved modules."""

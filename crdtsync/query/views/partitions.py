@@ -11,6 +11,8 @@ import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from crdtsync.support.placeholders import Bindings, bindings, placeholder
+
 SCHEMA = """
     create table {roots} (key text primary key, part text not null) without rowid;  -- the partition of each root row
     create index {roots}_by_part on {roots} (part);
@@ -32,7 +34,7 @@ class Partitions:
         connection.executescript(SCHEMA.format(roots=self._roots, results=self._results, due=self._due))
         self._execute, self._at_once, self._roots_max = connection.execute, at_once, roots_max
 
-    def _column(self, query: str, parameters: Sequence[Any] = ()) -> list[str]:
+    def _column(self, query: str, parameters: Sequence[Any] | Bindings = ()) -> list[str]:
         """Return the result of a query whose only column is `text`."""
         (texts,) = self._execute(f"select json_group_array(text) from ({query})", parameters).fetchone()
         return list(json.loads(texts))
@@ -89,7 +91,7 @@ class Partitions:
         """Make all due that have a row of the root."""
         self._execute(f"insert or ignore into {self._due} select part, 0 from {self._roots}")
 
-    def mark_roots(self, among: str, parameters: Sequence[Any]) -> None:
+    def mark_roots(self, among: str, parameters: Sequence[Any] | Bindings) -> None:
         """Make the partitions of some rows of the root due. `among` is the SQL that tests their key.
 
         If they are few, they are urgent, so that a small change does not wait behind a large one.
@@ -119,12 +121,12 @@ class Partitions:
 
     def not_due_after(self, partition: str) -> list[str]:
         """Return the next in the order of their names, of all that have a row of the root or a key of the result."""
-        test = f"part > ?1 and part not in (select part from {self._due})"
+        test = f"part > {placeholder(0)} and part not in (select part from {self._due})"
         query = (
             f"select part as text from {self._roots} where {test} "
             f"union select part from {self._results} where {test} order by 1"
         )
-        return self._bounded(sorted(self._column(f"{query} limit {self._at_once}", [partition])))
+        return self._bounded(sorted(self._column(f"{query} limit {self._at_once}", bindings([partition]))))
 
     def _bounded(self, partitions: list[str]) -> list[str]:
         if self._roots_max is None:

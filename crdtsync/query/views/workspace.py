@@ -18,6 +18,7 @@ from crdtsync.query.tables import Table
 from crdtsync.query.tokens import error_at
 from crdtsync.query.types import Kind
 from crdtsync.query.views.definition import Definition
+from crdtsync.support.placeholders import Bindings, bindings
 
 INSTRUCTIONS = 1_000_000  # of SQLite between two looks at whether to stop
 VALUE_BYTES_MAX = 64 << 20
@@ -74,13 +75,13 @@ class Workspace:
         self._kinds |= kinds
         return not is_known
 
-    def bound(self, statement: Statement, keys: Sequence[str], wide: bool = False) -> tuple[Plan, list[Any]]:
+    def bound(self, statement: Statement, keys: Sequence[str], wide: bool = False) -> tuple[Plan, Bindings]:
         """Return a statement's plan, and the parameters with which it runs for these keys. Raises QueryError."""
         if (statement, wide) not in self._plans:
             tables = {TableName(None, name): table for name, table in self.tables.items()}
             self._plans[statement, wide] = compile_query(statement, tables, [types.TEXT], wide, False)
         plan = self._plans[statement, wide]
-        return plan, [json.dumps(keys), *plan.constants]
+        return plan, bindings([json.dumps(keys), *plan.constants])
 
     def rows(self, statement: Statement, keys: Sequence[str], wide: bool = False) -> list[dict[str, Any]]:
         """Run a statement. Raises QueryError if the query or the values are at fault, and otherwise sqlite3.Error."""

@@ -35,6 +35,7 @@ from crdtsync.hub.connectors.sqlite.migrations import (
 )
 from crdtsync.hub.connectors.sqlite.triggers import Triggers, same_key
 from crdtsync.hub.spec import Flow
+from crdtsync.support.placeholders import bindings, placeholder
 
 NOT_FOLLOWED = ""  # in place of the digest of a table that has had triggers, or could not get them
 
@@ -177,8 +178,9 @@ class Installation:
             return False
         if not deleted.keys() >= set(keys):  # it was recorded under another key, so only verification can find the row
             return True
-        where = same_key(keys, (f"?{number + 1}" for number in range(len(keys))))
-        return bool(self._db.rows(f"SELECT 1 FROM {quote(table)} WHERE {where} LIMIT 1", *map(deleted.get, keys)))
+        where = same_key(keys, map(placeholder, range(len(keys))))
+        query = f"SELECT 1 FROM {quote(table)} WHERE {where} LIMIT 1"
+        return bool(self._db.execute(query, bindings(map(deleted.get, keys))).fetchall())
 
 
 def is_current(changes: ChangeTable, flows: Sequence[Flow]) -> bool:

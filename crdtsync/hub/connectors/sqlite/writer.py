@@ -27,6 +27,7 @@ from crdtsync.hub.connectors.sqlite.new_rows import NewRows
 from crdtsync.hub.connectors.sqlite.triggers import same_key
 from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.spec import Flow
+from crdtsync.support.placeholders import bindings, placeholder
 
 HALF_STEP = 0.5  # puts a version between the numbers of two changes
 
@@ -75,7 +76,7 @@ class Writer:
         keys = self._keys = sql.key_columns(flow)
         equal = " AND ".join(f"{quote(name)} = ?" for name in keys)
         self._select = f"SELECT {quoted(self._layout.columns)} FROM {self._table} WHERE {equal}"
-        self._same_key = same_key(keys, (f"?{number + 1}" for number in range(len(keys))))
+        self._same_key = same_key(keys, map(placeholder, range(len(keys))))
         self._key_places = self._layout.places(keys)
         self._version, self._expectations = changes.latest(), Expectations(flow)
         # It overrules the table's own ON CONFLICT, but also the OR REPLACE and OR IGNORE in its triggers.
@@ -162,7 +163,7 @@ class Writer:
 
     def _apply(self, write: Write, old: Record | None, left_alone: Sequence[str]) -> None:
         if old is not None and write.deleted:
-            self._db.execute(f"DELETE FROM {self._table} WHERE {self._same_key}", self._parts(old))
+            self._db.execute(f"DELETE FROM {self._table} WHERE {self._same_key}", bindings(self._parts(old)))
             self._owners.release([key_text(part) for part in self._parts(old)])
         elif old is not None:
             changed = {name: value for name, value in write.changed.items() if name not in left_alone}
@@ -180,10 +181,10 @@ class Writer:
 
     def _update(self, key: Key, row: Record) -> None:
         if row:
-            numbered = enumerate(row, len(self._keys) + 1)
-            assignments = ", ".join(f"{quote(name)} = ?{number}" for number, name in numbered)
+            numbered = enumerate(row, len(self._keys))
+            assignments = ", ".join(f"{quote(name)} = {placeholder(index)}" for index, name in numbered)
             update = f"UPDATE {self._on_conflict} {self._table} SET {assignments} WHERE {self._same_key}"
-            self._db.execute(update, [*self._parts(key), *row.values()])
+            self._db.execute(update, bindings([*self._parts(key), *row.values()]))
 
     def _result(self, old: Record | None, new: Record | None) -> Result:
         before, self._version = self._version, self._changes.latest()
