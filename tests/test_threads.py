@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+import crdtsync
 from crdtsync.support.threads import ThreadPool, run_in_thread
 from tests.system.integration.waiting import until
 
@@ -60,6 +61,24 @@ def test_run_in_thread_carries_the_context() -> None:
     assert asyncio.run(main()) == 7
 
 
+def test_a_watcher_that_gets_no_thread_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    start = threading.Thread.start
+
+    def start_others(thread: threading.Thread) -> None:
+        if thread.name == "crdtsync-watch":
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", start_others)
+    with (
+        crdtsync.open(None) as node,
+        crdtsync.serve(node, serve="127.0.0.1:0") as server,
+        crdtsync.connect(server.address) as client,
+        pytest.raises(RuntimeError, match="can't start new thread"),
+    ):
+        client.watch("w")
+
+
 def run_after_main(before: str, after: str, directory: Path) -> None:
     """Run `before` on the main thread and `after` once that has ended.  Nothing may be logged or printed."""
     program = f"""
@@ -72,6 +91,8 @@ def later():
 threading.Thread(target=later).start()
 """
     done = subprocess.run([sys.executable, "-c", program], cwd=directory, capture_output=True, text=True, timeout=60)
+    if (3, 12) <= sys.version_info < (3, 12, 3) and done.stderr.endswith("new thread at interpreter shutdown\n"):
+        pytest.xfail("Python 3.12.0 to 3.12.2 start no thread after the main one has ended (python/cpython#113964)")
     assert (done.returncode, done.stdout, done.stderr) == (0, "done\n", "")
 
 

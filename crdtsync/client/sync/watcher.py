@@ -187,7 +187,7 @@ class RemoteWatcher:
         if self._stream is not None:
             cancel(self._stream)
         self._wake()
-        if threading.current_thread() is not self._thread:
+        if self._thread.is_alive() and threading.current_thread() is not self._thread:
             self._thread.join(self._conn.caller.config.attempt_timeout)
 
     def __iter__(self) -> RemoteWatcher:
