@@ -1,4 +1,4 @@
-"""What a user's type checker accepts and rejects."""
+"""What a type checker accepts and rejects, in a user's program and in the hub's stages."""
 
 import subprocess
 import sys
@@ -45,13 +45,33 @@ async def main() -> None:
     assert_type(await client.map("p").to(Product), Product)
 """
 
+STAGE = """
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.marks import unpack_edits
 
-def test_mypy_rejects_exactly_the_mistakes(tmp_path):
-    (tmp_path / "program.py").write_text(PROGRAM)
+
+def alter(link: Link) -> None:
+    link.advance_to(link.version + len(link.known | link.pending))
+    link.version = 1  # rejected
+    link.known["a"] = 1  # rejected
+    del link.edits["a"]  # rejected
+    link.traces.append("a")  # rejected
+    link.written["a"].seen = 1  # rejected
+    unpack_edits({}, link.marks)  # rejected
+    for values in link.known, link.pending:
+        values.clear()  # rejected
+    if link.history:
+        link.history.base.values["a"][0] = 1  # rejected
+"""
+
+
+@pytest.mark.parametrize("program", [PROGRAM, STAGE], ids=["of a user", "that alters a link"])
+def test_mypy_rejects_exactly_the_mistakes(tmp_path, program):
+    (tmp_path / "program.py").write_text(program)
     command = [sys.executable, "-m", "mypy", str(tmp_path / "program.py")]
     output = subprocess.run(command, cwd=Path(__file__).parent.parent, capture_output=True, text=True).stdout
     rejected = {int(line.split(":")[1]) for line in output.splitlines() if ": error:" in line}
-    assert rejected == {number for number, line in enumerate(PROGRAM.splitlines(), 1) if "# rejected" in line}, output
+    assert rejected == {number for number, line in enumerate(program.splitlines(), 1) if "# rejected" in line}, output
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import msgspec
@@ -132,7 +132,7 @@ class Record(Struct):
             values = {name: edits[name].value for edits in links for name in self.edited if name in edits}
             cause.events.append(EventEdits(cause.source, values))
 
-    def note_steps(self, link: str, edits: dict[str, Edit], names: list[str], *, is_certain: bool) -> None:
+    def note_steps(self, link: str, edits: Mapping[str, Edit], names: list[str], *, is_certain: bool) -> None:
         """Keep an event's edits for `merge/lost_updates.py`, since the link keeps only the last of each field."""
         for name in names if self.merged.exists else ():
             if (edit := edits.get(name)) is not None:

@@ -15,9 +15,20 @@ from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.records.settled import Creation, Settled, SettledLink
 from crdtsync.hub.records.unmerged import as_taken
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, UNKNOWN, Edit, Time, fields_of, time_of
+from crdtsync.hub.store.links.edit import (
+    BLANK,
+    EXISTS,
+    NEVER,
+    UNKNOWN,
+    Edit,
+    Snapshot,
+    Time,
+    Version,
+    fields_of,
+    time_of,
+)
 from crdtsync.hub.store.links.link import Link, Written
-from crdtsync.hub.store.links.marks import Basis, is_packable, packed_edits, unpack_edits, unpacked_time
+from crdtsync.hub.store.links.marks import Basis, Mark, is_packable, packed_edits, unpack_edits, unpacked_time
 
 
 def system_of(link_name: str) -> str:
@@ -37,7 +48,7 @@ def expand(settled: Settled) -> tuple[Merged, dict[str, Link]]:
     }
     winners[EXISTS] = Winner(systems[0], settled.created)
     merged = Merged(settled.version, settled.time, settled.correlation, True, False, dict(settled.values), winners)
-    merged.store_edits = links.pop(STORE, Link()).edits
+    merged.store_edits = links.pop(STORE).edits.copy() if STORE in links else {}
     merged.conflicts = {name: replace(mark) for name, mark in settled.conflicts.items()}
     merged.traces = list(settled.traces)
     for short in settled.links:
@@ -51,40 +62,55 @@ def expand(settled: Settled) -> tuple[Merged, dict[str, Link]]:
 
 def _expanded_link(settled: Settled, index: int) -> Link:
     short, values = settled.links[index], settled.values
-    link = Link(short.version, ref=short.ref, synced=short.synced)
-    if short.creation not in (Creation.SENT, Creation.ANSWERED):
-        link.known = {**short.known(values), EXISTS: True}
+    known = {} if short.creation in (Creation.SENT, Creation.ANSWERED) else {**short.known(values), EXISTS: True}
     original = [name for name in values if name not in settled.winners and name not in short.lacks]
+    edits: dict[str, Edit] = {}
+    marks: dict[str, Mark] = {}
     if short.created is not None:
-        link.edits = {name: _first_edit(values[name], short.created) for name in original}
-        link.edits[EXISTS] = _first_edit(True, short.created)
+        edits = {name: _first_edit(values[name], short.created) for name in original}
+        edits[EXISTS] = _first_edit(True, short.created)
     for name, edit in short.edits.items():
         has_records_value = settled.winners.get(name) == index and edit.value is None
-        link.edits[name] = replace(edit, value=values[name] if has_records_value else edit.value)
-    unpack_edits(link.edits, link.marks)
-    if short.creation not in (Creation.NONE, Creation.ELSEWHERE):
-        _expand_creation(settled, short.creation, original, link)
+        edits[name] = replace(edit, value=values[name] if has_records_value else edit.value)
+    unpack_edits(edits, marks)
+    written = _written_by_creation(settled, short.creation, original, known)
+    pending = {**values, EXISTS: True} if short.creation is Creation.ANSWERED else {}
+    places: dict[str, Version] = {}
     for name, seen in short.seen.items():
-        link.written[name] = _arrived(link.known.get(name), seen)
-    for name, pending in short.pending.items():
-        link.written[name] = Written(pending.value, pending.value, pending.time, link.written[name].seen)
-        link.pending[name] = pending.value
-        if pending.version is not None:
-            link.pending_versions[name] = pending.version
-    return link
+        written[name] = _arrived(known.get(name), seen)
+    for name, write in short.pending.items():
+        written[name] = Written(write.value, write.value, write.time, written[name].seen)
+        pending[name] = write.value
+        if write.version is not None:
+            places[name] = write.version
+    return Link(
+        short.version,
+        known,
+        edits,
+        short.ref,
+        short.synced,
+        written=written,
+        pending=pending,
+        pending_versions=places,
+        marks=marks,
+    )
 
 
-def _expand_creation(settled: Settled, creation: Creation, original: list[str], link: Link) -> None:
-    """Add what the hub's creation of the record has written."""
+def _written_by_creation(
+    settled: Settled, creation: Creation, original: list[str], known: Snapshot
+) -> dict[str, Written]:
+    """Return what the hub's creation of the record has written."""
+    if creation in (Creation.NONE, Creation.ELSEWHERE):
+        return {}
     values, echoed = settled.values, creation in (Creation.ECHOED, Creation.DONE)
     if creation is Creation.DONE:
-        link.written = {name: _arrived(link.known[name], settled.time_of(name)) for name in original}
+        written = {name: _arrived(known[name], settled.time_of(name)) for name in original}
     elif creation is Creation.ANSWERED:
-        link.written = {name: Written(value, value, settled.time_of(name)) for name, value in values.items()}
-        link.pending = {**values, EXISTS: True}
+        written = {name: Written(value, value, settled.time_of(name)) for name, value in values.items()}
     else:
-        link.written = {name: Written() for name in values}
-    link.written[EXISTS] = Written(True, True, settled.created, settled.created if echoed else NEVER)
+        written = {name: Written() for name in values}
+    written[EXISTS] = Written(True, True, settled.created, settled.created if echoed else NEVER)
+    return written
 
 
 def _first_edit(value: Any, created: Time) -> Edit:
@@ -119,7 +145,7 @@ def settle(
             return None
         if link.edits or name in merged.inputs:
             editors[name] = Link(
-                known=merged.values, edits=link.edits, ref=merged.inputs.get(name, ""), marks=link.marks
+                known=merged.values, edits=link.edits.copy(), ref=merged.inputs.get(name, ""), marks=link.marks.copy()
             )
     if merged.store_edits:
         editors[STORE] = Link(known={**merged.values, EXISTS: True}, edits=merged.store_edits)

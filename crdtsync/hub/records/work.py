@@ -19,6 +19,7 @@ from crdtsync.hub.records.shared_links import SharedLinks
 from crdtsync.hub.records.unmerged import as_taken
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import edit
+from crdtsync.hub.store.links.counters import read_as_numbers
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.change_log import Change, PackedChange
 from crdtsync.hub.store.logs.copies import Copy, Head, Rename
@@ -283,7 +284,7 @@ class EntityWork:
                 if link is not record.inherited.get(prefix):
                     record.apart.add(prefix)
             if self.layout.counters and prefix in self.layout.branches:
-                _read_as_counters(link, self.layout.counters)
+                read_as_numbers(link, self.layout.counters)  # no switch converts a branch's link
             record.links[prefix] = link
         return link
 
@@ -385,12 +386,6 @@ class Work:
         if key not in self._read:
             self._read[key] = self.state.rows.load(key, decode)
         return self._read[key]
-
-
-def _read_as_counters(link: Link, counters: Collection[str]) -> None:
-    """No switch converts a branch's link, which may have a number as text from before its field was a counter."""
-    for values in link.known, link.pending:
-        values.update({name: edit.number_in(values[name]) for name in counters if type(values.get(name)) is str})
 
 
 def _layout_for_reading(links: Mapping[str, LinkInfo]) -> Layout:

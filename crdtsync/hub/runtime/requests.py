@@ -166,8 +166,8 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
         for route in pipeline.routes.values():
             if route.flow.entity == entity and route.flow.inbound and not route.flow.movements:
                 link = work.link(record, route.link_prefix)
-                link.known, link.pending = {EXISTS: True}, {}  # a system that has not reported the person may have them
-                record.links[route.link_prefix] = link.erased()
+                # A system that has not reported the person may have them.
+                record.links[route.link_prefix] = link.erased(assume_row=True)
                 record.dirty[route.link_prefix] = route.rules
     for name in names:
         pieces.erase(pipeline, name)

@@ -102,14 +102,15 @@ def pair_newcomers(
         is_kept = not is_load and record.merged.exists and has_lost_row(link)
         if not ((is_kept or (kinds and (logged or link.known.get(EXISTS)))) and link.version < event.version):
             continue
+        known = link.known.copy()
         if is_kept:
             is_new = not all(likeness(config, flow, [record.merged.values], row.data).values())
         elif is_load:
-            is_new = not is_reloaded([logged, link.known], row.data)
+            is_new = not is_reloaded([logged, known], row.data)
         else:
             is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
         if is_new:
-            suspects.append((key, int(event.data[pairs.column]), int(event.version), row.data, [logged, link.known]))
+            suspects.append((key, int(event.data[pairs.column]), int(event.version), row.data, [logged, known]))
     earlier = {suspect[0]: list[Snapshot]() for suspect in suspects}  # by the key of a record
     if is_load:
         _add_earlier_states(store, flow, earlier)
@@ -183,11 +184,11 @@ def pair_unlogged_newcomers(
             link = work.link(work.record(flow.entity, key), prefix)
             if (exists := link.known.get(EXISTS)) is None:
                 continue
-            if exists and all(likeness(config, flow, [link.known], row.data).values()):
+            if exists and all(likeness(config, flow, [link.known.copy()], row.data).values()):
                 highest_kept = max(highest_kept, id)
             else:
                 suspects.append((id, int(link.version) + 1, key, row.data))
-                states[key] = [link.known] if exists else []  # only the change log has a deleted record's values
+                states[key] = [link.known.copy()] if exists else []  # only the change log has a deleted record's values
                 if not exists:
                     deleted.add(key)
     suspects = [each for each in sorted(suspects, reverse=True) if each[0] > highest_kept]

@@ -18,6 +18,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.restores import EARLIER_VALUES_MAX
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import gaps
 from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Snapshot, Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.verifications import CORRELATION
@@ -90,8 +91,7 @@ class Repairs:
             with self._pipeline.work() as work:
                 for record in work.records(route.flow.entity, some):
                     if (link := work.link(record, route.link_prefix)).has_unanswered_creation:
-                        link.pending = {**writer.mapper.select(record.merged.values), EXISTS: True}
-                        link.synced = 0  # which tells it from a creation that was answered
+                        gaps.assume_creation(link, writer.mapper.select(record.merged.values))
                         record.dirty[route.link_prefix] = route.rules
 
     def note_absence(self, keys: Iterable[str]) -> None:
@@ -103,7 +103,7 @@ class Repairs:
                     return
                 for record in work.records(route.flow.entity, some):
                     if (link := work.link(record, route.link_prefix)).exists and not link.is_absent:
-                        link.doubted[EXISTS] = work.clock.time()
+                        gaps.note_absence(link, work.clock.time())
                         record.dirty[route.link_prefix] = route.rules
 
     def note_reverted(self, mismatches: list[Mismatch]) -> None:
@@ -121,8 +121,8 @@ class Repairs:
                             notes.pop(name, None)
                         else:
                             notes[name] = note
-                    if (link.reverted, link.reverted_digests) != (totals, digests):
-                        link.reverted, link.reverted_digests = totals, digests
+                    if link.reverted != totals or link.reverted_digests != digests:
+                        gaps.note_reverted(link, totals, digests)
                         record.dirty[route.link_prefix] = route.rules
 
     def doubt_new_levels(self, mismatches: list[Mismatch]) -> bool:
@@ -143,7 +143,8 @@ class Repairs:
                         if level in (None, known, link.present(name)) or hash((row.key, name, level)) in earlier:
                             continue
                         link.take_found_level(name, level, work.clock.time())
-                        link.correlation, record.dirty[route.link_prefix] = CORRELATION, route.rules
+                        link.attribute_edits(CORRELATION)
+                        record.dirty[route.link_prefix] = route.rules
                         record.touch([name])
                         has_any = True
         return has_any

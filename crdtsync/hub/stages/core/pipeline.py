@@ -202,4 +202,4 @@ class Pipeline:
         for prefix in record.dirty:
             link = record.links[prefix]
             waiting = link.traces if self.spans and link.unmerged not in record.merged.inputs.values() else []
-            link.unmerged, link.traces = self.clock.unique_id(), [*waiting, *record.cause.traces][-HISTORY_MAX:]
+            link.await_merge(self.clock.unique_id(), [*waiting, *record.cause.traces][-HISTORY_MAX:])

@@ -16,10 +16,10 @@ from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records import returning
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.stages.edits.echoes import still_awaiting
+from crdtsync.hub.store.links import counters
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.links.marks import Basis, Mark
+from crdtsync.hub.store.links.marks import Basis
 
 
 class Counters:
@@ -36,7 +36,7 @@ class Counters:
             return
         link = work.link(record, self._route.link_prefix)
         if arrival.version >= link.version and not arrival.origin.attempts:
-            link.skipped = {}
+            counters.end_skipping(link)
         if snapshot[EXISTS] and record.merged.deleted_at > NEVER:
             self._forget_deleted_rows(work, record, link)
         if snapshot[EXISTS] and link.known and (arrival.event.type == "insert" or not link.known.get(EXISTS)):
@@ -48,15 +48,14 @@ class Counters:
     def mark_copied(self, link: Link, edited: Sequence[str]) -> None:
         """Note the totals in the echo of a forgotten insert.  They count, since the original may never be read."""
         for name in self._names.intersection(edited) if EXISTS in edited and link.exists else ():
-            link.marks[name] = Mark(Basis.ECHOED, link.edits[name].time, link.known[name])
+            link.mark(name, Basis.ECHOED, share=link.known[name])
 
     def _discount_copied(self, work: Work, record: Record, link: Link, row: Snapshot) -> None:
         """Let a logged insert or change of key add only what the echo of the row's copy has not added already."""
         for copy in (work.link(record, other.link_prefix) for other in self._others):
             for name in self._names & copy.marks.keys() & copy.edits.keys() & row.keys():
                 if copy.marks[name].is_copied_total:
-                    link.assume(name, copy.marks[name].share)
-                    link.marks[name] = Mark(Basis.REPORTED, NEVER, copy.marks[name].share)  # for `merge/reunion.py`
+                    counters.deduct_copied_total(link, name, copy.marks[name].share)
 
     def follow_skipped(self, work: Work, records: Sequence[Record], arrival: Arrival) -> None:
         """Take the hub's increments from an event that is quarantined or filtered, or they would count as edits later.
@@ -73,9 +72,9 @@ class Counters:
             if arrival.event.own:
                 known = {name: link.known[name] for name in shown}
                 values = {name: moved(had, link.skipped.get(name, had), shown[name]) for name, had in known.items()}
-                with still_awaiting(link, values):
+                with link.still_awaiting(values):
                     link.observe(route.rules, values | {EXISTS: True}, arrival.version, arrival.time, own=True)
-            link.skipped |= shown
+            counters.skip_event(link, shown)
             record.dirty[route.link_prefix] = route.rules
 
     def _values_in(self, event: Event, names: set[str]) -> Snapshot:
@@ -101,14 +100,12 @@ class Counters:
     def _forget_deleted_rows(self, work: Work, record: Record, link: Link) -> None:
         """A record that is created again starts from nothing, also in a database that never got the deletion."""
         merged = record.merged
-        for name in self._names & link.edits.keys():
-            if link.edits[name].time <= merged.deleted_at:
-                del link.edits[name]
+        link.drop_edits(name for name in self._names & link.edits.keys() if link.edits[name].time <= merged.deleted_at)
         writes_all_links = work.entity(record.entity).layout.renames
         for other in self._others if writes_all_links and not (merged.exists or self._route.flow.dry_run) else ():
             old_row = work.link(record, other.link_prefix)
             if old_row.created_at <= merged.deleted_at and not self._names.isdisjoint(old_row.edits):
-                old_row.edits = {name: edit for name, edit in old_row.edits.items() if name not in self._names}
+                old_row.drop_edits(self._names)
                 record.dirty[other.link_prefix] = other.rules
 
     def date_edits(self, record: Record, link: Link, edited: list[str]) -> None:
@@ -116,4 +113,4 @@ class Counters:
         merged = record.merged
         for name in () if self._route.rules.history else self._names.intersection(edited):
             if max(INITIAL, merged.deleted_at) < link.edits[name].time <= merged.time_of(name):
-                link.edits[name].time = merged.time_of(name) + TICK
+                link.date_edit(name, merged.time_of(name) + TICK)

@@ -140,8 +140,8 @@ class Defaults:
             if may_be_default and self._yields_to_original(work, record, link, name):
                 _mark_in_copy(record, link, name, column, value)
             elif may_be_unlogged and self._replaces_default(work, record, name, value):
-                edit.after = record.merged.time_of(name)
-                edit.time = max(edit.time, just_after(edit.after))
+                after = record.merged.time_of(name)
+                link.date_edit(name, max(edit.time, just_after(after)), after=after)
             elif is_filled or _is_constant_default(column, value):
                 _mark_as_first_value(record, link, name)
 

@@ -6,8 +6,7 @@ So it replaces only what its system had before, and counts only as long as the o
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival
@@ -35,7 +34,7 @@ def claim_amounts(echo: Snapshot, link: Link, record: Record, names: list[str]) 
     """
     for name in echo.keys() & names - link.written.keys():
         if link.known.get(name, UNKNOWN) != echo[name] and (name in link.known or name in record.merged.values):
-            link.written[name] = Written()
+            link.assume_written(name, Written())
 
 
 def note_echoed_edits(record: Record, prefix: str, before: dict[str, Edit]) -> None:
@@ -51,16 +50,6 @@ def note_echoed_edits(record: Record, prefix: str, before: dict[str, Edit]) -> N
             record.echoed[prefix, name] = EchoedEdit(prefix, name, edit.time, replaced)
 
 
-@contextmanager
-def still_awaiting(link: Link, certain: Snapshot) -> Iterator[None]:
-    """Keep the fields pending that are not in the `certain` part of an echo, so that they are not written again."""
-    values = {name: value for name, value in link.pending.items() if name not in certain}
-    versions = {name: version for name, version in link.pending_versions.items() if name in values}
-    yield
-    link.pending |= values
-    link.pending_versions |= versions
-
-
 def take_forgotten_writes(route: Route, record: Record, echo: Snapshot, version: Version) -> list[str]:
     """Let the values that a restored hub does not know of replace the system's edits.  Returns their fields."""
     link = record.links[route.link_prefix]
@@ -73,7 +62,7 @@ def take_forgotten_writes(route: Route, record: Record, echo: Snapshot, version:
     for name in names:
         after = max(link.last_certain(name), record.merged.deleted_at)
         link.take_echo(name, echo[name])
-        link.edits[name] = Edit(just_after(after), echo[name], None, after)
+        link.take_edit(name, Edit(just_after(after), echo[name], None, after))
     backdate(route, link, names)
     return names
 
@@ -90,7 +79,7 @@ def take_false_cascades(route: Route, record: Record, snapshot: Snapshot, arriva
             column = route.flow.map.get(name) or route.flow.column_for(name)
             keys = (each for each in arrival.reused_keys if each.value == arrival.event.data.get(column))
             if any(each.system == winner.system and each.since <= winner.time for each in keys):
-                link.known[name] = snapshot[name]
+                link.pass_over({name: snapshot[name]})
 
 
 def backdate(route: Route, link: Link, names: Iterable[str]) -> None:

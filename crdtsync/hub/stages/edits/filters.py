@@ -43,7 +43,7 @@ class Filter:
             return False
         is_news = link.outside is None
         if is_news or arrival.version > link.outside:
-            link.outside = arrival.version
+            link.note_filter(arrival.version, matches=False)
             record.dirty[self._route.link_prefix] = self._route.rules
         if is_news:
             self._merge(record, arrival)
@@ -54,7 +54,7 @@ class Filter:
         link = work.link(record, self._route.link_prefix)
         if link.outside is None or arrival.version < link.outside:
             return False
-        link.outside = None
+        link.note_filter(arrival.version, matches=True)
         record.dirty[self._route.link_prefix] = self._route.rules
         self._merge(record, arrival)
         return True

@@ -233,13 +233,13 @@ class KeyChanges:
         """
         link = self._link(work, key)
         if link.version == arrival.version and link.synced < arrival.origin.received:
-            link.synced = arrival.origin.received
+            link.note_event(arrival.origin.received)
             work.record(self._entity, key).dirty[self._route.link_prefix] = self._route.rules
 
     def _advance(self, work: Work, key: str, arrival: Arrival) -> None:
         link = self._link(work, key)
         if not self._route.rules.history and link.version < arrival.version:
-            link.version = arrival.version
+            link.advance_to(arrival.version)
             work.record(self._entity, key).dirty[self._route.link_prefix] = self._route.rules
 
     def complete(self, work: Work, arrival: Arrival, *keys: str) -> None:

@@ -168,7 +168,7 @@ class KeyReader:
     def _likeliest(self, work: Work, reading: Reading, keys: list[str]) -> str:
         if len(keys) == 1:
             return keys[0]
-        return keys[likeliest(self._route, reading, [(key, self._link(work, key).known) for key in keys])]
+        return keys[likeliest(self._route, reading, [(key, self._link(work, key).known.copy()) for key in keys])]
 
     def _at_unowned(self, work: Work, reading: Reading, key: str) -> Located:
         """The row belongs to no record, and the record with its key has another row, or waits for this one to go."""
@@ -202,7 +202,7 @@ class KeyReader:
     def _leave_behind(self, work: Work, old_key: str) -> None:
         """The system will delete its row under the old key, which must not delete a new record there."""
         if not (link := self._link(work, old_key)).known:
-            link.known = {EXISTS: False}
+            link.pass_over({EXISTS: False})
             work.record(self._entity, old_key).dirty[self._route.link_prefix] = self._route.rules
 
     def _let_go(self, work: Work, key: str, arrival: Arrival) -> Located:
@@ -210,7 +210,7 @@ class KeyReader:
         work.flush()
         record, link = work.record(self._entity, key), self._link(work, key)
         Places(work, self._route).release(key)
-        record.links[self._route.link_prefix] = Link(arrival.version, edits=link.edits)
+        record.links[self._route.link_prefix] = Link(arrival.version, edits=link.edits.copy())
         record.dirty[self._route.link_prefix] = self._route.rules
         work.flush(atomic=True)
         return Located([])

@@ -105,7 +105,7 @@ class Openings:
                 continue  # nothing is there to compare it with, and the link dates it as any other first value
             link.assume(name, value)
             if is_first:
-                link.edits[name] = Edit(INITIAL, value, None, NEVER)
+                link.take_edit(name, Edit(INITIAL, value, None, NEVER))
             record.rows[key] = row_of(work.state, record, key) | {name: list(Opening(value, is_first))}
             self._touch(record, name)
 
@@ -114,7 +114,7 @@ class Openings:
         is_early = self._route.exact and arrival.event.type == "update" and self._flow.name in arrival.origin.filling
         if is_early and not (arrival.event.previous or link.may_exist or EXISTS in link.edits):
             link.assume(EXISTS, True)
-            link.edits[EXISTS] = Edit(INITIAL, True, None, NEVER)
+            link.take_edit(EXISTS, Edit(INITIAL, True, None, NEVER))
             self._touch(record, EXISTS)
 
     def _touch(self, record: Record, name: str) -> None:

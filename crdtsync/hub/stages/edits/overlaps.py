@@ -128,7 +128,8 @@ class Overlaps:
             edit = link.edits.get(name)
             is_newcomers = edit is not None and edit.value == link.known.get(name) != value == edit.old
             if edit is not None and is_newcomers and policies.get(name) not in (*ACCUMULATING, "ledger"):
-                link.known[name], link.edits[name] = value, Edit(edit.after, value, value, edit.after)
+                link.pass_over({name: value})
+                link.take_edit(name, Edit(edit.after, value, value, edit.after))
                 record.touch([name])
                 record.dirty[self._route.link_prefix] = self._route.rules
 

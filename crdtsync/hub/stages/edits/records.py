@@ -249,7 +249,7 @@ class RecordReader:
             if not own and not self._route.rules.history:
                 # The echo of the hub's next write will show these values, and must not pass them off as its own.
                 for name in (differing - self._fields.ledgers) & link.written.keys():
-                    del link.written[name]
+                    link.assume_written(name, None)
                     record.dirty[self._route.link_prefix] = self._route.rules
             raise
 
@@ -287,7 +287,7 @@ class RecordReader:
         self._openings.take(work, record, link, first_values, arrival)
         filled = self._defaults.filled_before_echo(record, link, snapshot) if event.own else set()
         if event.own:
-            with echoes.still_awaiting(link, snapshot) if gap else nullcontext():
+            with link.still_awaiting(snapshot) if gap else nullcontext():
                 echoed = self._observe_echo(record, link, snapshot, arrival, filled)
         if arrival.reused_keys:
             echoes.take_false_cascades(route, record, snapshot, arrival)
@@ -316,13 +316,12 @@ class RecordReader:
             edited = self._reinsertions.repeat_edits(link, rules, snapshot, edited or [], time)
         if edited is None and not echoed:
             return False
-        record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
+        record.dirty[route.link_prefix] = route.rules
+        link.note_event(arrival.origin.received, arrival.version, event.ref)
         if edited and recovery is not None:
             recovery.mark(edited)
         if edited and has_rivals and route.exact and event.correlation == verifications.CORRELATION:
             self._mark_missed(link, [] if gap and gap.may_have_gone_back else edited)
-        if event.ref is not None and arrival.version >= link.version:
-            link.ref = event.ref
         is_certain = arrival.is_logged_edit and not (gap and (gap.has_unknown_writes or gap.may_have_gone_back))
         record.note_steps(self._flow.link, link.edits, edited or [], is_certain=is_certain)
         self._hand_to_merge(record, snapshot, arrival, edited or [], is_new_row=is_new_row)
@@ -346,7 +345,7 @@ class RecordReader:
         elif edited:
             record.touch(edited)
             record.caused_by(arrival, self._flow.system)
-            record.links[self._route.link_prefix].correlation = arrival.correlation
+            record.links[self._route.link_prefix].attribute_edits(arrival.correlation)
             if is_new_row:
                 record.inserted.add(self._flow.link)
         elif not self._fields.ledgers <= record.merged.values.keys():
@@ -402,7 +401,7 @@ class RecordReader:
         """The record's deletion does not void a new column's values in a row that was created after it."""
         for name in (link.edits.keys() & names) - self._fields.ledgers:
             if link.edits[name].time == INITIAL:
-                link.edits[name].time = record.merged.deleted_at + TICK
+                link.date_edit(name, record.merged.deleted_at + TICK)
 
     def _assume_before_baseline(
         self, work: Work, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival

@@ -22,6 +22,7 @@ from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.openings import counters_before
+from crdtsync.hub.store.links import gaps
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     EXISTS,
@@ -37,7 +38,7 @@ from crdtsync.hub.store.links.edit import (
     time_of,
 )
 from crdtsync.hub.store.links.link import Link, Written
-from crdtsync.hub.store.links.marks import Basis, Mark
+from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.logs.verifications import OpenGap
@@ -103,8 +104,8 @@ class Recovery:
         if not snapshot[EXISTS]:
             is_lost = self._gap.has_unknown_writes and not self._event.own and version >= link.version
             if is_lost and link.pending.get(EXISTS):  # verification asks first if the insert may be lost too
-                self._take({EXISTS: True})
-                link.pending = {}
+                gaps.take_hidden_creation(link)
+                self._record.dirty[self._route.link_prefix] = self._route.rules
             return snapshot
         self._take_unechoed_deletion()
         if self._event.type == "insert" and self._arrival.origin.kind != "scan":
@@ -117,9 +118,10 @@ class Recovery:
         if self._event.own:
             certain = {name: value for name, value in snapshot.items() if self._is_certain_in_echo(name, value)}
             for name in (snapshot.keys() - certain.keys()) & link.written.keys():
-                if self._policy(name) == "sum":  # the gap, and no rounding, explains the total in the answer
-                    link.written[name].stored = link.written[name].value
-                    link.reverted |= {name: snapshot[name]} if self._may_be_reverted else {}
+                if self._policy(name) == "sum":  # the gap explains the total in the answer
+                    link.deny_rounding(name)
+                    if self._may_be_reverted:
+                        gaps.note_reverted(link, link.reverted | {name: snapshot[name]}, link.reverted_digests)
             return certain
         self._follow_answer(names)
         unchanged = [name for name in sorted(self._hidden - {EXISTS}) if equal(snapshot[name], link.present(name))]
@@ -148,7 +150,7 @@ class Recovery:
         if not (is_update and gap.state_time) or gap.is_log_whole or self._is_compared:
             return
         if names := [name for name in hidden if self._policy(name) in REPLACING and self._is_written(name)]:
-            self._link.restated |= dict.fromkeys(names, min(self._arrival.time, max(gap.since, gap.lost_at)))
+            gaps.note_restated(self._link, names, min(self._arrival.time, max(gap.since, gap.lost_at)))
             self._record.dirty[self._route.link_prefix] = self._route.rules
             self._record.touch(names)
 
@@ -170,7 +172,7 @@ class Recovery:
         link, gap = self._link, self._gap
         is_complete = self._is_compared and "restored" in gap.kinds and gap.lost_at > 0
         equal = {name: link.present(name) if self._is_delivered(name) else value for name, value in link.known.items()}
-        reverted = {name: link.reverted.pop(name) for name in names if name in link.reverted}
+        reverted = gaps.take_reverted(link, names)
         return (equal if is_complete else {}) | reverted if self._may_be_reverted else {}
 
     def _policy(self, name: str) -> str:
@@ -199,11 +201,10 @@ class Recovery:
         self._take({EXISTS: True} | (sent if merged.exists else row))
         for name in sent if merged.exists else ():
             if merged.time_of(name) <= merged.time_of(EXISTS):
-                link.written[name] = Written(sent[name], sent[name], merged.time_of(name), merged.time_of(name))
+                link.assume_written(name, Written(sent[name], sent[name], merged.time_of(name), merged.time_of(name)))
             elif row[name] != sent[name] and self._policy(name) not in ACCUMULATING:
                 # The field has been edited since, so it is unknown which of its values the row has got.
-                del link.known[name]
-                link.written[name].seen = link.created_at
+                gaps.doubt_created_value(link, name)
                 self._doubted.add(name)
 
     def _is_certain_in_echo(self, name: str, value: object) -> bool:
@@ -282,8 +283,8 @@ class Recovery:
             if self._may_be_reverted:
                 self._setbacks[name] = moved(0, link.known.get(name), value)
             if new == link.known.get(name):  # the event would cancel the hidden change, and leave no edit to mark
-                link.edits[name] = next_edit("sum", link.edits.get(name), new, value, self._arrival.time, NEVER)
-                link.known[name] = value
+                link.take_edit(name, next_edit("sum", link.edits.get(name), new, value, self._arrival.time, NEVER))
+                link.pass_over({name: value})
 
     def without_found_counters(self, snapshot: Snapshot) -> Snapshot:
         """Leave out the counters of a forgotten row, which are compared after the merge and so are no openings."""
@@ -301,7 +302,7 @@ class Recovery:
                 self._mark_creation()
             elif name in self._unexplained:
                 share = moved(edit.value, link.known[name], self._unexplained[name])
-                link.marks[name] = Mark(Basis.FOUND, edit.time, share, self._setbacks.get(name))
+                link.mark(name, Basis.FOUND, share=share, setback=self._setbacks.get(name))
             elif self._policy(name) == "ledger":
                 link.mark(name, Basis.FOUND, None if edit.value is None else max(edit.time, self._arrival.time))
             elif not self._is_compared and self._policy(name) not in (*ACCUMULATING, "fww"):
@@ -316,8 +317,9 @@ class Recovery:
         if self._event.own or self._event.previous:
             return
         if edit.old is False and self._event.type == "update":
-            edit.time = min(edit.time, edit.after + TICK)
+            link.date_edit(EXISTS, min(edit.time, edit.after + TICK))
         elif gap.state_time:
-            edit.time = max(min(edit.time, gap.state_time), edit.after + TICK if edit.after > NEVER else NEVER)
+            earliest = edit.after + TICK if edit.after > NEVER else NEVER
+            link.date_edit(EXISTS, max(min(edit.time, gap.state_time), earliest))
         if self._may_be_copy:
             link.mark(EXISTS, Basis.FOUND)

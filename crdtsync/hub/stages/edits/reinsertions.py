@@ -13,6 +13,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store.links import counters
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     EXISTS,
@@ -23,7 +24,6 @@ from crdtsync.hub.store.links.edit import (
     counts,
     is_reinsertion,
     time_of,
-    without_reinsertions,
 )
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
@@ -63,7 +63,7 @@ class Reinsertions:
         if competes and record.merged.version and not record.merged.exists:
             return False  # another system has deleted the record, so this row creates it again
         restored = record.links[self._prefix] = Link.unpack(earlier)
-        restored.version = link.version
+        restored.advance_to(link.version)
         return competes
 
     def _replaces_row(self, work: Work, link: Link, arrival: Arrival) -> bool:
@@ -88,7 +88,6 @@ class Reinsertions:
 
     def repeat_edits(self, link: Link, rules: Rules, snapshot: Snapshot, changed: list[str], time: Time) -> list[str]:
         """Make edits of the values that the insertion has not `changed`.  Returns all edited fields."""
-        created_at = time_of(without_reinsertions(link.edits.get(EXISTS)))
         repeated = [
             name
             for name, value in snapshot.items()
@@ -97,8 +96,6 @@ class Reinsertions:
         ]
         for name in repeated:
             link.repeat_edit(rules, name, time)
-        if EXISTS in repeated:
-            link.edits[EXISTS].after = created_at
         return changed + repeated
 
     def keep_totals(self, work: Work, record: Record, snapshot: Snapshot) -> None:
@@ -109,7 +106,5 @@ class Reinsertions:
         rivals = (work.link(record, prefix).edits.get(EXISTS) for prefix in self._other_links)
         deleted_at = time_of(link.edits.get(EXISTS))
         if self._deletes_locally or any(is_reinsertion(each) and time_of(each) > deleted_at for each in rivals):
-            earlier = Link.unpack(packed)
             names = [name for name, policy in self._rules.policies.items() if policy in ACCUMULATING]
-            link.known |= {name: earlier.known[name] for name in names if name in earlier.known}
-            link.edits |= {name: earlier.edits[name] for name in names if name in earlier.edits}
+            counters.keep_totals(link, Link.unpack(packed), names)

@@ -14,8 +14,9 @@ from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.store.links.edit import EXISTS, REMOVED, Snapshot, fields_of
-from crdtsync.hub.store.links.link import Link, Written
+from crdtsync.hub.store.links import gaps
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
+from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 
 
@@ -41,7 +42,8 @@ class Removals:
             return False
         if snapshot[EXISTS] and not (arrival.event.own and link.is_removed):
             if _is_elsewhere(record, link):  # somebody has put the row back, whose counters have been counted
-                link.known |= {name: each for name, each in snapshot.items() if route.rules.policies.get(name) == "sum"}
+                policies = route.rules.policies
+                link.pass_over({name: each for name, each in snapshot.items() if policies.get(name) == "sum"})
             return False
         members = Members(work.state, self._flow.system)
         if not snapshot[EXISTS]:
@@ -52,7 +54,8 @@ class Removals:
             link.observe(route.rules, snapshot, arrival.version, arrival.time, own=True)
         else:
             return False
-        record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
+        record.dirty[route.link_prefix] = route.rules
+        link.note_event(arrival.origin.received)
         return True
 
     def _is_removal(self, work: Work, link: Link, arrival: Arrival) -> bool:
@@ -85,8 +88,7 @@ class Removals:
         if self._may_have_forgotten_writes(work) and (
             self._flow.has_local_ids or values.items() <= merged.values.items()
         ):
-            link.written = {name: Written() for name in values}
-            link.written[EXISTS] = Written(True, True, merged.time_of(EXISTS), REMOVED)
+            gaps.assume_return(link, values, merged.time_of(EXISTS))
 
     def take_back_return(self, work: Work, record: Record, arrival: Arrival) -> None:
         """Mark a row as removed again if the application's change comes before the echo of the hub's insert.

@@ -20,7 +20,8 @@ from crdtsync.hub.mapping.pages import Arrival, Invalid, Item
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot, fields_of
+from crdtsync.hub.store.links import gaps
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
@@ -42,7 +43,7 @@ def note_unseen_fields(work: Work, route: Route, answered: Sequence[Item]) -> No
     for record in work.records(route.flow.entity, [item.renamed_to or item.write.key for item in updates]):
         link = work.link(record, route.link_prefix)
         if link.known and link.synced <= since:
-            link.versions = dict.fromkeys(fields_of(link.known), link.version) | link.versions
+            gaps.hide_fields(link)
             record.dirty[route.link_prefix] = route.rules
 
 

@@ -7,7 +7,7 @@ read under way is told what such writes replace.  If somebody has entered the ol
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
@@ -49,7 +49,7 @@ class SlowReads:
                 replaced.setdefault(link_key, {}).setdefault(name, []).append(old)
 
 
-def after_writes(snapshot: Snapshot, replaced: dict[str, list[Any]], known: Snapshot) -> Snapshot | None:
+def after_writes(snapshot: Snapshot, replaced: dict[str, list[Any]], known: Mapping[str, Any]) -> Snapshot | None:
     """The snapshot with `known` values in place of the replaced ones.  None if it precedes a creation or a deletion."""
     if snapshot[EXISTS] in replaced.get(EXISTS, ()):
         return None

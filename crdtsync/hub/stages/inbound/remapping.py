@@ -24,7 +24,8 @@ from crdtsync.hub.rules.ids import new_references
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import INITIAL, Rules, just_after
+from crdtsync.hub.store.links import columns
+from crdtsync.hub.store.links.edit import INITIAL, UNKNOWN, Rules, just_after
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
@@ -96,26 +97,23 @@ def linked_keys(store: State, route: Route) -> Iterator[str]:
 
 
 def _remap(link: Link, key: str, fields: Fields, moved: set[str], retyped: set[str]) -> None:
-    link.history = link.stamped_write = None  # it starts again from what is known
-    for name in (moved | retyped) & link.known.keys():
-        link.written.pop(name, None)
-        link.pending.pop(name, None)
+    def converted(name: str, value: Any) -> Any:
         try:
-            link.known[name] = _converted(fields, key, name, link.known[name])
-            if (edit := link.edits.get(name)) and not isinstance(edit.value, dict):
-                edit.value, edit.old = _converted(fields, key, name, edit.value), None
+            return _converted(fields, key, name, value)
         except (Invalid, ValueError):
-            del link.known[name]
-        if name in moved:
-            link.known.pop(name, None)
+            return UNKNOWN
+
+    columns.remap(link, moved | retyped, converted)
+    for name in moved & link.known.keys():
+        columns.forget(link, name)
 
 
 def _forget_copies(link: Link, merged: Merged, system: str, names: set[str]) -> None:
     """Where a value came from another system, what this one turns out to have is no edit, and is overwritten."""
     for name in names:
         if name not in merged.winners or merged.winners[name].system != system:
-            for by_field in (link.known, link.written, link.pending, link.edits):
-                by_field.pop(name, None)
+            columns.forget(link, name)
+            link.drop_edits([name])
 
 
 def _favour_originals(work: Work, record: Record, system: str, names: set[str]) -> None:
@@ -124,8 +122,8 @@ def _favour_originals(work: Work, record: Record, system: str, names: set[str]) 
     firsts = [name for name in names & winners.keys() if winners[name].time == INITIAL]
     for prefix, info in layout.links.items() if layout.renames else ():  # then this node writes all links
         for name in (name for name in firsts if winners[name].system == info.system != system):
-            if edit := work.link(record, prefix).edits.get(name):
-                edit.time = max(edit.time, just_after(INITIAL))
+            if edit := (link := work.link(record, prefix)).edits.get(name):
+                link.date_edit(name, max(edit.time, just_after(INITIAL)))
                 record.dirty.setdefault(prefix, Rules({}, history=False))
 
 

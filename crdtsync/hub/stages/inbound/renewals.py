@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from msgspec.structs import replace
+
 from crdtsync.hub.config.renames import naming_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import chunks
@@ -24,6 +26,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.remapping import linked_keys
 from crdtsync.hub.stages.inbound.returned_counters import ReturnedCounter
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import columns
 from crdtsync.hub.store.links.edit import INITIAL, TICK, Rules, next_edit
 from crdtsync.hub.store.links.link import Link
 
@@ -91,15 +94,13 @@ def _empty(record: Record, link: Link, name: str) -> None:
     """The edit comes just after the field's last one, so that it loses to all that the new column gets."""
     if (value := record.merged.values.get(name)) is not None:
         after = record.merged.time_of(name)
-        link.edits[name] = next_edit(None, link.edits.get(name), value, None, max(after, INITIAL) + TICK, after)
+        link.take_edit(name, next_edit(None, link.edits.get(name), value, None, max(after, INITIAL) + TICK, after))
     _forget_value(link, name)
 
 
 def _forget_value(link: Link, name: str) -> None:
+    columns.forget(link, name)
     link.assume(name, None)
-    link.stamped_write = None
-    link.written.pop(name, None)
-    link.pending.pop(name, None)
 
 
 class _Conversion:
@@ -113,7 +114,6 @@ class _Conversion:
         name = self._name
         if not (name in link.known or name in link.pending) or self._is_adapted(record.key):
             return
-        link.stamped_write = None
         if self._alteration.kind is None:
             _forget_value(link, name)
             return
@@ -124,13 +124,7 @@ class _Conversion:
             """The model may have converted a copy's edit already."""
             return new if value in (old, new) else self._in_new_form(record.key, value)
 
-        link.assume(name, new)
-        if name in link.pending:
-            link.pending[name] = renewed(link.pending[name])
-        if (written := link.written.get(name)) is not None:
-            written.value, written.stored = renewed(written.value), renewed(written.stored)
-        if (edit := link.edits.get(name)) is not None:
-            edit.value = renewed(edit.value)
+        columns.convert(link, name, new, renewed)
         if not self._route.flow.table_like:
             self._convert_edits_of_copies(work, record)
 
@@ -142,7 +136,7 @@ class _Conversion:
             if edit is None or prefix == self._route.link_prefix or self._has_copy_followed(prefix, record.key):
                 continue
             if (value := self._in_new_form(record.key, edit.value)) != edit.value:
-                edit.value = value
+                work.link(record, prefix).take_edit(self._name, replace(edit, value=value))
                 record.dirty.setdefault(prefix, Rules({}, history=False))
 
     def _is_adapted(self, key: str) -> bool:

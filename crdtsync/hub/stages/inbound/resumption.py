@@ -86,7 +86,7 @@ class Resumption:
                 for record in work.records(route.flow.entity, some):
                     if (link := work.link(record, route.link_prefix)) != Link():
                         record.links[route.link_prefix] = Link(
-                            link.version, edits=link.edits, unmerged=link.unmerged, marks=link.marks
+                            link.version, edits=link.edits.copy(), unmerged=link.unmerged, marks=link.marks.copy()
                         )
                         record.dirty[route.link_prefix] = route.rules
             yield

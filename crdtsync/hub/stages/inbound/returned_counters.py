@@ -15,6 +15,7 @@ from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import columns
 from crdtsync.hub.store.links.edit import BLANK, INITIAL, NEVER, TICK, Edit, Rules, next_edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
@@ -34,10 +35,9 @@ class ReturnedCounter:
 
     def adapt(self, work: Work, record: Record, link: Link) -> None:
         """Call it in the order of the records' keys."""
-        for by_field in (link.known, link.written, link.pending):
-            by_field.pop(self._name, None)
-        link.stamped_write = None
-        link.edits.setdefault(self._name, Edit(BLANK, None, None, NEVER))
+        columns.forget(link, self._name)
+        if self._name not in link.edits:
+            link.take_edit(self._name, Edit(BLANK, None, None, NEVER))
         if (progress := (self._number, False, record.key)) > self._progress():
             self._empty(work, record, link)
             work.late[self._key] = progress
@@ -73,12 +73,13 @@ class ReturnedCounter:
         name, merged, layout = self._name, record.merged, work.entity(record.entity).layout
         after = max(merged.time_of(name), merged.deleted_at, INITIAL)
         if not layout.renames:  # other nodes write the other links, so this one's share has to cancel theirs
-            link.edits[name] = next_edit("sum", link.edits[name], merged.values.get(name), None, after + TICK, after)
+            total = merged.values.get(name)
+            link.take_edit(name, next_edit("sum", link.edits[name], total, None, after + TICK, after))
             link.assume(name, None)
             return
         for prefix in layout.links:
-            if name in (edits := work.link(record, prefix).edits):
-                edits[name] = Edit(after + TICK, None, None, after)
+            if name in (each := work.link(record, prefix)).edits:
+                each.take_edit(name, Edit(after + TICK, None, None, after))
                 record.dirty.setdefault(prefix, Rules({}, history=False))
         merged.store_edits.pop(name, None)
         record.merged_changed = True

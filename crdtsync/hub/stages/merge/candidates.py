@@ -17,7 +17,7 @@ class Editor(NamedTuple):
 
     system: str
     link: str
-    edits: dict[str, Edit]
+    edits: Mapping[str, Edit]
     marks: Mapping[str, Mark] = {}
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
@@ -235,28 +236,29 @@ class Merger:
             editors.append(Editor(link.system, link.name, edits, record.links[link.prefix].marks))
         return [*editors, Editor(STORE, STORE, record.merged.store_edits)]
 
-    def _in_present_form(self, edits: dict[str, Edit]) -> dict[str, Edit]:
+    def _in_present_form(self, edits: Mapping[str, Edit]) -> Mapping[str, Edit]:
         """A branch may have made an edit under another policy."""
         counters = self._counters
         unusual = [name for name, edit in edits.items() if edit.other or (name in counters and type(edit.value) is str)]
-        return (
-            edits | {name: edits[name].in_form(of_counter=name in counters) for name in unusual} if unusual else edits
-        )
+        if not unusual:
+            return edits
+        return {**edits, **{name: edits[name].in_form(of_counter=name in counters) for name in unusual}}
 
     def _forget_old_shares(self, work: Work, record: Record, editors: list[Editor]) -> None:
         """A record that a branch creates again starts from nothing, as in `edits/counters.py`."""
         layout = work.entity(record.entity).layout
-        for route, editor in zip(self._routes, editors, strict=False):
+        for index, route in enumerate(self._routes):
             link = record.links[route.link_prefix]
             if (
                 layout.settles
                 and route.link_prefix not in layout.branches
                 and link.created_at <= record.merged.deleted_at
+                and (shares := self._counters & link.edits.keys())
             ):
-                for name in self._counters & link.edits.keys():
-                    del link.edits[name]
-                    editor.edits.pop(name, None)
-                    record.dirty[route.link_prefix] = route.rules
+                link.drop_edits(shares)
+                edits = {name: edit for name, edit in editors[index].edits.items() if name not in shares}
+                editors[index] = editors[index]._replace(edits=edits)
+                record.dirty[route.link_prefix] = route.rules
 
     def _merge_existence(self, record: Record, editors: list[Editor]) -> None:
         merged, candidates = record.merged, candidates_of(record.merged, editors, EXISTS)

@@ -64,7 +64,8 @@ def _note_missed_events(record: Record, route: Route, taken: Mapping[str, TakenE
             seen = max(earlier.time, link.written.get(name, Written()).seen)
             competes = route.rules.policies.get(name) not in ACCUMULATING
             if competes and is_dated(rival := merged.time_of(name)) and seen < rival < edit.after:
-                edit.after = seen  # it stands for the branch's earlier edits too, which had not seen the rival
+                # It stands for the branch's earlier edits too, which had not seen the rival.
+                link.date_edit(name, edit.time, after=seen)
             is_certain = is_dated(edit.time) and link.basis(name, edit.time) is Basis.REPORTED
             old, new = _net_change(edit, earlier, merged.values.get(name) if merged.time_of(name) <= seen else None)
             others = [step for step in record.cause.steps.get(name, ()) if step.link != route.flow.link]

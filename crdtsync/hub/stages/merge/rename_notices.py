@@ -105,7 +105,7 @@ def move_own_link(work: Work, route: Route, notice: Notice) -> None:
         if target.merged.erased:
             target.links[prefix] = link.erased()
         elif is_provisional(record.key) or new_edits(link, (target.merged.taken or {}).get(route.flow.link, {})):
-            link.unmerged = work.clock.unique_id()
+            link.await_merge(work.clock.unique_id())
     if is_parking_key(record.key) and notice.to != notice.key:
         record.dirty, record.rows[prefix + record.key] = {}, None
 

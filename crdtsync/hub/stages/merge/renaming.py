@@ -29,7 +29,8 @@ from crdtsync.hub.stages.merge.lost_updates import lost_amounts, set_lost_amount
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import has_read_all_rows
 from crdtsync.hub.store.inventory import decisions
-from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules, Time, just_after
+from crdtsync.hub.store.links import moves
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, Rules, Time, just_after
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.store.logs.change_log import Change, ChangeKind
@@ -128,7 +129,7 @@ class Renamer:
         notice = replace(notice, number=number, previous=previous, versions=versions, inherited=inherited)
         work.late[numbered(NOTICES, system, number)] = notice
         if not any(mark.kind for mark in target.merged.conflicts.values()):  # only they need the branch's row
-            link = Link(edits=link.edits, marks=link.marks)
+            link = Link(edits=link.edits.copy(), marks=link.marks.copy())
         packed = None if link == NO_LINK else resealed(self._fields, link, target.key).pack({})
         record.merged.stand_ins[prefix] = StandIn(system, number)
         target.merged.stand_ins[prefix] = StandIn(system, number, packed)
@@ -170,9 +171,10 @@ class Renamer:
                 extension_of(route).follow_rename(work, route, record, target)
                 Places(work, route).follow(record.key, target.key, arrival.time)
         else:  # the rows stay under their keys and get their new records' values, so only the edits move
-            moved = _with_edits(other if other.may_exist else Link(other.version), link.edits)
-            left = _with_edits(record.links[prefix], {})
-        moved.unmerged = left.unmerged = ""
+            moved = moves.with_edits(other if other.may_exist else Link(other.version), link.edits)
+            left = moves.with_edits(record.links[prefix], {})
+        moved.await_merge("")
+        left.await_merge("")
         record.links[prefix], target.links[prefix] = left, moved
         record.dirty[prefix] = target.dirty[prefix] = NO_RULES if route is None else route.rules
 
@@ -191,12 +193,8 @@ class Renamer:
         return (merged.exists or is_deletion_due) and not decisions.own_rows(work.state, route.flow, [record.key])
 
     def _vacated(self, link: Link, arrival: Arrival) -> Link:
-        """As after a deletion, so that neither a late event nor the echo of a write brings the old key back."""
-        left = Link(known={EXISTS: False}, edits={EXISTS: Edit(arrival.time, False, True, NEVER)})
-        left.written = {name: replace(written, value=None, stored=None) for name, written in link.written.items()}
-        if not (self._source.rules.history and arrival.event.aliases):  # whose late events follow the record
-            left.version = arrival.version
-        return left
+        events_follow_record = self._source.rules.history and arrival.event.aliases  # even the late ones
+        return moves.vacated(link, NO_LINK.version if events_follow_record else arrival.version, arrival.time)
 
     def _left_behind(self, work: Work, route: Route | None, key: str, link: Link) -> Link:
         """Of another system.  If the record's row has never come to the key, its version says nothing of the key.
@@ -292,8 +290,3 @@ def dated_after(link: Link, free_since: Time) -> Link:
     return replace(
         link, edits={name: replace(each, time=max(each.time, earliest)) for name, each in link.edits.items()}
     )
-
-
-def _with_edits(link: Link, edits: dict[str, Edit]) -> Link:
-    """A history would compute the old edits again, so it is started again."""
-    return replace(link, edits=edits, history=None) if edits or link.edits else replace(link)

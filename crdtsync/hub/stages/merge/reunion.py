@@ -31,7 +31,8 @@ from crdtsync.hub.stages.merge.publishing import Earlier, publish
 from crdtsync.hub.stages.merge.renaming import resealed
 from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, NEVER, UNKNOWN, Edit, moved, time_of
+from crdtsync.hub.store.links.counters import take_back_copy
+from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, NEVER, UNKNOWN, time_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 
@@ -223,9 +224,9 @@ def _undo_echoed_edits(link: Link, prefix: str, sides: Sequence[_Side]) -> None:
             if any(time_of(writer.edits.get(name)) == found.time for writer in writers):
                 break  # the writer has read it as an edit too, before its write
             if found.replaced is None:
-                del link.edits[name]
+                link.drop_edits([name])
             else:
-                link.edits[name] = found.replaced
+                link.take_edit(name, found.replaced)
             if name in link.known and name not in link.pending:
                 link.take_echo(name, link.known[name])
 
@@ -236,11 +237,9 @@ def _count_copied_totals_once(link: Link, prefix: str, sides: Sequence[_Side]) -
     A successor that reads the echo of a forgotten insert first has both.  The side that has sent it has neither.
     """
     for name, mark in list(link.marks.items()):
-        if mark.is_copied_total and name in link.edits and _is_counted_twice(prefix, name, sides):
-            link.edits[name].value = moved(link.edits[name].value, link.marks.pop(name).share, 0)
-        elif mark.is_deduction and name in link.known and _is_copied_total_dropped(name, sides):
-            edit = link.edits.setdefault(name, Edit(link.created_at, 0, None, NEVER))
-            edit.value = moved(edit.value, 0, link.marks.pop(name).share)
+        is_doubled = mark.is_copied_total and name in link.edits and _is_counted_twice(prefix, name, sides)
+        if is_doubled or (mark.is_deduction and name in link.known and _is_copied_total_dropped(name, sides)):
+            take_back_copy(link, name)
 
 
 def _is_counted_twice(prefix: str, name: str, sides: Sequence[_Side]) -> bool:

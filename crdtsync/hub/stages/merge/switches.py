@@ -26,6 +26,7 @@ from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.lost_updates import is_number
 from crdtsync.hub.stages.merge.merger import Merger
+from crdtsync.hub.store.links.counters import become_counter
 from crdtsync.hub.store.links.edit import AS_IT_IS, INITIAL, Edit, just_after, moved, total
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
@@ -120,16 +121,20 @@ class Switch:
             value = self._as_number(name, value)
             rest = None if value is None else 0
             for link in links.values():
-                for values in (each for each in (link.known, link.pending) if name in each):
-                    values[name] = self._as_number(name, values[name])
-        all_edits = {editor: link.edits for editor, link in links.items()} | {STORE: merged.store_edits}
+                become_counter(link, name, partial(self._as_number, name))
+        all_edits = {editor: link.edits.get(name) for editor, link in links.items()}
+        all_edits[STORE] = merged.store_edits.get(name)
         candidates = candidates_of(merged, [editor for editor in editors if editor.link in all_edits], name)
         latest = candidates[-1].link if candidates and not of_branches else ""
-        for editor, edits in all_edits.items():
-            if (edit := edits.get(name)) is not None:
+        for editor, edit in all_edits.items():
+            if edit is not None:
                 # `starts.py` would find an opening in an edit that directly follows a first value.
                 after = just_after(INITIAL) if edit.after == INITIAL else edit.after
-                edits[name] = Edit(edit.time, value if editor == latest else rest, edit.old, after)
+                converted = Edit(edit.time, value if editor == latest else rest, edit.old, after)
+                if editor == STORE:
+                    merged.store_edits[name] = converted
+                else:
+                    links[editor].take_edit(name, converted)
         if of_branches and name in merged.values:
             self._outweigh(record, name, value, of_branches)
 

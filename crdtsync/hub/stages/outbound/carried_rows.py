@@ -153,8 +153,8 @@ def hand_over(work: Work, route: Route, key: str) -> bool:
         link, edits = work.link(former, prefix), work.link(heir, prefix).edits
         if not route.exact or route.mapper.fields.ledgers:  # their links have more than the row's values
             return False
-        former.links[prefix] = Link(link.version, known={EXISTS: False}, edits=link.edits)
-        heir.links[prefix] = replace(link, edits=edits, refused={}, unmerged="")
+        former.links[prefix] = Link(link.version, known={EXISTS: False}, edits=link.edits.copy())
+        heir.links[prefix] = replace(link, edits=edits.copy(), refused={}, unmerged="")
         former.dirty[prefix] = heir.dirty[prefix] = route.rules
     places.release(former.key)
     return True

@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from msgspec.structs import replace
+
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.own_forms import is_own_form
@@ -66,7 +68,7 @@ def sent_before(link: Link, intent: Intent, ignored: Snapshot) -> Snapshot:
 def note_ignored(link: Link, name: str) -> None:
     """Make the link lack the value that was last written to a field.  What the system has instead is still no edit."""
     if (written := link.written.get(name)) is not None:
-        written.value = written.stored
+        link.assume_written(name, replace(written, value=written.stored))
 
 
 def has_false_form(route: Route, link: Link, name: str) -> bool:

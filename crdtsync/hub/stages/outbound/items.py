@@ -64,5 +64,5 @@ def item_for_intent(mapper: Mapper, key: str, record: Published, intent: Intent,
     if item is not None:
         item.intent, item.write.id, item.write.ref = intent, intent.id, ref
         if intent.known and not item.error:
-            item.write.known = mapper.shape(intent.sent(intent.known))
+            item.write.known = mapper.shape(intent.sent(intent.known.copy()))
     return item

@@ -47,7 +47,7 @@ def expect_stamps(
     """Call it before the write is sent.  `planned` is the row as the write should leave it."""
     expected = {name: planned[name] for name in _stamped_fields(link, rules, planned, stamped)}
     before = {name: _values_before(link, name) for name in expected}
-    link.stamped_write = StampedWrite(expected, before, _time_of_write(intent), now)
+    link.expect_stamps(StampedWrite(expected, before, _time_of_write(intent), now))
 
 
 def take_stamps(
@@ -65,8 +65,9 @@ def take_stamps(
     ]
     written_at = _time_of_write(intent)
     for name in edited:
-        edit = link.edits[name] = _edit(link, name, after[name], planned[name], written_at)
-        intent.values[name], intent.times[name] = edit.value, edit.time  # so the link does not ask for the value
+        edit = _edit(link, name, after[name], planned[name], written_at)
+        link.take_edit(name, edit)
+        intent.amend(name, edit.value, edit.time)  # so the link does not ask for the value
     return edited
 
 
@@ -74,8 +75,9 @@ def take_unanswered_stamps(link: Link, write: StampedWrite) -> list[str]:
     """Take what the log has shown in place of the answer.  Call it once the log is read.  Returns the edited fields."""
     edited = [name for name in write.planned if _is_unexplained(link, write, name)]
     for name in edited:
-        edit = link.edits[name] = _edit(link, name, link.known[name], write.planned[name], write.time)
-        link.written[name] = Written(edit.value, edit.value, edit.time, edit.time)
+        edit = _edit(link, name, link.known[name], write.planned[name], write.time)
+        link.take_edit(name, edit)
+        link.assume_written(name, Written(edit.value, edit.value, edit.time, edit.time))
     return edited
 
 

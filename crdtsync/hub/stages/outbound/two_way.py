@@ -142,7 +142,7 @@ class TwoWay:
             for record in (records.record(key) for key in keys if records.link_rows(key)):
                 link = work.link(record, self._route.link_prefix)
                 if (write := link.stamped_write) is not None:
-                    link.stamped_write = None
+                    link.expect_stamps(None)
                     is_read = self._has_read_until(write.planned_at)
                     self._store_link(record, take_unanswered_stamps(link, write) if is_read else [])
 
@@ -166,8 +166,8 @@ class TwoWay:
 
     def _forget_refusal(self, work: Work, record: Record, link: Link) -> None:
         """No later write would remove its dead letter."""
-        refused, link.refused = link.refused, {}
-        oversold.lapse(work, record, refused)
+        oversold.lapse(work, record, link.refused)
+        link.note_refusals({})
         self._store_link(record, [])
         self.failures.remove(work, record.key)
 
@@ -349,7 +349,7 @@ class TwoWay:
             for record in work.records(self._flow.entity, [item.write.key for item in items if _creates(item)]):
                 link = work.link(record, self._route.link_prefix)
                 if self._route.exact and link.has_unanswered_creation and not link.known:
-                    link.written = {}
+                    link.take_back_creation()
                     self._store_link(record, [])
 
     def _note_failed_attempt(self, record: Record, link: Link) -> None:
@@ -412,7 +412,8 @@ class TwoWay:
         if result.left_alone:
             planned_intent, after = self.updates.applied_part(item, planned_intent, result, after, now)
             result = Result(event=event)
-        refused, link.refused = link.refused, self._refused(record, link, planned_intent, result, after or {})
+        refused = link.refused.copy()
+        link.note_refusals(self._refused(record, link, planned_intent, result, after or {}))
         when = now if event is None or event.time is None else min(event.time, now)
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or planned_intent, result.status == "ok"
@@ -429,9 +430,17 @@ class TwoWay:
         ignored_again = ignored_values.sent_before(link, intent, ignored)
         if result.status == "rejected" and after and after[EXISTS] and intent.creates and route.rules.history:
             link.assume_substitutes(route.rules, intent, after)
-        foreign = self.updates.fields_in(intent, result.edited)
+        foreign, ref = self.updates.fields_in(intent, result.edited), None if event is None else event.ref
         edited = link.answered(
-            route.rules, intent, after, version, when, applied=applied, overtaken=result.overtaken, foreign=foreign
+            route.rules,
+            intent,
+            after,
+            version,
+            when,
+            applied=applied,
+            overtaken=result.overtaken,
+            foreign=foreign,
+            ref=ref,
         )
         self._store_link(record, edited)
         if applied and after and intent.creates and route.rules.history:
@@ -442,7 +451,6 @@ class TwoWay:
         self._report(work, record, item, result, attempts, refused)
         self.levels.confirm(work, record, link, intent, result, after)
         if event is not None and event.ref is not None:
-            link.ref = event.ref
             note_aliases(work, route, item.write.key, event)
         if record.merged.erased:
             record.links[route.link_prefix] = link.erased()
@@ -466,9 +474,9 @@ class TwoWay:
                 oversold.report(work, record, self._flow, name, refused[name], self.failures.scrub(result.reason, item))
         elif result.status != "ok" or all(oversold.is_open(work, record, name) for name in refused):
             self.failures.note(work, item, result, attempts)
-        for name in names:
-            if name in link.edits and link.edits[name].time > intent.times[name]:
-                refused[name] = TRY_AGAIN  # an edit that was read meanwhile may have caused the refusal
+        # An edit that was read meanwhile may have caused the refusal.
+        if edited := [name for name in names if name in link.edits and link.edits[name].time > intent.times[name]]:
+            link.note_refusals(refused | dict.fromkeys(edited, TRY_AGAIN))
 
     def _take_generated(self, record: Record, link: Link, created: Snapshot) -> None:
         """What a system fills in at a creation is no edit, except in a field that only it fills, such as a number."""
@@ -480,7 +488,7 @@ class TwoWay:
                 self._store_link(record, link.assume_edit(rules, name, Edit(seen + TICK, created[name], None, seen)))
 
     def _refuse_ignored(self, work: Work, item: Item, link: Link, values: Snapshot) -> Result:
-        link.refused = link.refused | values
+        link.note_refusals(link.refused | values)
         refusal = Result("rejected", ignored_values.explanation(self._route, values))
         self.failures.note_ignored(work, item, refusal, sorted(values))
         return refusal

@@ -9,6 +9,12 @@ Nothing here reads the store or calls a system.  tests/hub/test_schedules.py run
 | `marks`     | what an edit rests on, if the system has not reported it as its own               |
 | `intent`    | a write that the hub has decided on                                               |
 | `snapshots` | finds the edits of a shop, whose snapshots come late, twice and mixed with echoes |
+| `counters`  | corrects a system's share of a counter                                            |
+| `columns`   | adapts a link to a column that was dropped, converted or mapped differently       |
+| `gaps`      | notes what a gap in the system's log has hidden                                   |
+| `moves`     | the links that a change of key leaves behind                                      |
+
+Only this package changes a link.  For all other code, mypy makes its fields read-only (tests/link_ownership.py).
 
 A link's invariants are beside its fields.  `stages/edits/recovery.py` has the rules for a gap, and these hold always:
 

@@ -229,7 +229,7 @@ def ordered(elements: Iterable[Any]) -> list[Any]:
     return sorted(set(elements), key=lambda element: (type(element).__name__, element))
 
 
-def fields_of(snapshot: Snapshot) -> dict[str, Any]:
+def fields_of(snapshot: Mapping[str, Any]) -> dict[str, Any]:
     """A copy without EXISTS."""
     fields = dict(snapshot)
     fields.pop(EXISTS, None)

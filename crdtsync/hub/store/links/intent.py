@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
-from typing import Any
+from collections.abc import Container, Mapping
+from typing import Any, TypeVar
 
 from msgspec import Struct
 
 from crdtsync.hub.store.links.edit import EXISTS, IGNORED, NULLS_ONLY, Rules, Snapshot, Time, Version
 
+Values = TypeVar("Values", bound=Mapping[str, Any])
 Found = dict[str, list[Any]]  # field -> [the time of the hub's value, then up to two values found in its place]
 
 
@@ -44,9 +45,13 @@ class Intent(Struct, array_like=True):
         is_counter = rules.policies.get(name) == "sum" and self.values.get(name) is not None
         return is_counter and name in self.known and EXISTS not in self.values
 
-    def sent(self, values: Snapshot) -> Snapshot:
+    def sent(self, values: Values) -> Values | Snapshot:
         """Those of the values whose fields the next attempt changes in a record that exists."""
         return {name: value for name, value in values.items() if name not in self.yielded} if self.yielded else values
+
+    def amend(self, name: str, value: Any, time: Time) -> None:
+        """Take it that the write has carried this value too, from an edit of that time."""
+        self.values[name], self.times[name] = value, time
 
     def pass_obstacles(self, obstacles: Snapshot, version: Version, foreign: Container[str]) -> None:
         """Let the next repeat overwrite texts, to learn the system's form of its own.  Any other value is an edit."""

@@ -10,7 +10,8 @@ update, and the first marked one from there on is its echo, whatever their value
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from msgspec import Struct
@@ -37,6 +38,7 @@ from crdtsync.hub.store.links.edit import (
     moved,
     next_edit,
     time_of,
+    without_reinsertions,
 )
 from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.marks import Basis, Mark, packed_edits, unpack_edits
@@ -188,12 +190,6 @@ class Link(Struct, array_like=True):
         mark = self.marks.get(name)
         return mark.basis if mark is not None and mark.time == time else Basis.REPORTED
 
-    def mark(self, name: str, basis: Basis, time: Time | None = None) -> None:
-        """Say what the field's last edit rests on, and give it another time if that follows."""
-        edit = self.edits[name]
-        edit.time = edit.time if time is None else time
-        self.marks[name] = Mark(basis, edit.time)
-
     def last_certain(self, name: str) -> Time:
         """Return the time of the latest edit of a field that the system has certainly made or got."""
         edit = self.edits.get(name)
@@ -305,8 +301,8 @@ class Link(Struct, array_like=True):
     def _note_foreign_change(self, rules: Rules, name: str, old: Any, new: Any, version: Version) -> None:
         """Correct what the hub expects of a field that the application has changed."""
         is_counter = rules.policies.get(name) == "sum"
-        if is_counter and name in self.written:  # this change, and no rounding, explains what the answer has shown
-            self.written[name].stored = self.written[name].value
+        if is_counter and name in self.written:
+            self.deny_rounding(name)
         if is_counter and name in self.refused:  # this change may have caused the refusal, so any total is tried again
             self.refused[name] = TRY_AGAIN
         if not self.is_written_after(name, version):
@@ -338,6 +334,29 @@ class Link(Struct, array_like=True):
         """An event after the record's second creation is not dated before that, or the deletion would undo it."""
         existence = self.edits.get(EXISTS)
         return max(time, existence.time) if existence is not None and existence.old is False else time
+
+    def note_event(self, received: Time, version: Version = -math.inf, ref: Any = None) -> None:
+        """Note that the system has reported the record.  An event that is not late gives it the system's reference."""
+        self.synced = received
+        if ref is not None and version >= self.version:
+            self.ref = ref
+
+    def advance_to(self, version: Version) -> None:
+        """Note that the system's log has reached a version without a change of any field."""
+        self.version = max(self.version, version)
+
+    def note_filter(self, version: Version, *, matches: bool) -> None:
+        """Note whether the row has matched the flow's filter in a version."""
+        self.outside = None if matches else version
+
+    @contextmanager
+    def still_awaiting(self, certain: Container[str]) -> Iterator[None]:
+        """Keep the fields pending that are not in the `certain` part of an echo, so that they are not written again."""
+        values = {name: value for name, value in self.pending.items() if name not in certain}
+        versions = {name: version for name, version in self.pending_versions.items() if name in values}
+        yield
+        self.pending |= values
+        self.pending_versions |= versions
 
     def take_echo(self, name: str, value: Any) -> None:
         """The system has a value from the hub, although no echo has said so."""
@@ -398,6 +417,40 @@ class Link(Struct, array_like=True):
             values = {name: [value] for name, value in self.known.items()}
             self.history = History(Summary(self.version, values, dict(self.edits)))
 
+    # -- correcting what the events have shown
+
+    def take_edit(self, name: str, edit: Edit) -> None:
+        """Give the system an edit that no event has shown as such.  It replaces the field's last one."""
+        self.edits[name] = edit
+
+    def drop_edits(self, names: Iterable[str]) -> None:
+        """Take back the system's edits of these fields."""
+        for name in list(names):
+            self.edits.pop(name, None)
+
+    def date_edit(self, name: str, time: Time, *, after: Time | None = None) -> None:
+        """Move the field's last edit to the time at which it has to count, and correct `Edit.after` if it is given."""
+        edit = self.edits[name]
+        edit.time, edit.after = time, edit.after if after is None else after
+
+    def mark(
+        self, name: str, basis: Basis, time: Time | None = None, *, share: Any = None, setback: Any = None
+    ) -> None:
+        """Say what the field's last edit rests on, and give it another time if that follows.  See `Mark`."""
+        edit = self.edits[name]
+        edit.time = edit.time if time is None else time
+        self.marks[name] = Mark(basis, edit.time, share, setback)
+
+    def attribute_edits(self, correlation: str) -> None:
+        """Name the event that has brought the last edits."""
+        self.correlation = correlation
+
+    def await_merge(self, id: str, traces: Sequence[str] | None = None) -> None:
+        """Leave the edits, under a new id, to the node that merges.  An empty id says that none is left to it."""
+        self.unmerged = id
+        if traces is not None:
+            self.traces = list(traces)
+
     def take_found_level(self, name: str, level: int, time: Time) -> None:
         """Take one stock level of a row whose other fields wait for a person."""
         self.edits[name] = next_edit("ledger", self.edits.get(name), self.known.get(name), level, time, NEVER)
@@ -414,12 +467,18 @@ class Link(Struct, array_like=True):
         self.edits[name] = next_edit(
             rules.policies.get(name), previous, value, value, time, self._seen(name), at_branch=rules.at_branch
         )
+        if name == EXISTS:  # see `is_reinsertion`
+            self.edits[name].after = time_of(without_reinsertions(previous))
 
     def assume(self, name: str, value: Any) -> None:
         """Take it that the system had this value before its first snapshot, so that the value is no edit."""
         self.known[name] = value
         if self.history is not None:
             self.history.base.values[name] = [value]
+
+    def pass_over(self, values: Snapshot) -> None:
+        """Take these values as the known ones, so that the event which is about to show them has no edit of them."""
+        self.known |= values
 
     def assume_substitutes(self, rules: Rules, intent: Intent, created: Snapshot) -> None:
         """Take a creation that was refused in part.  What the system has in place of a refused value is no edit."""
@@ -432,7 +491,18 @@ class Link(Struct, array_like=True):
     def assume_form(self, name: str, value: Any, stored: Any, time: Time) -> None:
         """Take it that the hub has written `value`, and that `stored` is the system's form of it."""
         self.assume(name, stored)
-        self.written[name] = Written(value, stored, time, time)
+        self.assume_written(name, Written(value, stored, time, time))
+
+    def assume_written(self, name: str, written: Written | None) -> None:
+        """Correct the note of the hub's last write of a field.  With None, the field is no longer the hub's."""
+        if written is None:
+            del self.written[name]
+        else:
+            self.written[name] = written
+
+    def deny_rounding(self, name: str) -> None:
+        """Take it that another change, and no rounding, explains the total in the answer to a counter's last write."""
+        self.written[name].stored = self.written[name].value
 
     def assume_edit(self, rules: Rules, name: str, edit: Edit) -> list[str]:
         """Take it that the system made an edit before the snapshots in its history.  Returns the edited fields."""
@@ -465,6 +535,18 @@ class Link(Struct, array_like=True):
             return any(each.get(name) == value for moment in self._history().moments[-1:] for each in moment.seen)
         return bool(self.edits[name].value == value)
 
+    def expect_stamps(self, write: StampedWrite | None) -> None:
+        """Note a write whose answer will show what a trigger has set.  With None, no such answer will come."""
+        self.stamped_write = write
+
+    def take_back_creation(self) -> None:
+        """Forget the hub's creation of the record, which the system has certainly not applied."""
+        self.written = {}
+
+    def note_refusals(self, values: Snapshot) -> None:
+        """Replace the values that are not sent again, because they are in a dead letter."""
+        self.refused = values
+
     def unanswered(self, rules: Rules) -> list[str]:
         """An attempt to send the intent has failed.  Returns the fields whose edits no longer wait for it."""
         if self.intent is None or self.intent.failed:
@@ -483,14 +565,18 @@ class Link(Struct, array_like=True):
         applied: bool,
         overtaken: bool = False,
         foreign: Container[str] = (),
+        ref: Any = None,
     ) -> list[str]:
         """Record the outcome of a write.  `state` is the system's record after it, if the system returned that.
 
         Unless the write was `applied`, only the values that show in `state` are the hub's.  Returns the edited fields.
         If it was `overtaken`, the other values there are edits that came after it.
-        The `foreign` fields have texts that no attempt of this write can have left.
+        The `foreign` fields have texts that no attempt of this write can have left.  `ref` is the system's
+        reference to the record, if the answer has one.
         """
         after = state or {}
+        if ref is not None:
+            self.ref = ref
         if not applied and intent.failed:
             intent.note_refusal(after)
             if version is not None and (obstacles := intent.obstacles(after, rules, foreign)):
@@ -569,11 +655,15 @@ class Link(Struct, array_like=True):
             assumed = stored if stored.get(EXISTS) is False else {**self.known, EXISTS: True, **stored}
             history.add(high, time, state or assumed, current=True, baseline=False)
 
-    def erased(self) -> Link:
-        """A link without any values, which is enough to delete the record in the system."""
-        ref = self.ref if self.exists else None
+    def erased(self, *, assume_row: bool = False) -> Link:
+        """Return a link without any values, which is enough to delete the record in the system.
+
+        With `assume_row` it is deleted there even if the system has not reported it.
+        """
+        exists = assume_row or self.exists
+        ref = self.ref if exists else None
         refused = {EXISTS: False} if self.refused.get(EXISTS) is False else {}  # or it would be sent without end
-        return Link(self.version, {EXISTS: self.exists}, ref=ref, synced=self.synced, refused=refused)
+        return Link(self.version, {EXISTS: exists}, ref=ref, synced=self.synced, refused=refused)
 
     # -- storage
 

@@ -5,6 +5,7 @@ Earlier releases said this by special times.  Settled rows still do, since the c
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import IntEnum
 from typing import Any
 
@@ -55,9 +56,9 @@ def is_packable(name: str, mark: Mark) -> bool:
     return mark == _PACKED_COPY if name == EXISTS else mark in _PACKED_TIMES
 
 
-def packed_edits(edits: dict[str, Edit], marks: dict[str, Mark]) -> dict[str, Edit]:
+def packed_edits(edits: Mapping[str, Edit], marks: Mapping[str, Mark]) -> dict[str, Edit]:
     """Return the edits with the times that stand for their marks."""
-    return edits | {
+    return dict(edits) | {
         name: replace(edits[name], time=_PACKED_TIMES[mark])
         for name, mark in marks.items()
         if mark in _PACKED_TIMES and name in edits and edits[name].time == mark.time
