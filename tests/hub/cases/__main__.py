@@ -1,0 +1,48 @@
+"""Replays settings, or runs a campaign.  The exit code is 1 if a case has failed without a known fault."""
+
+import argparse
+import logging
+import sys
+import time
+from collections import Counter
+
+from tests.hub.cases.covering import covering
+from tests.hub.cases.dimensions import Setting
+from tests.hub.cases.operations import pairs_of
+from tests.hub.cases.reports import COMMAND, findings_of
+from tests.hub.cases.run import run_on_sqlite
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(COMMAND, description=__doc__)
+    parser.add_argument("settings", nargs="*", type=Setting.parse, help="choices, as in local-counter,unseen-12,sites")
+    parser.add_argument("--pair", help="report only this pair of operations, as in delete/rekey, with its rows")
+    parser.add_argument("--alone", action="store_true", help="leave the other pairs out, which changes the timing")
+    parser.add_argument("--trace", action="store_true", help="print the steps, the questions and the hub's log")
+    parser.add_argument("--known", action="store_true", help="also print the failures that known faults explain")
+    parser.add_argument("--combine", type=int, choices=(2, 3), default=2, help="without settings: so many choices")
+    parser.add_argument("--share", default="1/1", help="run only the Ith of N shares of the campaign, as in 1/2")
+    return parser.parse_args()
+
+
+def main(options):
+    logging.basicConfig(stream=sys.stdout, level=logging.INFO if options.trace else logging.CRITICAL)
+    index, shares = map(int, options.share.split("/"))
+    counts = Counter()
+    for setting in options.settings or covering(options.combine)[index - 1 :: shares]:
+        chosen = [pair for pair in pairs_of(setting) if options.pair in (None, str(pair))]
+        run = run_on_sqlite(setting, chosen if options.alone else pairs_of(setting), print if options.trace else None)
+        counts["cases"] += len(run.pairs)
+        for finding in findings_of(run):
+            if options.pair is None or finding.pair in chosen:
+                counts[finding.fault.name if finding.fault else "failed"] += 1
+                if options.known or options.pair or not finding.fault:
+                    print(finding, flush=True)
+        for site, rows in run.last_rows.items() if options.pair else ():
+            print(f"{site.name}:", *(row for pair in chosen for row in rows.get(pair.number, ())), sep="\n  ")
+    print(f"{dict(counts)} in {time.process_time():.0f} processor seconds")
+    return int(counts["failed"] > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main(parse_arguments()))

@@ -1,0 +1,127 @@
+"""The nodes of a setting with their hubs, in this process and on the virtual clock."""
+
+import tomllib
+from collections import Counter
+from contextlib import ExitStack, contextmanager
+
+import pytest
+import tomlkit
+
+import crdtsync.hub
+from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
+from crdtsync.hub.stages.outbound.numbers import _Writer
+from tests.cli.running import call
+from tests.hub.cases.dimensions import BRANCH, OFFICE
+from tests.hub.cases.tables import OWN_REGION
+from tests.hub.clock import clock
+
+STANDBYS = ("standby", "witness")  # a takeover needs a majority of three nodes
+
+
+def hub_file(setting, folder, sites):
+    """Return the text that `hub init` writes, with the keys that choose the setting's ids and layout."""
+    path, (office, *others) = folder / "hub.toml", sites
+    targets = [part for site in others for part in ("--to", site.url)]
+    counters = ["--counters", "items.quantity"] * (setting.extra == "counter")
+    done = call("hub", "init", str(path), "--from", office.url, *targets, "--two-way", *counters)
+    assert done.code == 0, done
+    file = tomllib.loads(path.read_text())
+    assert list(file["systems"]) == [site.name for site in sites]
+    for name in file["entities"].keys() & {"items", "parts"} if setting.key in ("shared", "local") else ():
+        file["entities"][name]["ids"] = setting.key
+    for name, system in file["systems"].items():
+        if len(nodes_of(setting)) > 1:
+            system["nodes"] = runners_of(setting, name)
+        if setting.layout == "subsets" and name == BRANCH:
+            system["subset"] = f"region = '{OWN_REGION}'"
+        if setting.engine == "sqlite":
+            system["check_interval"] = "250ms"  # each look at an idle file costs processor time
+    if setting.incident == "takeover":
+        file["hub"] = {"failover_after": "2s"}
+    return tomlkit.dumps(file)
+
+
+def runners_of(setting, system):
+    """Return the nodes that may run a system, the preferred one first."""
+    if setting.layout == "sites" and system == BRANCH:
+        return [BRANCH]
+    return [OFFICE, *STANDBYS] if setting.incident == "takeover" else [OFFICE]
+
+
+def nodes_of(setting):
+    return list(dict.fromkeys(node for site in setting.sites for node in runners_of(setting, site)))
+
+
+class VirtualHubs:
+    """A context manager.  `on_delivery(system)` is called just after the hub has committed a write to a database."""
+
+    def __init__(self, setting, folder, sites, on_delivery):
+        self._setting, self._path, self._on_delivery = setting, folder / "hub.toml", on_delivery
+        self._text, self._names = hub_file(setting, folder, sites), nodes_of(setting)
+        self._hubs, self._held, self._cleanup = {}, Counter(), ExitStack()
+
+    def __enter__(self):
+        spokes = [BRANCH] if BRANCH in self._names else []
+        self._cluster = self._cleanup.enter_context(SimulatedCluster(clock.virtual, self._names, spokes=spokes))
+        committing = _Writer.committing
+
+        @contextmanager
+        def reported(sender):
+            with committing(sender) as numbers:
+                yield numbers
+                if sender.sending:
+                    self._on_delivery(min(sender.sending).partition(".")[0])
+
+        self._cleanup.enter_context(pytest.MonkeyPatch.context()).setattr(_Writer, "committing", reported)
+        return self
+
+    def __exit__(self, *exception):
+        self._cleanup.close()
+
+    @property
+    def store(self):
+        """Return the state as an operator at the office sees it, or None while its nodes are down."""
+        names = runners_of(self._setting, OFFICE)
+        return next((self._hubs[name].pipeline.state for name in names if name in self._hubs), None)
+
+    def start(self):
+        """Start the hubs that are not running."""
+        for name in self._names:
+            if name not in self._hubs:
+                node = self._cluster.node(name) if self._cluster.is_up(name) else self._cluster.start(name)
+                config = crdtsync.hub.parse(self._text, self._path)
+                self._hubs[name] = crdtsync.hub.run(node, config, scheduler=clock.virtual)
+
+    def kill(self, system):
+        """Kill the node that is preferred for this system."""
+        name = runners_of(self._setting, system)[0]
+        del self._hubs[name]
+        self._cluster.kill(name)
+
+    def back_up(self):
+        return self._cluster.backup(OFFICE)
+
+    def restore(self, backup):
+        self._hubs.pop(OFFICE).stop()
+        self._cluster.restore(OFFICE, backup)
+        self.start()
+
+    @contextmanager
+    def not_reading(self, system):
+        """The hub does not read this database's log, but goes on writing to it."""
+        self._held[f"stream/{system}"] += 1
+        clock.stall(*+self._held)
+        yield
+        self._held[f"stream/{system}"] -= 1
+        clock.stall(*+self._held)
+
+    @contextmanager
+    def not_hearing(self, system):
+        """The office learns nothing of this database's changes.  A site with a node of its own is cut off."""
+        if runners_of(self._setting, system) == [BRANCH]:
+            self._cluster.partition([BRANCH])
+            yield
+            self._cluster.heal()
+        else:
+            with self.not_reading(system):
+                yield

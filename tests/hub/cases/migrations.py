@@ -1,0 +1,35 @@
+"""The migrations that the office runs.  The hub has to repeat them in the other databases."""
+
+from tests.hub.cases import tables
+from tests.hub.cases.sites import RENAMED_COLUMN, RENAMED_TABLE
+
+WIDER = "VARCHAR(200)"
+
+
+def migrate(site, kind):
+    for statement in statements(site.setting, kind):
+        site.run(statement)
+
+
+def statements(setting, kind):
+    widening = {
+        "sqlite": _swap(setting, WIDER),
+        "postgres": [f"ALTER TABLE items ALTER name TYPE {WIDER}"],
+        "mariadb": [f"ALTER TABLE items MODIFY name {WIDER}"],
+    }
+    return {
+        "add-column": [f"ALTER TABLE items ADD colour {tables.TEXT} DEFAULT 'red'"],
+        "rename-column": [f"ALTER TABLE items RENAME COLUMN name TO {RENAMED_COLUMN}"],
+        "drop-column": ["ALTER TABLE items DROP COLUMN spare"],
+        "widen-type": widening[setting.engine],
+        "add-index": ["CREATE INDEX items_by_pair ON items (pair, label)"],
+        "rename-table": [f"ALTER TABLE items RENAME TO {RENAMED_TABLE}"],
+        "swap-table": _swap(setting, tables.TEXT),
+    }[kind]
+
+
+def _swap(setting, name_type):
+    """Put a copy of the table in its place, as Django does in SQLite."""
+    copy = [tables.create_items(setting, "new_items", name_type), "INSERT INTO new_items SELECT * FROM items"]
+    swap = ["DROP TABLE items", "ALTER TABLE new_items RENAME TO items", *tables.create_triggers(setting)]
+    return ["PRAGMA foreign_keys = OFF", "BEGIN", *copy, *swap, "COMMIT", "PRAGMA foreign_keys = ON"]

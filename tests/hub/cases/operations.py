@@ -1,0 +1,156 @@
+"""What an application does to the row of a pair.  Each value that it writes names the pair and the site."""
+
+from itertools import product
+
+from tests.hub.cases import tables
+from tests.hub.cases.dimensions import BRANCH, OFFICE, Pair
+from tests.hub.cases.sites import Addition
+from tests.hub.cases.tables import OLD, OTHER_REGION
+
+STEPS = {OFFICE: 1, BRANCH: 2}  # keep the keys, and the amounts, of the two sites apart
+NEW = "new"  # the label of an inserted row
+
+
+class Application:
+    """Works on one pair's row in `site`, on behalf of the site with this `name`.
+
+    Each public method is one transaction.  It finds the row by its label, whatever its key has become.
+    """
+
+    def __init__(self, site, name, number):
+        self._site, self._name, self._number, self._setting = site, name, number, site.setting
+        self._step, self._where = STEPS[name], f"pair = {number} AND label = '{OLD}'"
+        self._key = tables.first_key(self._setting, number)  # the latest that this site has seen
+
+    def perform(self, transaction):
+        with self._site.transaction():
+            self._row = next(iter(self._site.items(self._where)), None)
+            self._key = (self._row or {}).get("id", self._key)
+            getattr(self, transaction)()
+
+    def edit(self):
+        self._site.update(self._where, self._naming())
+
+    def note(self):
+        self._site.update(self._where, {"note": self._text("note")})
+
+    def null(self):
+        self._site.update(self._where, dict.fromkeys(self._naming()))
+
+    def add(self):
+        self._site.update(self._where, self._addition())
+
+    def leave(self):
+        self._site.update(self._where, {"region": OTHER_REGION})
+
+    def insert(self):
+        """Both sites insert the same natural key and the same unique value, but different notes."""
+        row = self._fresh_row() | {"label": NEW, "code": f"p{self._number} {NEW}"} | self._new_key()
+        self._site.insert("items", row if self._setting.key == "natural" else row | {"label": f"{NEW} {self._name}"})
+
+    def upsert(self):
+        """A row that it inserts has the quantity that the old one had at the start."""
+        row = self._fresh_row() | {"quantity": tables.QUANTITY}
+        if self._setting.key == "keyless":
+            self.overwrite() if self._row else self.duplicate()
+        elif self._row or self._setting.key in ("natural", "shared"):
+            self._site.insert("items", row | {"id": self._key}, or_update=self._naming() | self._addition())
+        else:
+            self.duplicate()
+
+    def duplicate(self):
+        """Do what an upsert does if it finds no row, and the application does not choose the key."""
+        self._site.insert("items", self._fresh_row() | {"quantity": tables.QUANTITY})
+
+    def overwrite(self):
+        """Do what an upsert does if it finds the row."""
+        self._site.update(self._where, self._naming() | self._addition())
+
+    def replace(self):
+        """Do what the answer to a clash of keys does."""
+        self._site.update(self._where, self._fresh_row())
+
+    def child(self):
+        if self._row:
+            part = {"pair": self._number, "label": self._name, "item": self._key}
+            self._site.insert("parts", part | self._new_key(self._name))
+
+    def delete(self):
+        if self._row and self._setting.children == "restrict":
+            self._site.run(f"DELETE FROM parts WHERE item = {self._key!r}")
+        self._site.delete(self._where)
+
+    def rekey(self):
+        first = tables.first_key(self._setting, self._number)
+        self._site.update(self._where, {"id": first + (self._name if isinstance(first, str) else self._step)})
+
+    def reinsert(self):
+        self.delete()
+        self.insert_again()
+
+    def insert_again(self):
+        self._site.insert("items", self._fresh_row() | {"id": self._key})
+
+    def _text(self, column):
+        return f"p{self._number} {column} of {self._name}"
+
+    def _naming(self):
+        return {name: self._text(name) for name in (("name", "code") if self._setting.extra == "unique" else ["name"])}
+
+    def _addition(self):
+        return {"quantity": Addition(self._step)} if self._setting.extra == "counter" else {}
+
+    def _fresh_row(self):
+        """Return a row without a key, which has the old row's unique value."""
+        row = tables.old_item(self._setting, self._number) | {"name": self._text("name"), "note": self._text("note")}
+        row.pop("id", None)
+        return row | ({"quantity": 200 * self._step + 50} if self._setting.extra == "counter" else {})
+
+    def _new_key(self, suffix=""):
+        """With shared ids, the application keeps new ids apart.  A generated key is left to the database."""
+        first = tables.first_key(self._setting, self._number)
+        if self._setting.key == "natural":
+            return {"id": f"{first} {NEW}{suffix}"}
+        return {"id": first + 4 + self._step} if self._setting.key == "shared" else {}
+
+
+def transactions_of(operation):
+    """Return the names of an operation's transactions.  The hub can work between two of them."""
+    return {"nothing": [], "recreate": ["delete", "insert_again"]}.get(operation, [operation])
+
+
+def operations_of(setting):
+    is_offered = {
+        "add": setting.extra == "counter",
+        "child": setting.has_children,
+        "rekey": setting.key != "keyless",
+        "leave": setting.layout == "subsets",
+    }
+    return [name for name in OPERATIONS if is_offered.get(name, True)]
+
+
+# `edit` and `null` set one field, and `note` another.  `reinsert` deletes the row and inserts it again in one
+# transaction, and `recreate` in two.  `leave` moves the row out of the branch's subset.
+OPERATIONS = (
+    "nothing", "edit", "note", "null", "add", "insert", "upsert", "child", "delete", "rekey", "reinsert", "recreate",
+    "leave",
+)  # fmt: skip
+
+
+def pairs_of(setting):
+    """Return all pairs of the setting's operations.  A pair has the same number in every setting."""
+    offered = operations_of(setting)
+    numbered = (Pair(number, *both) for number, both in enumerate(product(OPERATIONS, repeat=2), 1))
+    return [pair for pair in numbered if pair.first in offered and pair.second in offered]
+
+
+def perform(site, name, operations, between=lambda: None):
+    """Run each pair's operation, which `operations` has by its number.  `between` is called between the rounds."""
+    applications = {number: Application(site, name, number) for number in operations}
+    for position in 0, 1:
+        for number, operation in operations.items():
+            for transaction in transactions_of(operation)[position : position + 1]:
+                applications[number].perform(transaction)
+        if not position and "recreate" in operations.values():
+            between()
+            site.read_schema()

@@ -1,0 +1,115 @@
+"""The person who answers the hub's questions.  They know the right rows, and use only what the hub's commands offer."""
+
+from typing import NamedTuple
+
+from crdtsync.hub.operations import actions, letters, views
+from crdtsync.hub.operations.errors import NotFound, Rejected
+from tests.hub.cases.sites import RENAMED_COLUMN, RENAMED_TABLE
+
+ENTITIES = ("items", "parts", "audit")
+
+
+class Promise(NamedTuple):
+    """The hub has shown this value beside the answer that was chosen.  The field "" is the row itself."""
+
+    record: str
+    field: str
+    value: object
+
+
+class Operator:
+    def __init__(self, run):
+        self._run = run
+        self._rows = {}  # (pair, label) by the name of a record.  It remembers those that were deleted
+        self.promises = []
+        self.asked = set()  # the pairs that an incident's question was about
+        self.misled = set()  # of those, the pairs for which no answer promised the right rows
+        self.other_questions = []
+
+    def note_records(self):
+        bucket = self._run.hubs.store.bucket
+        for entity in ENTITIES:
+            for name in bucket.keys(f"{entity}:"):
+                if name not in self._rows and "pair" in (record := bucket.get(name) or {}):
+                    self._rows[name] = record["pair"], record.get("label")
+
+    def pair_of(self, record):
+        """Return the number of a record's pair, or None if the hub has never had its values."""
+        return self._rows.get(record, [None])[0]
+
+    def answer(self, truth):
+        """Answer all open questions, those about single rows first.  Return whether there were any."""
+        store = self._run.hubs.store
+        self.note_records()
+        listed = sorted(views.conflict_log(store, status="open"), key=lambda each: not each["key"])
+        for question in [views.conflict(store, each["id"]) for each in listed]:
+            answer = self._about_incident(question, truth) if question.get("incident") else self._ordinary(question)
+            self._run.trace(f"{question}\n  is answered with {answer}")
+            try:
+                actions.resolve(store, question["id"], by="test", reason="It is so.", wait=0, **answer)
+            except (NotFound, Rejected) as error:
+                self._run.trace(f"  which is refused: {error}")
+        return bool(listed)
+
+    def clear_letters(self, overlapping):
+        """Do what the manual says about the dead letters of these pairs.  Return whether there were any."""
+        store, numbers = self._run.hubs.store, {pair.number: pair for pair in overlapping}
+        self.note_records()
+        for letter in (found := list(views.dead_letters(store))):
+            pair = numbers.get(self.pair_of(f"{letter['entity']}:{letter['key']}"))
+            both = set(pair[1:]) if pair else set()
+            if both == {"delete", "rekey"} and letter["kind"] == "report":
+                letters.drop(store, [letter["id"]])
+            elif "child" in both and both & {"delete", "recreate"} and self._run.setting.children == "restrict":
+                self._delete_child(pair)
+        return bool(found)
+
+    def _delete_child(self, pair):
+        """A new child keeps one database from deleting its parent, and has no parent in the other."""
+        name = self._run.setting.first if pair.first == "child" else self._run.setting.second
+        self._run.note_write()
+        self._run.sites[name].run(f"DELETE FROM parts WHERE pair = {pair.number} AND label = '{name}'")
+
+    def _ordinary(self, question):
+        sides = [side["system"] for side in question["sides"]]
+        if question["kind"] != "creation":
+            self.other_questions.append(question)
+        return {"side": self._run.setting.second if self._run.setting.second in sides else sides[0]}
+
+    def _about_incident(self, question, truth):
+        def wrong(side):
+            return [each for each in side.get("results", ()) if not self._is_true(each, truth)]
+
+        record, sides = f"{question['entity']}:{question['key']}", question["sides"]
+        best = min(sides, key=lambda side: len(wrong(side)))
+        self.asked |= {self.pair_of(each["record"]) for side in sides for each in side.get("results", ())}
+        if question["policy"] == "sum" and wrong(best) and (row := self._true_row(record, truth)):
+            self.promises.append(Promise(record, question["field"], row[question["field"]]))
+            return {"value": row[question["field"]]}
+        self.misled |= {self.pair_of(each["record"]) for each in wrong(best)}
+        self.promises += [Promise(each["record"], each["field"], each["value"]) for each in best.get("results", ())]
+        return {"side": best["system"]}
+
+    def _true_row(self, record, truth):
+        (number, label), entity = self._rows.get(record, (None, None)), record.partition(":")[0]
+        tables = (entity, RENAMED_TABLE) if entity == "items" else (entity,)
+        rows = [row for row in truth.get(number, [[]])[0] if row["table"] in tables and row["label"] == label]
+        return next((row for row in rows if str(row.get("id", key := record.partition(":")[2])) == key), None)
+
+    def _is_true(self, result, truth):
+        row, field = self._true_row(result["record"], truth), result["field"]
+        if not field:
+            return (result["value"] == "kept") == (row is not None)
+        field = RENAMED_COLUMN if field == "name" and RENAMED_COLUMN in (row or ()) else field
+        return row is not None and (field in ("id", "item") or row.get(field) == result["value"])
+
+    def broken_promises(self):
+        """Yield the pair and a text for each preview that has not come true, and forget them all."""
+        bucket, promises = self._run.hubs.store.bucket, {each[:2]: each for each in self.promises}
+        self.promises = []
+        for record, field, value in promises.values():
+            values = bucket.get(record)
+            found = (values or {}).get(field) if field else "kept" if values else "deleted"
+            is_deleted_as_promised = not values and Promise(record, "", "deleted") in promises.values()
+            if found != value and not is_deleted_as_promised:
+                yield self.pair_of(record), f"the preview gave {record} {field} as {value!r}, but it is {found!r}"

@@ -1,0 +1,31 @@
+"""Runs a setting, and says in one line what is wrong with each of its cases."""
+
+from typing import NamedTuple
+
+from tests.hub.cases.dimensions import Pair, Setting
+from tests.hub.cases.known_faults import Fault, fault_of
+from tests.hub.cases.laws import Failure
+
+COMMAND = "python -m tests.hub.cases"
+
+
+class Finding(NamedTuple):
+    setting: Setting
+    pair: Pair | None  # None if no row is to blame
+    failure: Failure
+    fault: Fault | None  # the known one that explains it
+
+    def __str__(self):
+        case = f"{self.setting} --pair {self.pair}" if self.pair else self.setting
+        known = f" (known: {self.fault.name})" if self.fault else ""
+        return f"law {self.failure.law}: {self.failure.text}{known}. Replay: {COMMAND} {case}"
+
+
+def findings_of(run):
+    """Return one finding for each case that has failed.  That is its first failure that no known fault explains."""
+    pairs, findings = {pair.number: pair for pair in run.pairs}, []
+    for number, failures in run.failures.items():
+        pair = pairs.get(number)
+        found = [Finding(run.setting, pair, each, fault_of(run.setting, pair, each)) for each in failures]
+        findings.append(next((each for each in found if not each.fault), found[0]))
+    return findings

@@ -1,0 +1,189 @@
+"""One run of a hub: the first copy, the two rounds of operations, the incident, and the judgement."""
+
+import tempfile
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+from crdtsync.hub.operations import views
+from crdtsync.hub.operations.status import status
+from crdtsync.hub.operations.verify import verify_own
+from tests.hub.cases import laws, operations, tables
+from tests.hub.cases.expectations import Expectations
+from tests.hub.cases.hubs import VirtualHubs
+from tests.hub.cases.incidents import INCIDENTS
+from tests.hub.cases.operator import Operator
+from tests.hub.cases.sites import Site
+from tests.hub.clock import clock
+
+LOOK_SECONDS = 0.5  # between two looks at the databases
+PAUSE_SECONDS = 1.0  # between two operations, so that their order is clear
+HEAD_START_SECONDS = 3.0  # of the log that the hub reads first
+CALM_SECONDS = 1.5  # for which nothing may change before databases that agree count as settled
+ANSWER_SECONDS = 3.0  # likewise, before the operator answers
+PATIENCE_SECONDS = 30.0  # likewise, before databases that differ are given up.  A dead letter is tried every 10 s
+SETTLE_SECONDS_MAX = 300.0
+MEMORY = Path("/dev/shm")
+
+
+def run_on_sqlite(setting, pairs, trace=None):
+    """Return the `Run`, once it has ended."""
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None)))
+        stack.enter_context(clock.made_virtual(seed=0))
+        sites = [stack.enter_context(closing(Site(name, setting, folder / f"{name}.db"))) for name in setting.sites]
+        run = Run(setting, pairs, sites, trace)
+        run.perform(lambda: VirtualHubs(setting, folder, sites, run.on_delivery))
+        return run
+
+
+class Run:
+    """Afterwards `failures` has a list for each pair that has failed, by its number, and `last_rows` are by site."""
+
+    def __init__(self, setting, pairs, sites, trace):
+        self.setting, self.pairs, self.trace = setting, pairs, trace or (lambda text: None)
+        self.sites, self.hubs = {site.name: site for site in sites}, None
+        self.failures, self.last_rows = {}, {}
+        self.operator = Operator(self)
+        self._incident, self.expectations = INCIDENTS[setting.incident](self), Expectations(setting, pairs)
+        self._done = 0  # of the two operations
+        self._timers = []
+        self._agreed = {}  # the rows of the pairs on which all databases agree, until somebody writes
+        self._logged = []  # the closed conflicts so far, which a restore can remove from the hub
+
+    def perform(self, make_hubs):
+        tables.fill(next(iter(self.sites.values())), [pair.number for pair in self.pairs])
+        with make_hubs() as self.hubs:
+            with self._incident.around("before"):
+                self.hubs.start()
+                self.settle()
+            self._reach("before")
+            if self.setting.overlaps:
+                self._operate_unseen()
+            else:
+                self._operate_in_turn()
+            self.settle()
+            self._reach("after")
+            assert not self._incident.is_pending, "The incident has not happened."
+            verify_own(self.hubs.store, "", wait=PATIENCE_SECONDS)
+            self.last_rows = self._rows()
+            self._note(laws.changed_rows(self._agreed, self.last_rows))
+
+    def _reach(self, moment):
+        """After an incident, the hub may read both logs again."""
+        if self._incident.at(moment):
+            with self.hubs.not_reading(self.setting.order_of_logs[1]):
+                self._wait(HEAD_START_SECONDS)
+            self.settle()
+
+    def _operate_in_turn(self):
+        self._operate("between", self._wait_for_agreement)
+        self.settle()
+        self._reach("between")
+        self._operate("after", self._wait_for_agreement)
+
+    def _operate_unseen(self):
+        """The hub hears of neither operation until both are done, and then of one a moment before the other."""
+        earlier, later = self.setting.order_of_logs
+        with self.hubs.not_hearing(later):
+            with self.hubs.not_hearing(earlier):
+                self._operate("between", self._pause)
+                self._pause()
+                if self._incident.at("between"):
+                    self._pause()
+                self._operate("after", self._pause)
+                self._pause()
+            self._wait(HEAD_START_SECONDS)
+
+    def _operate(self, moment, between_transactions):
+        name = (self.setting.first, self.setting.second)[self._done]
+        self.trace(f"{name} performs its operations")
+        self.note_write()
+        with self._incident.around(moment):
+            self.sites[name].read_schema()
+            chosen = {pair.number: pair[1 + self._done] for pair in self.pairs}
+            operations.perform(self.sites[name], name, chosen, between_transactions)
+        self._done += 1
+
+    def _pause(self):
+        self._wait(PAUSE_SECONDS)
+
+    def _wait_for_agreement(self):
+        """A short wait, since an incident may keep the hub from working."""
+        for _ in range(10):
+            self._wait(LOOK_SECONDS)
+            if not laws.differing(self._rows()):
+                break
+
+    def later(self, seconds, action):
+        self._timers.append((clock.monotonic() + seconds, action))
+
+    def _wait(self, seconds):
+        clock.sleep(seconds)
+        for timer in [timer for timer in self._timers if timer[0] <= clock.monotonic()]:
+            self._timers.remove(timer)
+            timer[1]()
+
+    def note_write(self):
+        """Somebody other than the hub is about to change a database."""
+        self._agreed = {}
+
+    def on_delivery(self, system):
+        if self._agreed:
+            self._note(laws.changed_rows(self._agreed, self._rows()))
+        self._incident.on_delivery(system)
+
+    def _rows(self):
+        return {site: site.rows() for site in self.sites.values()}
+
+    def settle(self):
+        """Let the hub work and the operator answer until nothing changes any more, and judge the result."""
+        truth = self.expectations.after(self._done)
+        began = changed = clock.monotonic()
+        seen, has_cleared = None, False
+        while clock.monotonic() < min(changed + PATIENCE_SECONDS, began + SETTLE_SECONDS_MAX):
+            self._wait(LOOK_SECONDS)
+            if self._timers:
+                changed = clock.monotonic()
+                continue
+            questions = [each["id"] for each in views.conflict_log(self.hubs.store, status="open")]
+            if (state := (rows := self._rows(), questions)) != seen:
+                seen, changed = state, clock.monotonic()
+            calm = clock.monotonic() - changed
+            if questions and calm >= ANSWER_SECONDS and not self._is_comparing():
+                self.operator.answer(truth)
+                changed = clock.monotonic()
+            elif calm >= ANSWER_SECONDS and not has_cleared and self.setting.overlaps and not self._is_comparing():
+                has_cleared = self.operator.clear_letters(self.pairs)
+            if not questions and calm >= CALM_SECONDS and not laws.differing(rows) and not self._complaints():
+                break
+        self._judge(truth)
+
+    def _is_comparing(self):
+        return any((flow["verification"] or {}).get("state") == "gap" for flow in status(self.hubs.store)["flows"])
+
+    def _complaints(self):
+        """Return what the status has against the hub.  A warning about past latency is true, and does not count."""
+        found = status(self.hubs.store)
+        return [text for text in found["problems"] + found["warnings"] if "to arrive (p95)" not in text]
+
+    def _judge(self, truth):
+        rows, store = self._rows(), self.hubs.store
+        self.operator.note_records()
+        self._logged += [each for each in views.conflict_log(store) if each["status"] != "open"]
+        self._note(laws.unequal_databases(rows))
+        self._note(laws.wrong_results(self, truth, rows))
+        if self._done == 2 and self.setting.overlaps:
+            self._note(laws.unlogged_edits(self, rows, self._logged))
+        self._note(laws.unfinished_work(self.operator, store))
+        self._note((number, 4, text) for number, text in self.operator.broken_promises())
+        if not self.failures and (complaints := self._complaints()):
+            self._note([(None, 1, f"the status says: {complaints[0]}")])
+        differing = laws.differing(rows)
+        agreed = [pair.number for pair in self.pairs if pair.number not in differing]
+        self._agreed = {site: {number: found.get(number, []) for number in agreed} for site, found in rows.items()}
+
+    def _note(self, failures):
+        for number, law, text in failures:
+            if (failure := laws.Failure(law, text)) not in self.failures.setdefault(number, []):
+                self.trace(f"pair {number} breaks law {law}: {text}")
+                self.failures[number].append(failure)
