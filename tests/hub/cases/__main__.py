@@ -13,7 +13,7 @@ from tests.hub.cases.reports import COMMAND, findings_of
 from tests.hub.cases.run import run_on_sqlite
 
 
-def parse_arguments():
+def parse_arguments(arguments=None):
     parser = argparse.ArgumentParser(COMMAND, description=__doc__)
     parser.add_argument("settings", nargs="*", type=Setting.parse, help="choices, as in local-counter,unseen-12,sites")
     parser.add_argument("--pair", help="report only this pair of operations, as in delete/rekey, with its rows")
@@ -22,11 +22,10 @@ def parse_arguments():
     parser.add_argument("--known", action="store_true", help="also print the failures that known faults explain")
     parser.add_argument("--combine", type=int, choices=(2, 3), default=2, help="without settings: so many choices")
     parser.add_argument("--share", default="1/1", help="run only the Ith of N shares of the campaign, as in 1/2")
-    return parser.parse_args()
+    return parser.parse_args(arguments)
 
 
 def main(options):
-    logging.basicConfig(stream=sys.stdout, level=logging.INFO if options.trace else logging.CRITICAL)
     index, shares = map(int, options.share.split("/"))
     counts = Counter()
     for setting in options.settings or covering(options.combine)[index - 1 :: shares]:
@@ -45,4 +44,6 @@ def main(options):
 
 
 if __name__ == "__main__":
-    sys.exit(main(parse_arguments()))
+    given = parse_arguments()
+    logging.basicConfig(stream=sys.stdout, level=logging.INFO if given.trace else logging.CRITICAL)
+    sys.exit(main(given))

@@ -41,8 +41,10 @@ FAULTS = [
     ),
 ]
 
+INVISIBLE = []
+
 
 def fault_of(setting, pair, failure):
     """Return the known fault that explains a failure, or None.  The pair is None if no row is to blame."""
     operations = pair[1:] if pair else ()
-    return next((fault for fault in FAULTS if fault.covers(setting, operations, failure)), None)
+    return next((fault for fault in [*FAULTS, *INVISIBLE] if fault.covers(setting, operations, failure)), None)

@@ -2,6 +2,8 @@
 
 from typing import NamedTuple
 
+import pytest
+
 from tests.hub.cases.dimensions import Pair, Setting
 from tests.hub.cases.known_faults import Fault, fault_of
 from tests.hub.cases.laws import Failure
@@ -29,3 +31,10 @@ def findings_of(run):
         found = [Finding(run.setting, pair, each, fault_of(run.setting, pair, each)) for each in failures]
         findings.append(next((each for each in found if not each.fault), found[0]))
     return findings
+
+
+def check(run):
+    """Fail with a line for each case that no known fault explains."""
+    lines = [str(each) for each in findings_of(run) if not each.fault]
+    if lines:
+        pytest.fail("\n".join([f"{len(lines)} of {len(run.pairs)} cases have failed:", *lines]), pytrace=False)

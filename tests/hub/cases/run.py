@@ -1,12 +1,16 @@
 """One run of a hub: the first copy, the two rounds of operations, the incident, and the judgement."""
 
 import tempfile
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
+from unittest import mock
 
+from crdtsync.devtools.hub_sim.watch import EXPECTED
+from crdtsync.hub.kit.connector_faults import describe
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify_own
+from crdtsync.hub.stages.core.worker import Worker
 from tests.hub.cases import laws, operations, tables
 from tests.hub.cases.expectations import Expectations
 from tests.hub.cases.hubs import VirtualHubs
@@ -42,7 +46,7 @@ class Run:
     def __init__(self, setting, pairs, sites, trace):
         self.setting, self.pairs, self.trace = setting, pairs, trace or (lambda text: None)
         self.sites, self.hubs = {site.name: site for site in sites}, None
-        self.failures, self.last_rows = {}, {}
+        self.failures, self.last_rows, self.ended_at = {}, {}, None
         self.operator = Operator(self)
         self._incident, self.expectations = INCIDENTS[setting.incident](self), Expectations(setting, pairs)
         self._done = 0  # of the two operations
@@ -52,7 +56,7 @@ class Run:
 
     def perform(self, make_hubs):
         tables.fill(next(iter(self.sites.values())), [pair.number for pair in self.pairs])
-        with make_hubs() as self.hubs:
+        with self._watching_for_bugs(), make_hubs() as self.hubs:
             with self._incident.around("before"):
                 self.hubs.start()
                 self.settle()
@@ -65,8 +69,21 @@ class Run:
             self._reach("after")
             assert not self._incident.is_pending, "The incident has not happened."
             verify_own(self.hubs.store, "", wait=PATIENCE_SECONDS)
-            self.last_rows = self._rows()
+            self.last_rows, self.ended_at = self._rows(), clock.monotonic()
             self._note(laws.changed_rows(self._agreed, self.last_rows))
+
+    @contextmanager
+    def _watching_for_bugs(self):
+        """A task that raises an unforeseen exception only tries again, so its rows may still end right."""
+        failed = Worker.failed
+
+        def judged(worker, error):
+            if not isinstance(error, EXPECTED):
+                self._note([(None, 1, f"the task {worker.name} has a bug: {describe(error)}")])
+            return failed(worker, error)
+
+        with mock.patch.object(Worker, "failed", judged):
+            yield
 
     def _reach(self, moment):
         """After an incident, the hub may read both logs again."""
