@@ -1,14 +1,16 @@
-"""The nodes of a setting with their hubs, in this process and on the virtual clock."""
+"""The nodes of a setting with their hubs, in this process.  `threaded_hubs` has those for the machine's clock."""
 
 import tomllib
 from collections import Counter
 from contextlib import ExitStack, contextmanager
+from typing import NamedTuple
 
 import pytest
 import tomlkit
 
 import crdtsync.hub
 from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
+from crdtsync.hub.operations.verify import verify_own
 from crdtsync.hub.stages.outbound.numbers import _Writer
 from tests.cli.running import call
 from tests.hub.cases.dimensions import BRANCH, OFFICE
@@ -16,6 +18,16 @@ from tests.hub.cases.tables import OWN_REGION
 from tests.hub.clock import clock
 
 STANDBYS = ("standby", "witness")  # a takeover needs a majority of three nodes
+
+
+class Waits(NamedTuple):
+    """For how many seconds a run lets the hubs work."""
+
+    look: float  # between two looks at the databases
+    head_start: float  # of the log that the hub reads first
+    calm: float  # for which nothing may change before databases that agree count as settled
+    answer: float  # likewise, before the operator answers
+    patience: float  # likewise, before databases that differ are given up.  A dead letter is tried every 10 s
 
 
 def hub_file(setting, folder, sites):
@@ -29,6 +41,8 @@ def hub_file(setting, folder, sites):
     assert list(file["systems"]) == [site.name for site in sites]
     for name in file["entities"].keys() & {"items", "parts"} if setting.key in ("shared", "local") else ():
         file["entities"][name]["ids"] = setting.key
+    if setting.key in ("ranges", "interleaved"):
+        assert f'ids = "{setting.key}"' in path.read_text(), f"`hub init` has chosen other ids: {done}"
     for name, system in file["systems"].items():
         if len(nodes_of(setting)) > 1:
             system["nodes"] = runners_of(setting, name)
@@ -37,7 +51,7 @@ def hub_file(setting, folder, sites):
         if setting.engine == "sqlite":
             system["check_interval"] = "250ms"  # each look at an idle file costs processor time
     if setting.incident == "takeover":
-        file["hub"] = {"failover_after": "2s"}
+        file["hub"] = {"failover_after": "2s" if setting.engine == "sqlite" else "5s"}
     return tomlkit.dumps(file)
 
 
@@ -52,8 +66,11 @@ def nodes_of(setting):
     return list(dict.fromkeys(node for site in setting.sites for node in runners_of(setting, site)))
 
 
-class VirtualHubs:
-    """A context manager.  `on_delivery(system)` is called just after the hub has committed a write to a database."""
+class Hubs:
+    """A context manager.  `on_delivery(system)` is called just after the hub has committed a write to a database.
+
+    A subclass has a clock: its `WAITS`, `now()`, and `work(seconds)`, which lets the hubs work for so long.
+    """
 
     def __init__(self, setting, folder, sites, on_delivery):
         self._setting, self._path, self._on_delivery = setting, folder / "hub.toml", on_delivery
@@ -61,8 +78,6 @@ class VirtualHubs:
         self._hubs, self._held, self._cleanup = {}, Counter(), ExitStack()
 
     def __enter__(self):
-        spokes = [BRANCH] if BRANCH in self._names else []
-        self._cluster = self._cleanup.enter_context(SimulatedCluster(clock.virtual, self._names, spokes=spokes))
         committing = _Writer.committing
 
         @contextmanager
@@ -70,13 +85,17 @@ class VirtualHubs:
             with committing(sender) as numbers:
                 yield numbers
                 if sender.sending:
-                    self._on_delivery(min(sender.sending).partition(".")[0])
+                    self._report_delivery(min(sender.sending).partition(".")[0])
 
+        self._cluster = self._cleanup.enter_context(self._open_cluster([BRANCH] if BRANCH in self._names else []))
         self._cleanup.enter_context(pytest.MonkeyPatch.context()).setattr(_Writer, "committing", reported)
         return self
 
     def __exit__(self, *exception):
         self._cleanup.close()
+
+    def _report_delivery(self, system):
+        self._on_delivery(system)
 
     @property
     def store(self):
@@ -90,7 +109,7 @@ class VirtualHubs:
             if name not in self._hubs:
                 node = self._cluster.node(name) if self._cluster.is_up(name) else self._cluster.start(name)
                 config = crdtsync.hub.parse(self._text, self._path)
-                self._hubs[name] = crdtsync.hub.run(node, config, scheduler=clock.virtual)
+                self._hubs[name] = crdtsync.hub.run(node, config, scheduler=self._scheduler_of(name))
 
     def kill(self, system):
         """Kill the node that is preferred for this system."""
@@ -106,14 +125,17 @@ class VirtualHubs:
         self._cluster.restore(OFFICE, backup)
         self.start()
 
+    def verify(self):
+        verify_own(self.store, "", wait=self.WAITS.patience)
+
     @contextmanager
     def not_reading(self, system):
         """The hub does not read this database's log, but goes on writing to it."""
         self._held[f"stream/{system}"] += 1
-        clock.stall(*+self._held)
+        self._stall(set(+self._held))
         yield
         self._held[f"stream/{system}"] -= 1
-        clock.stall(*+self._held)
+        self._stall(set(+self._held))
 
     @contextmanager
     def not_hearing(self, system):
@@ -125,3 +147,22 @@ class VirtualHubs:
         else:
             with self.not_reading(system):
                 yield
+
+
+class VirtualHubs(Hubs):
+    WAITS = Waits(look=0.5, head_start=3.0, calm=1.5, answer=3.0, patience=30.0)
+
+    def now(self):
+        return clock.monotonic()
+
+    def work(self, seconds):
+        clock.sleep(seconds)
+
+    def _open_cluster(self, spokes):
+        return SimulatedCluster(clock.virtual, self._names, spokes=spokes)
+
+    def _scheduler_of(self, name):
+        return clock.virtual
+
+    def _stall(self, tasks):
+        clock.stall(*tasks)

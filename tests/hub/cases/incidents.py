@@ -101,6 +101,7 @@ class LostLog(Incident):
     @contextmanager
     def _losing(self, name):
         with self._run.hubs.not_reading(name):
+            self._run.sites[name].end_log_readers()
             yield
             self._run.sites[name].remove_log()
 

@@ -94,7 +94,8 @@ class Operator:
         (number, label), entity = self._rows.get(record, (None, None)), record.partition(":")[0]
         tables = (entity, RENAMED_TABLE) if entity == "items" else (entity,)
         rows = [row for row in truth.get(number, [[]])[0] if row["table"] in tables and row["label"] == label]
-        return next((row for row in rows if str(row.get("id", key := record.partition(":")[2])) == key), None)
+        key = record.partition(":")[2]
+        return next((row for row in rows if key in (row.get("id", key), str(row.get("id")))), None)
 
     def _is_true(self, result, truth):
         row, field = self._true_row(result["record"], truth), result["field"]

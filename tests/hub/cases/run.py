@@ -9,7 +9,6 @@ from crdtsync.devtools.hub_sim.watch import EXPECTED
 from crdtsync.hub.kit.connector_faults import describe
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.operations.verify import verify_own
 from crdtsync.hub.stages.core.worker import Worker
 from tests.hub.cases import laws, operations, tables
 from tests.hub.cases.expectations import Expectations
@@ -19,12 +18,8 @@ from tests.hub.cases.operator import Operator
 from tests.hub.cases.sites import Site
 from tests.hub.clock import clock
 
-LOOK_SECONDS = 0.5  # between two looks at the databases
 PAUSE_SECONDS = 1.0  # between two operations, so that their order is clear
-HEAD_START_SECONDS = 3.0  # of the log that the hub reads first
-CALM_SECONDS = 1.5  # for which nothing may change before databases that agree count as settled
-ANSWER_SECONDS = 3.0  # likewise, before the operator answers
-PATIENCE_SECONDS = 30.0  # likewise, before databases that differ are given up.  A dead letter is tried every 10 s
+AGREEMENT_SECONDS = 5.0  # at most between the two transactions of an operation
 SETTLE_SECONDS_MAX = 300.0
 MEMORY = Path("/dev/shm")
 
@@ -68,8 +63,8 @@ class Run:
             self.settle()
             self._reach("after")
             assert not self._incident.is_pending, "The incident has not happened."
-            verify_own(self.hubs.store, "", wait=PATIENCE_SECONDS)
-            self.last_rows, self.ended_at = self._rows(), clock.monotonic()
+            self.hubs.verify()
+            self.last_rows, self.ended_at = self._rows(), self.hubs.now()
             self._note(laws.changed_rows(self._agreed, self.last_rows))
 
     @contextmanager
@@ -89,7 +84,7 @@ class Run:
         """After an incident, the hub may read both logs again."""
         if self._incident.at(moment):
             with self.hubs.not_reading(self.setting.order_of_logs[1]):
-                self._wait(HEAD_START_SECONDS)
+                self._wait(self.hubs.WAITS.head_start)
             self.settle()
 
     def _operate_in_turn(self):
@@ -109,7 +104,7 @@ class Run:
                     self._pause()
                 self._operate("after", self._pause)
                 self._pause()
-            self._wait(HEAD_START_SECONDS)
+            self._wait(self.hubs.WAITS.head_start)
 
     def _operate(self, moment, between_transactions):
         name = (self.setting.first, self.setting.second)[self._done]
@@ -126,17 +121,17 @@ class Run:
 
     def _wait_for_agreement(self):
         """A short wait, since an incident may keep the hub from working."""
-        for _ in range(10):
-            self._wait(LOOK_SECONDS)
+        for _ in range(round(AGREEMENT_SECONDS / self.hubs.WAITS.look)):
+            self._wait(self.hubs.WAITS.look)
             if not laws.differing(self._rows()):
                 break
 
     def later(self, seconds, action):
-        self._timers.append((clock.monotonic() + seconds, action))
+        self._timers.append((self.hubs.now() + seconds, action))
 
     def _wait(self, seconds):
-        clock.sleep(seconds)
-        for timer in [timer for timer in self._timers if timer[0] <= clock.monotonic()]:
+        self.hubs.work(seconds)
+        for timer in [timer for timer in self._timers if timer[0] <= self.hubs.now()]:
             self._timers.remove(timer)
             timer[1]()
 
@@ -154,24 +149,24 @@ class Run:
 
     def settle(self):
         """Let the hub work and the operator answer until nothing changes any more, and judge the result."""
-        truth = self.expectations.after(self._done)
-        began = changed = clock.monotonic()
+        truth, waits = self.expectations.after(self._done), self.hubs.WAITS
+        began = changed = self.hubs.now()
         seen, has_cleared = None, False
-        while clock.monotonic() < min(changed + PATIENCE_SECONDS, began + SETTLE_SECONDS_MAX):
-            self._wait(LOOK_SECONDS)
+        while self.hubs.now() < min(changed + waits.patience, began + SETTLE_SECONDS_MAX):
+            self._wait(self.hubs.WAITS.look)
             if self._timers:
-                changed = clock.monotonic()
+                changed = self.hubs.now()
                 continue
             questions = [each["id"] for each in views.conflict_log(self.hubs.store, status="open")]
             if (state := (rows := self._rows(), questions)) != seen:
-                seen, changed = state, clock.monotonic()
-            calm = clock.monotonic() - changed
-            if questions and calm >= ANSWER_SECONDS and not self._is_comparing():
+                seen, changed = state, self.hubs.now()
+            calm = self.hubs.now() - changed
+            if questions and calm >= waits.answer and not self._is_comparing():
                 self.operator.answer(truth)
-                changed = clock.monotonic()
-            elif calm >= ANSWER_SECONDS and not has_cleared and self.setting.overlaps and not self._is_comparing():
+                changed = self.hubs.now()
+            elif calm >= waits.answer and not has_cleared and self.setting.overlaps and not self._is_comparing():
                 has_cleared = self.operator.clear_letters(self.pairs)
-            if not questions and calm >= CALM_SECONDS and not laws.differing(rows) and not self._complaints():
+            if not questions and calm >= waits.calm and not laws.differing(rows) and not self._complaints():
                 break
         self._judge(truth)
 

@@ -3,9 +3,10 @@
 import sqlite3
 from collections import defaultdict
 from contextlib import closing, contextmanager
+from unittest.mock import ANY
 
 from tests.hub.cases.dimensions import BRANCH
-from tests.hub.cases.tables import OWN_REGION
+from tests.hub.cases.tables import OLD, OWN_REGION
 
 RENAMED_TABLE, RENAMED_COLUMN = "goods", "title"  # the later names of `items` and of its `name`
 ORPHAN = "nobody"
@@ -77,6 +78,9 @@ class Site:
     def remove_log(self):
         self.run(f"DELETE FROM crdtsync_{self.name}_changes")
 
+    def end_log_readers(self):
+        """Keep later changes from reaching a reader's buffer.  Nothing is sent ahead from a file."""
+
     def read_schema(self):
         """Learn the present names, as an application that is deployed with its migration."""
         self._items = RENAMED_TABLE if RENAMED_TABLE in self.table_names() else "items"
@@ -119,7 +123,7 @@ class Site:
     def rows(self):
         """Return the rows by the number of their pair, each with its `table`.
 
-        An item's id is left out if each database chooses its own.  A part has its item's label in place of both ids.
+        An id is left out if each database chooses its own.  A part has its item's label in place of the item's id.
         """
         if (version := self._version()) != self._read[0]:
             self._read = version, self._read_rows()
@@ -133,10 +137,17 @@ class Site:
                     row["item"] = labels.get(row["item"], "a missing item")
                 elif table != "audit":
                     labels[row.get("id", "")] = f"p{row['pair']} {row['label']}"
-                if table in ("parts", "audit") or not has_known_id(self.setting, row):
-                    row.pop("id", None)
+                if self.setting.key in ("ranges", "interleaved"):
+                    row["id"] = self._comparable_id(row)
+                elif table in ("parts", "audit") or self.setting.key == "local":
+                    del row["id"]
                 found[row["pair"]].append({"table": table, **row})
         return {number: in_order(rows) for number, rows in found.items()}
+
+    def _comparable_id(self, row):
+        """Servers have to agree on a generated id, but SQLite, which gives the expectations, cannot foretell it."""
+        is_chosen = row["label"] == OLD and row["id"] // 10 == row["pair"] + 1  # by the application; see `first_key`
+        return row["id"] if is_chosen or self.setting.engine != "sqlite" else ANY
 
 
 class Addition(int):
@@ -147,13 +158,8 @@ def literal(value):
     return "NULL" if value is None else f"'{value}'" if isinstance(value, str) else str(value)
 
 
-def has_known_id(setting, row):
-    """Return whether the application has chosen the row's id, and every database has to have it."""
-    return setting.key in ("natural", "shared") or (setting.key in ("ranges", "interleaved") and row["label"] == "old")
-
-
 def in_order(rows):
-    columns = ("table", "label", "name", RENAMED_COLUMN, "note", "item", "region")
+    columns = ("table", "label", "name", RENAMED_COLUMN, "note", "item", "region", "id")
     return sorted(rows, key=lambda row: str([*map(row.get, columns)]))
 
 
