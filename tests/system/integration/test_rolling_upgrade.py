@@ -99,7 +99,7 @@ def writing(members: list[Member]) -> Iterator[Any]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("gracefully", [True, False], ids=["closed", "killed"])
-@pytest.mark.parametrize("commit", [COMMIT, "178cee52"])
+@pytest.mark.parametrize("commit", [COMMIT, "178cee52", "0d1b14d5"])
 def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: bool, commit: str) -> None:
     source = unpack_release(tmp_path, commit)
     with ExitStack() as stack:

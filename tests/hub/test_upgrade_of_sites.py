@@ -1,0 +1,110 @@
+"""An office and an invited branch of release 0.6.0 share a counter, and are upgraded one after the other."""
+
+import json
+import subprocess
+
+import pytest
+
+import crdtsync
+from crdtsync.devtools.ports import free_port
+from crdtsync.hub.store import state
+from tests.hub.five_branches.company import TLS
+from tests.hub.test_upgrade_from_release import NEW, PATIENCE, invocation, unpacked
+from tests.hub.whole_databases.databases import SQLite
+from tests.system.integration.waiting import until
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+
+TABLES = (
+    "CREATE TABLE stock (id INTEGER PRIMARY KEY, quantity INTEGER)",
+    "CREATE TABLE sale (id INTEGER PRIMARY KEY, units INTEGER)",
+    "INSERT INTO stock VALUES (1, 100)",
+)
+
+
+class Site:
+    """A database, and its node in a process of either version."""
+
+    def __init__(self, folder, name, *options):
+        self.folder, self.name, self.options = folder, name, options
+        self.database, self.log, self.process = SQLite(folder / f"{name}.db"), folder / f"{name}.log", None
+
+    def _invocation(self, version, *arguments):
+        return invocation(version, *arguments) | {"cwd": self.folder}
+
+    def command(self, version, *arguments):
+        return subprocess.run(**self._invocation(version, *arguments), capture_output=True)
+
+    def run(self, version, *arguments):
+        done = self.command(version, *arguments)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def start(self, version, *options):
+        with self.log.open("a") as log:
+            start = self._invocation(version, "start", self.name, *self.options, *options)
+            self.process = subprocess.Popen(**start, stdin=subprocess.DEVNULL, stderr=log)
+
+    def kill(self):
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
+    def sell(self, units):
+        sale = f"INSERT INTO sale (units) VALUES ({units})"
+        self.database.run(sale, f"UPDATE stock SET quantity = quantity - {units}")
+
+    def has(self, sales):
+        assert self.process.poll() is None, self.log.read_text()
+        sold, left = map(self.database.rows, ("SELECT units FROM sale ORDER BY 1", "SELECT quantity FROM stock"))
+        return sold == [(units,) for units in sales] and left == [(100 - sum(sales),)]
+
+    def is_healthy(self, version):
+        answer = self.command(version, "hub", "status", "--node", self.name, "-o", "json").stdout
+        return answer and json.loads(answer)["healthy"]
+
+    def state_format(self):
+        with crdtsync.connect(f"unix:{self.folder / self.name}/admin.sock", timeout=PATIENCE) as client:
+            return state.State(client).rows.get(state.FORMAT_KEY)
+
+
+@pytest.mark.parametrize("first", ["office", "branch"])
+@pytest.mark.parametrize("version", ["0.6.0"])
+def test_every_sale_counts_once_while_the_sites_are_upgraded(version, first, tmp_path, tmp_path_factory, request):
+    release, address, sales = unpacked(version, tmp_path_factory), f"127.0.0.1:{free_port()}", []
+    office, branch = Site(tmp_path, "office", "--hub", "hub.toml", "--listen", address, *TLS), Site(tmp_path, "branch")
+    request.addfinalizer(office.kill)
+    request.addfinalizer(branch.kill)
+
+    def sell_at_both():
+        for site in office, branch:
+            sales.append(len(sales) + 1)
+            site.sell(sales[-1])
+
+    def agree():
+        until(lambda: office.has(sales) and branch.has(sales), PATIENCE)
+
+    office.database.run(*TABLES)
+    init = "hub", "init", "hub.toml", "--from", office.database.url, "--two-way", "--counters", "stock.quantity"
+    for command in init, ("tls", "ca", "certs"), ("tls", "node", "office", "--ca", "certs", "--host", "127.0.0.1"):
+        office.run(release, *command)
+    office.start(release)
+    until(lambda: office.is_healthy(release), PATIENCE)
+    token = office.run(release, "hub", "invite", "branch", "--node", "office", "--address", address).strip()
+    branch.start(release, "--invite", token, "--database", branch.database.url)
+    agree()
+    sell_at_both()
+    agree()
+    assert office.state_format() == 4
+
+    for site in (office, branch) if first == "office" else (branch, office):
+        sell_at_both()
+        site.kill()
+        sell_at_both()
+        site.start(NEW)
+        agree()
+    until(lambda: office.is_healthy(NEW), PATIENCE)
+    office.run(NEW, "hub", "verify", "--node", "office")
+    assert office.has(sales) and branch.has(sales)
+    assert json.loads(office.run(NEW, "hub", "conflicts", "list", "--node", "office", "-o", "json")) == []
+    assert "Traceback" not in office.log.read_text() + branch.log.read_text()
