@@ -105,9 +105,12 @@ class Hub:
 
     def back_up(self):
         self.stop()
+        self.copy_directory()
+        self.start()
+
+    def copy_directory(self):
         shutil.rmtree(self._folder / "backup", ignore_errors=True)
         shutil.copytree(self._folder / "node", self._folder / "backup")
-        self.start()
 
     def restore(self):
         """It leaves the hub stopped."""

@@ -10,7 +10,7 @@ from tests.hub.catalogue.incidents import INCIDENTS, lost_log, restored_database
 from tests.hub.catalogue.oracle import PRODUCTS, SIMPLE, Key
 from tests.hub.catalogue.site import wait
 from tests.hub.catalogue.trial import PATIENCE, POLL_SECONDS
-from tests.hub.randomised.test_randomised import numbers
+from tests.hub.randomised.verdicts import numbers
 from tests.lengths import long_seeds
 
 pytestmark = pytest.mark.long

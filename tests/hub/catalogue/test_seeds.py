@@ -5,7 +5,7 @@ import os
 import pytest
 
 from tests.hub.catalogue import events
-from tests.hub.randomised.test_randomised import numbers
+from tests.hub.randomised.verdicts import numbers
 from tests.lengths import first_few
 
 SEEDS = numbers(os.environ.get("CATALOGUE_SEEDS", "")) or first_few(range(26))

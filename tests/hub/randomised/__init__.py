@@ -1,8 +1,13 @@
 """A seed invents databases, writes, failures and migrations.  A real hub has to keep all databases like an oracle.
 
-The oracle is a further database of the source's kind, which has no hub and runs every statement.  The hub is a process
-of its own, with the file of `hub init`.  Seeds from 100 to 199 change the file as an operator would, and some end with
-`hub remove`.  At each *agreement*, and at the end, all of this has to come true:
+The oracle is a further database of the source's kind, which has no hub and runs every statement.  The hub has the file
+of `hub init`.  One generator runs in two ways:
+
+- `test_virtual_time.py` has SQLite files, and the hub in this process on the virtual clock.  A seed replays exactly,
+  and a failure shrinks by itself.  Most seeds run here.
+- `test_servers.py` has PostgreSQL, MariaDB and MySQL too, and a process for each node.
+
+At each *agreement*, and at the end, all of this has to come true:
 
 - Every database has the oracle's rows.  Rows are paired by their column `tag`, and a generated id stands for the tag
   of its row.  What the oracle cannot know, such as the present time, equals the source's value.
@@ -12,35 +17,22 @@ of its own, with the file of `hub init`.  Seeds from 100 to 199 change the file 
 - The status has no problem, warning, conflict, dead letter or backlog.  It may only report past latency.
 - At the end, `hub verify` finds nothing, and the hub's log shows no bug, such as a traceback.
 
-Seeds from 200 to 299 make four or five migrations of any kind, often while the hub is down.  The hub has to ask before
-a copy loses data, and may ask only what `questions` allows.
+A seed draws each of its features independently; `setups.py` lists them, and the few that exclude each other.
 
-Seeds from 300 to 399 have interleaved ids, which have to be equal in all databases.
-
-Seeds from 10,000 to 99,999 have `contention`.  Their sites add to the same numbers, edit the same fields, delete and
-insert the same rows, and share a queue of jobs, while lines are cut and the hub is killed.  No transfer may fail.
-
-Seeds from 100,000 to 199,999 have that too, over lines with a delay, which also fall silent and lose answers.  A site
-keeps rows locked, and the hub has to name them and deliver what does not depend on them.
-
-Seeds from 200,000 to 299,999 lose logs, and restore a database or the hub, while the sites add to the same counters and
-edit the same fields.  The operator of `incidents` answers truthfully, and only once.
-
-Seeds from 300,000 to 399,999 migrate enums, partitions, and tables that have no key or only a unique index.  They also
-truncate.  The hub may ask only about the rows that go with a TRUNCATE or a partition, and once for each.
-
-Seeds from 400,000 to 499,999 have a node at each site.  Nodes are killed, and their lines are delayed and cut.  Every
-fourth seed migrates.  The others have contention, and no read may see a part of a transfer.
-
-Seeds from 500,000 to 599,999 have two branches with `subsets`, under one hub or with a node at each site.  Rows move
-while their branches are cut off and edit them, and no read may see a sale without all its items.
+- After a migration, the hub has to ask before a copy loses data, and may ask only what `questions` allows.
+- With `contention`, the sites add to the same numbers, edit the same fields, delete and insert the same rows, and share
+  a queue of jobs.  No transfer may fail.  If a site keeps rows locked, the hub has to name them and deliver the rest.
+- With `subsets`, rows move while their branches are cut off and edit them.
+- During an outage, no read may see a part of a transfer, or a sale without all its items.
+- After a lost log or a restore, the operator of `incidents` answers truthfully, and only once.
+- Interleaved ids have to be equal in all databases.
 
 In all other tables, no two sites touch the same field, key or parent between two agreements; see `claims`.  So there is
 always one right result, and the comparison exempts no row.
 
 | module         | job                                                                     |
 |----------------|-------------------------------------------------------------------------|
-| `setups`       | the kinds of database, the direction, and whether the file changes      |
+| `setups`       | the kinds of database, the direction, and the features of a seed        |
 | `plan`         | the steps of a seed, each of which names an event                       |
 | `events/`      | what a step does: traffic, failures, migrations and changes of the file |
 | `commands`     | edits the file, applies it, and runs `hub remove`, also with kills      |
@@ -57,10 +49,14 @@ always one right result, and the comparison exempts no row.
 | `claims`       | keeps the writers apart                                                 |
 | `contention`   | the tables that all sites write at once, and their transactions         |
 | `subsets`      | the tables of which a branch has only some rows, and their transactions |
+| `processes`    | runs the hub and its commands in real time, and `virtual/` without it   |
+| `jobs`         | tells the writers whether a command beside them has ended               |
 | `nodes`        | a node at each site, in place of one hub                                |
 | `readers`      | look for half a transaction all the time                                |
 | `trial`        | runs a plan, and checks `rows`, `ids`, `catalogues` and the status      |
 | `journal`      | the statements, for the report of a failure                             |
+| `verdicts`     | runs a plan as a test, and prints the command that replays a failure    |
+| `kept_plans`   | the plans that have found faults on servers                             |
 | `shrinking`    | leaves steps out of a failing plan                                      |
 
 Running it
@@ -68,17 +64,18 @@ Running it
 
     pytest tests/hub/randomised                             # the quick seeds
     pytest tests/hub/randomised -m "long or not long" -n 3  # all
-    RANDOMISED_SEEDS=7,100-159 pytest tests/hub/randomised/test_randomised.py
+    RANDOMISED_SEEDS=7,100-159 pytest tests/hub/randomised/test_virtual_time.py
 
-A failure prints what is wrong, the statements, the end of the hub's log, and the command that replays it.  A seed fixes
-the statements but not the hub's timing, so a race may need several runs to show again.  With contention, the timing
-also decides which statements find their rows, and how many run during a reload.
+A failure prints what is wrong, the statements, the end of the hub's log, and the command that replays it.  In virtual
+time, that repeats every step of the hub, as long as PYTHONHASHSEED is the same.  On servers, a seed fixes the
+statements but not the hub's timing, so a race may need several runs to show again.  With contention, the timing also
+decides which statements find their rows, and how many run during a reload.
 
 | variable              | meaning                                                                         |
 |-----------------------|---------------------------------------------------------------------------------|
 | `RANDOMISED_SEEDS`    | the seeds to run                                                                |
 | `RANDOMISED_STEPS`    | the numbers of the steps to keep, as a shrunk failure prints them               |
-| `RANDOMISED_SHRINK`   | for how many seconds a failure is shrunk before it is reported.  The default: 0 |
+| `RANDOMISED_SHRINK`   | for how many seconds a failure is shrunk.  The default: 120, and 0 on servers   |
 | `RANDOMISED_PATIENCE` | for how many seconds a wrong state may last without a change.  The default: 120 |
 
 Adding a kind of event
@@ -95,10 +92,11 @@ Write one function in a module of `events/`, and register it with the decorator,
             trial.migrate([...])
 
 - Choose only with `dice`, from `trial.schema` and the oracle, and never from what the hub has done so far.
+- Wait only with `clock`, and use `trial.runtime` in place of a thread, so that the event also runs in virtual time.
 - Do nothing if there is nothing to choose, since shrinking may have left any earlier step out.
 - Before a migration, claim what the other sites must not use until they have got it.  Then update `trial.schema`.
 
-A migration for the seeds from 200 on uses the decorator of `events/preparation.py`, which gives it a table to change.
+A migration that renames, drops or converts uses the decorator of `events/preparation.py`, which gives it a table.
 
 A change of the file has no weight: `plan.py` places it, so that it finds something to change.  It keeps `trial.sites`
 and `trial.writers` in step with the file.

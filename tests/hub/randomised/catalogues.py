@@ -58,16 +58,21 @@ def exact_differences(expected, site):
     yield from (f"the schema should not have {each}" for each in sorted(found - expected))
 
 
-def outline(site):
-    """Return the columns, foreign keys and cascades, in words that are the same for all kinds of database."""
-    columns = {f"{table} with the columns {names}" for table, names in columns_of(site.database).items()}
-    references = {f"a foreign key on {table}.{column}" for table, column in references_of(site.database)}
-    return columns | references | {f"a cascade of {child} from {to}" for child, to in site.run(CASCADES[site.kind])}
+def outline(site, tables):
+    """Return the tables' columns, foreign keys and cascades, in words that are the same for all kinds of database."""
+    parts = [(table, f"the columns {names}") for table, names in columns_of(site.database).items()]
+    parts += [(table, f"a foreign key on {column}") for table, column in references_of(site.database)]
+    parts += [(child, f"a cascade from {parent}") for child, parent in site.run(CASCADES[site.kind])]
+    return {f"{table} with {part}" for table, part in parts if table in tables}
 
 
-def outline_differences(schema, site):
-    """Yield a sentence for each table, column and foreign key that is wrong in a copy of another kind."""
-    columns, references = columns_of(site.database), references_of(site.database)
+def outline_differences(schema, site, others):
+    """Yield a sentence for each table, column and foreign key that is wrong in a copy of another kind.
+
+    It passes over the `others`, which are the names of tables that `schema` does not describe.
+    """
+    columns = {name: found for name, found in columns_of(site.database).items() if name not in others}
+    references = {key: found for key, found in references_of(site.database).items() if key[0] not in others}
     for name in sorted(columns.keys() | schema.keys()):
         expected = sorted(schema[name].columns) if name in schema else None
         if columns.get(name) != expected:
@@ -80,7 +85,7 @@ def outline_differences(schema, site):
     for table, column in sorted(references.keys() - {(name, one) for name, each in declared for one in each.columns}):
         yield f"{table} should not have a foreign key on {column}"
     cascades = {(name, each.parent) for name, each in declared if each.on_delete == "CASCADE"}
-    for child, parent in sorted(set(site.run(CASCADES[site.kind])) - cascades):
+    for child, parent in sorted({each for each in site.run(CASCADES[site.kind]) if each[0] not in others} - cascades):
         yield f"{child} should not have a cascade from {parent}"
 
 

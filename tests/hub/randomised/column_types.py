@@ -27,6 +27,7 @@ class Type:
     draw: Callable | None = None  # makes a further value from dice
     needs_one_kind: bool = False  # other kinds have no such values, or only stand-ins
     has_defaults: bool = True
+    is_long: bool = False  # some of its values have many kilobytes
     wider: tuple[str | None, ...] = (None, None, None)  # what a migration can make of it
     enum: str = ""  # the name in PostgreSQL of an enum that only one column has.  Its labels are the samples
 
@@ -189,9 +190,10 @@ VALUE_TYPES = (
         ("text", "mediumtext", "TEXT"),
         ("", "short"),
         draw=lambda dice: "é" + base64.b64encode(_long_bytes(dice)).decode(),
+        is_long=True,
     ),
     Type(("bytea", "varbinary(40)", "BLOB"), BYTES, _bytes, lambda dice: dice.randbytes(dice.randint(1, 40))),
-    Type(("bytea", "longblob", "BLOB"), BYTES, _bytes, _long_bytes),
+    Type(("bytea", "longblob", "BLOB"), BYTES, _bytes, _long_bytes, is_long=True),
     Type((None, "binary(4)", None), (b"\0\0\0\0", b"ab\0\0", b"a   ", b"\xff\0\0\1"), _bytes),
     DATE,
     Type(("time", "time(6)", "TIME"), *_times(dt.time.fromisoformat, *TIMES), lambda dice: _moment(dice).time()),
@@ -237,4 +239,5 @@ VALUE_TYPES = (
 def available(types, setup):
     """Return those of the types that the setup can have."""
     usable = (each for each in types if setup.is_one_kind or not each.needs_one_kind)
+    usable = (each for each in usable if setup.has_long_values or not each.is_long)
     return [each for each in usable if each.declared(setup.source) is not None]

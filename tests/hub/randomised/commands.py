@@ -1,17 +1,14 @@
 """What an operator does to change a hub.  A function that takes dice returns a job, which can run beside writes."""
 
 import shlex
-import subprocess
-import sys
-import time
 import tomllib
 
 import tomlkit
 
-from tests.cli.running import call, environment
+from tests.cli.running import call
+from tests.hub.clock import clock
 
 KILL_SECONDS_MAX = 2.5  # after a command has begun its work
-COMMAND_SECONDS = 300
 
 
 def read_file(trial):
@@ -57,7 +54,7 @@ def applying(trial, dice):
         elif way == "kill during a reload":
             reload(trial, "--wait", 0, codes=(0, 3))
         if way.startswith("kill"):
-            time.sleep(delay)
+            clock.sleep(delay)
             hub.kill()
             hub.start()
         assert hub.is_running, "The hub has refused its changed file."
@@ -75,10 +72,7 @@ def removing(trial, dice, *options):
         trial.journal.note("", f"-- hub remove {shlex.join(options)}; the hub is {way}")
         {"stopped": hub.stop, "killed": hub.kill}.get(way, hub.start)()
         if way.endswith("the command is killed"):
-            with _removal(hub, options) as process:
-                process.stdout.readline()
-                time.sleep(delay)
-                process.kill()
+            trial.runtime.remove(options, kill_after=delay)
         _remove(trial, options)
 
     return job
@@ -96,17 +90,6 @@ def follow_advice(trial, url=None):
 
 
 def _remove(trial, options):
-    with _removal(trial.hub, options) as process:
-        try:
-            output, _ = process.communicate(timeout=COMMAND_SECONDS)
-        finally:
-            process.kill()
+    code, output = trial.runtime.remove(options)
     trial.journal.note("", *(f"-- {line}" for line in output.splitlines() if line))
-    assert process.returncode == 0 and "Traceback" not in output, f"`hub remove` has failed:\n{output}"
-
-
-def _removal(hub, options):
-    node = hub.address if hub.is_running else str(hub.file.parent / "node")
-    command = [sys.executable, "-m", "crdtsync", "hub", "remove", str(hub.file), *options, "--yes", "--node", node]
-    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    return subprocess.Popen(command, cwd=hub.file.parent, env=environment(), text=True, **pipes)
+    assert code == 0 and "Traceback" not in output, f"`hub remove` has failed:\n{output}"

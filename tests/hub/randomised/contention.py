@@ -7,9 +7,9 @@ lack the row, or have the value already.  The oracle's result is then the only r
 - The sites take *turns* at all other fields, and the logs' clocks can tell two turns apart.  So the last edit wins.
 """
 
-import time
 from decimal import Decimal
 
+from tests.hub.clock import clock
 from tests.hub.randomised import dialects
 from tests.hub.randomised.application import ATTEMPTS
 from tests.hub.randomised.column_types import AMOUNT, BIG_ID, ID, TAG, decimals
@@ -107,8 +107,9 @@ class Contention:
         self._worker = dice.choice(trial.writers)
 
     def begin_turn(self, dice):
-        time.sleep(max(0, self._edited_until + CLOCK_SECONDS - time.time()))
+        """Return the seconds that have to pass before the turn's first transaction."""
         self._editors = {tag: dice.choice(self._trial.writers) for tag in EDITED_ROWS}
+        return max(0, self._edited_until + CLOCK_SECONDS - clock.time())
 
     def write(self, dice):
         """Run one transaction of the mix, or a few that belong together."""
@@ -250,7 +251,7 @@ class Contention:
                     effective.append(statement)
                 else:
                     texts[-1] += " -- no row"
-                time.sleep(pause)
+                self._trial.runtime.hold_locks(pause)
             site.run("COMMIT")
         except ERRORS as error:
             error.add_note(f"A transaction of the application has failed in {site.name}.")
@@ -259,7 +260,7 @@ class Contention:
             raise
         finally:
             self._trial.journal.note(site.name, *texts)
-        now = time.time()  # MariaDB's log has only whole seconds
+        now = clock.time()  # MariaDB's log has only whole seconds
         self._edited_until = max(self._edited_until, int(now) + 1 if site.kind == MARIADB else now)
         oracle.begin()
         for statement in effective:

@@ -3,6 +3,8 @@
 import re
 import time
 
+from tests.hub.clock import clock
+
 LONG_VALUE = re.compile(r"([\w+/]{24})[\w+/]{60,}")
 LINE_MAX = 1500
 
@@ -12,14 +14,14 @@ class Journal:
         self.entries = []  # (time, who, texts)
 
     def note(self, who, *texts):
-        self.entries.append((time.time(), who, texts))
+        self.entries.append((clock.time(), who, texts))
 
     def lines(self, *, is_whole):
         """The times are those of the hub's log."""
         for at, who, texts in self.entries:
-            clock = time.strftime("%H:%M:%S", time.localtime(at)) + f"{at % 1:.3f}"[1:]
+            moment = time.strftime("%H:%M:%S", time.localtime(at)) + f"{at % 1:.3f}"[1:]
             for text in texts:
-                yield f"{clock} {who:8} {text if is_whole else shortened(text)}"
+                yield f"{moment} {who:8} {text if is_whole else shortened(text)}"
 
 
 def shortened(text):

@@ -1,30 +1,17 @@
 """A hub with a node at each site.  The source's node is the office, which the others dial through a line."""
 
 import tomllib
+from contextlib import ExitStack, contextmanager
 
 import tomlkit
 
-from crdtsync.devtools.demo.line import Line
-from crdtsync.devtools.ports import free_port
-from tests.hub.careless.hub import Hub
-
 
 class Nodes:
-    """It stands in for a trial's `Hub`.  Commands go to the office, and starts, stops and reloads concern all nodes.
+    """It stands in for a trial's `Hub`.  Commands go to the office, and all else concerns all nodes."""
 
-    In a mesh, the branches listen too.  All nodes then find each other, and need no line.
-    """
-
-    def __init__(self, folder, sites, *, is_mesh):
-        self.file = folder / "hub.toml"
-        self.file.touch()
-        port = free_port()
-        self.lines = {site: Line(port) for site in sites[1:]}
-        self.of = {sites[0]: _node(folder, sites[0], "--listen", f"127.0.0.1:{port}")}
-        for site, line in self.lines.items():
-            listen = f"127.0.0.1:{free_port()}" if is_mesh else ""
-            self.of[site] = _node(folder, site, "--listen", listen, "--join", line.address)
-        self._office = self.of[sites[0]]
+    def __init__(self, folder, nodes):
+        """`nodes` has a hub for each site, the office's first."""
+        self.file, self.of, self._office = folder / "hub.toml", nodes, next(iter(nodes.values()))
         self.strict_status, self.conflicts = self._office.strict_status, self._office.conflicts
 
     @property
@@ -33,7 +20,7 @@ class Nodes:
 
     @property
     def logs(self):
-        return [node.log for node in self.of.values()]
+        return list(dict.fromkeys(node.log for node in self.of.values()))
 
     def start(self):
         self._hand_out_file()
@@ -47,6 +34,23 @@ class Nodes:
     def stop(self):
         for node in self.of.values():
             node.stop()
+
+    @contextmanager
+    def frozen(self):
+        with ExitStack() as stack:
+            for node in self.of.values():
+                stack.enter_context(node.frozen())
+            yield
+
+    def back_up(self):
+        self.stop()
+        for node in self.of.values():
+            node.copy_directory()
+        self.start()
+
+    def restore(self):
+        for node in self.of.values():
+            node.restore()
 
     def command(self, *arguments):
         if arguments[0] == "reload":
@@ -63,8 +67,3 @@ class Nodes:
                 elif "path" in system:
                     system["path"] = str(self.file.parent / system["path"])
             node.file.write_text(tomlkit.dumps(document))
-
-
-def _node(folder, site, *options):
-    (folder / site.name).mkdir()
-    return Hub(folder / site.name, "", options=["--name", site.name, *options])

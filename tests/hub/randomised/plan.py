@@ -1,4 +1,8 @@
-"""The steps of a seed."""
+"""The steps of a seed.
+
+Each feature adds rounds, which end with an agreement and come in a random order.  The features also meet within a
+round: the sites write all of the seed's tables in each, and migrations happen during outages.
+"""
 
 from typing import NamedTuple
 
@@ -6,11 +10,9 @@ import tests.hub.randomised.events  # noqa: F401
 from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.events.preparation import MIGRATIONS
 from tests.hub.randomised.events.registry import EVENTS
-from tests.hub.randomised.setups import POSTGRES, SQLITE, Setup
+from tests.hub.randomised.setups import SQLITE, Setup
 
-DISTURBED_ROUNDS = 2
-MIGRATIONS_IN_A_PLAN = 4
-RESHAPINGS_IN_A_PLAN = 3
+MIGRATIONS_IN_A_PLAN = {1: 3, 2: 4, 3: 2, 4: 1}  # of each of the two families
 FAILURES = {"stop_hub": 2, "kill_hub": 2, "kill_and_start_hub": 3, "": 3}
 DROPS = ("drop_column", "drop_table")
 OUTAGES = {  # the steps of each, between which the sites contend
@@ -64,59 +66,80 @@ class Plan(NamedTuple):
     steps: tuple[Step, ...]
 
     @classmethod
-    def of(cls, seed):
-        setup = Setup.of(seed)
-        if setup.migrates:
-            events = _migrating_events(setup, Dice(seed, "migrations"))
-        elif setup.has_subsets:
-            events = _subset_events(setup, Dice(seed, "subsets"))
-        elif setup.has_nodes:
-            events = _site_events(setup, Dice(seed, "sites"))
-        elif setup.has_incidents:
-            events = _incident_events(setup, Dice(seed, "incidents"))
-        elif setup.reshapes:
-            events = _reshaping_events(setup, Dice(seed, "reshaping"))
-        elif setup.is_distant:
-            events = _distant_events(setup, Dice(seed, "distance"))
-        elif setup.is_contended:
-            events = _contended_events(setup, Dice(seed, "contention"))
-        else:
-            events = _events(setup, Dice(seed, "plan"), Dice(seed, "floods"))
+    def of(cls, seed, *, is_virtual):
+        setup = Setup.of(seed, is_virtual=is_virtual)
+        return cls.with_events(seed, setup, _events(setup, Dice(seed, "plan")))
+
+    @classmethod
+    def with_events(cls, seed, setup, events):
         return cls(seed, setup, tuple(Step(number, event) for number, event in enumerate(events, 1)))
 
     def only(self, numbers):
         return self._replace(steps=tuple(step for step in self.steps if step.number in numbers))
 
 
-def _events(setup, dice, floods):
+def _events(setup, dice):
+    features = (_growth, _migrations, _outages, _distance, _counters, _incidents, _changes_of_the_file)
+    series = [list(rounds_of(setup, dice)) for rounds_of in features]
+    yield from _first_copy(setup, dice)
+    # Restarts and migrations make the hub verify, which would repair what a faulty stream or writer has got wrong.
+    yield from ["work", *["write"] * 2, "agree"]
+    for steps in _interleaved(series, dice):
+        yield from [*steps, "agree"]
+    yield from ["work", "write"]
+    yield from ["remove_hub"] * (setup.changes_file and dice.chance(0.5))
+
+
+def _interleaved(series, dice):
+    """Return the items of all lists in a random order, which keeps that within each list."""
+    order = [each for each in series for _ in each]
+    dice.shuffle(order)
+    return [each.pop(0) for each in order]
+
+
+def _first_copy(setup, dice):
+    yield from [*["create_table"] * dice.randint(2, 3), "fill"] * setup.invents_tables
+    yield from ["create_tables_for_migrations"] * (setup.migrates or setup.reshapes)
+    yield from ["create_contended_tables"] * setup.is_contended + ["create_divided_tables"] * setup.has_subsets
+    yield from ["write", *["load"] * setup.has_bulk, "start_hub"]
+    yield from _disturbance(setup, dice, may_flood=False) if dice.chance(0.3) else ["write"] * 2
+    yield "agree"
+
+
+def _shared_writes(setup, dice, chance):
+    """Return the steps in which the sites write the tables that are not invented."""
+    return ["contend"] * (setup.is_contended and dice.chance(chance)) + ["trade"] * (
+        setup.has_subsets and dice.chance(chance)
+    )
+
+
+# -- additions and single failures
+
+
+def _growth(setup, dice):
+    for _ in range(dice.choice((1, 1, 2)) if setup.grows or setup.has_bulk else 0):
+        steps = _disturbance(setup, dice, may_flood=setup.has_bulk)
+        yield [*steps, *(_disturbance(setup, dice, may_flood=False) if dice.chance(0.3) else ()), "work"]
+
+
+def _disturbance(setup, dice, *, may_flood):
+    """Return one of the events that have a weight, with the writes around it."""
     events = sorted(EVENTS.items(), key=lambda item: item[1].run.__module__)  # whichever module was imported first
     weights = {name: event.weight for name, event in events if event.weight and event.when(setup)}
-    flood_chance = 0.85 if POSTGRES in setup.writers else 0.3  # see `flood`
+    name = dice.weighted(weights or {"write": 1})
+    aftermath = ["write_steadily"] * EVENTS[name].aftermath
+    if may_flood and len(aftermath) > FLOODED_AFTERMATH:
+        aftermath = ["flood"]
+    return ["write", "write", name, "write", *_shared_writes(setup, dice, 0.5), *aftermath]
 
-    def disturbance(*, may_flood):
-        name = dice.weighted(weights)
-        aftermath = ["write_steadily"] * EVENTS[name].aftermath
-        if may_flood and len(aftermath) > FLOODED_AFTERMATH and floods.chance(flood_chance):
-            aftermath = ["flood"]
-        return ["write", "write", name, "write", *aftermath]
 
-    yield from ["create_table"] * dice.randint(2, 4)
-    yield from ["fill", "write", *["load"] * dice.chance(0.25), "start_hub"]
-    yield from disturbance(may_flood=False) if dice.chance(0.3) else ["write"] * 3  # during the first copy
-    yield "agree"
-    # Restarts and migrations make the hub verify, which would repair what a faulty stream or writer has got wrong.
-    for _ in range(1 if setup.changes_file else 2):
-        yield from [*["write"] * 5, "agree"]
+# -- changes of the file
+
+
+def _changes_of_the_file(setup, dice):
     for change in _file_changes(setup, dice) if setup.changes_file else ():
-        yield from disturbance(may_flood=False) if dice.chance(0.3) else ["write"]
-        yield from [change, "write", "write", "agree"]
-    for _ in range(0 if setup.changes_file else DISTURBED_ROUNDS):
-        for place in range(dice.choice((1, 1, 2))):
-            yield from disturbance(may_flood=place == 0)
-        yield from ["write", "agree"]
-    yield from ["write"] * 3
-    if setup.changes_file and dice.chance(0.5):
-        yield "remove_hub"
+        before = _disturbance(setup, dice, may_flood=False) if dice.chance(0.3) else ["write"]
+        yield [*before, *_shared_writes(setup, dice, 0.5), change, "write", "work"]
 
 
 def _file_changes(setup, dice):
@@ -127,44 +150,42 @@ def _file_changes(setup, dice):
     if len(setup.kinds) > 2 and (not setup.adds_database or dice.chance(0.5)):
         databases.append(dice.choice(("remove_database", "edit_database_out")))
     others = {"remove_table_and_add_it_again": 3, "leave_column_out_and_take_it_in": 2, "try_faulty_file": 1}
-    series = [turns, databases, [dice.weighted(others)]]
-    order = [each for each in series for _ in each]
-    dice.shuffle(order)
-    return [each.pop(0) for each in order]
+    return _interleaved([turns, databases, [dice.weighted(others)]], dice)
 
 
-def _migrating_events(setup, dice):
-    """Yield a short plan.  Most have all migrations in one round, so that these meet and the hub's waits overlap."""
-    chosen = dice.sample(sorted(name for name in MIGRATIONS if EVENTS[name].when(setup)), MIGRATIONS_IN_A_PLAN)
+def _counters(setup, dice):
+    for _ in range(dice.choice((0, 0, 0, 1, 2)) if setup.is_contended and setup.is_two_way else 0):
+        yield ["switch_counter", "contend"]
+
+
+# -- migrations
+
+
+def _migrations(setup, dice):
+    """Most plans have all migrations in one round, so that these meet and the hub's waits overlap."""
+    possible = sorted(name for name in MIGRATIONS if EVENTS[name].when(setup))
+    ordinary = [name for name in possible if EVENTS[name].when(setup._replace(reshapes=False))]
+    chosen = dice.sample(ordinary, dice.weighted(MIGRATIONS_IN_A_PLAN) * setup.migrates)
+    others = [name for name in possible if name not in ordinary]
+    chosen += dice.sample(others, dice.weighted(MIGRATIONS_IN_A_PLAN) * setup.reshapes)
+    dice.shuffle(chosen)
     answer = dice.choice(("answer_to_follow", "answer_to_keep"))
     if (drop := next((name for name in chosen if name in DROPS), None)) and dice.chance(0.4):
         chosen.remove(drop)
-        rounds = [([drop, chosen[0]], "answer_for_always"), ([drop, *chosen[1:]], answer)]
+        rounds = [([drop, *chosen[:1]], "answer_for_always"), ([drop, *chosen[1:]], answer)]
     else:
-        rounds = [(chosen[:2], answer), (chosen[2:], answer)] if dice.chance(0.15) else [(chosen, answer)]
-    failure, failing = dice.weighted(NODE_FAILURES if setup.has_nodes else FAILURES), dice.choice(rounds)
-    yield from ["create_tables_for_migrations", "write", "start_hub", "agree"]
-    for each in rounds:
-        migrations = [*each[0], *["add_column"] * dice.chance(0.3)]
+        rounds = [(chosen[:2], answer), (chosen[2:], answer)] if dice.chance(0.2) else [(chosen, answer)]
+    for names, answer in (each for each in rounds if each[0]):
+        migrations = [*names, *["add_column"] * (setup.grows and dice.chance(0.6))]
         dice.shuffle(migrations)
-        yield from _round(migrations, failure if each is failing else "", dice)
-        yield from [each[1], "agree"]
-    yield from ["write"] * 3
+        failure = dice.weighted(NODE_FAILURES if setup.has_nodes else FAILURES) if setup.has_outages else ""
+        yield [answer, *_round(setup, migrations, failure, dice)]
+    if setup.migrates and set(setup.kinds[1:]) != {SQLITE} and dice.chance(0.3):
+        migration = dice.weighted({"drop_unique_key": 3, "drop_cascade": 1})
+        yield ["begin_report", migration, *_shared_writes(setup, dice, 1), "end_report"]
 
 
-def _reshaping_events(setup, dice):
-    """Yield a short plan with the migrations that no other seeds have."""
-    ordinary = setup._replace(reshapes=False)
-    names = sorted(name for name in MIGRATIONS if EVENTS[name].when(setup) and not EVENTS[name].when(ordinary))
-    chosen = [*dice.sample(names, RESHAPINGS_IN_A_PLAN), *["add_column"] * dice.chance(0.3)]
-    dice.shuffle(chosen)
-    yield from ["create_tables_for_migrations", "write", "start_hub", "agree"]
-    for migrations in [chosen[:1], chosen[1:]] if dice.chance(0.3) else [chosen]:
-        yield from [*_round(migrations, dice.weighted(FAILURES | {"": 7}), dice), "agree"]
-    yield from ["write"] * 3
-
-
-def _round(migrations, failure, dice):
+def _round(setup, migrations, failure, dice):
     """The copies write only after the last exclusive migration, which would otherwise need an agreement."""
     exclusive = [at for at, name in enumerate(migrations) if name in MIGRATIONS and MIGRATIONS[name].is_exclusive]
     is_down = failure in ("stop_hub", "kill_hub", "kill_branch", "kill_office", "cut_line")
@@ -172,7 +193,7 @@ def _round(migrations, failure, dice):
     yield from [failure] * is_down
     for at, name in enumerate(migrations):
         yield "write_in_source" if at <= max(exclusive, default=-1) else "write"
-        yield name
+        yield from [name, *_shared_writes(setup, dice, 0.2)]
         if not is_down and dice.chance(0.5):  # the hub gets the time to see it alone
             yield "write_steadily_in_source" if at < max(exclusive, default=-1) else "write_steadily"
         if failure and not is_down and at == failure_at:
@@ -180,74 +201,46 @@ def _round(migrations, failure, dice):
     yield from ["write", *["mend_lines" if failure == "cut_line" else "start_hub"] * is_down, "write_steadily"]
 
 
-def _contended_events(setup, dice):
-    """Yield a plan with many agreements, since a later edit would hide the loss of an earlier one."""
-    outages = OUTAGES if set(setup.kinds) == {SQLITE} else OUTAGES | SERVER_OUTAGES
-    rounds = [list(_outage(dice.weighted(outages), dice)) for _ in range(DISTURBED_ROUNDS + 1)]
-    rounds += [["switch_counter", "contend"]] * dice.choice((0, 1, 2))
-    if set(setup.kinds[1:]) != {SQLITE} and not setup.uses_mysql and dice.chance(0.6):
-        migration = dice.weighted({"drop_unique_key": 3, "drop_cascade": 1})
-        rounds.append(["begin_report", migration, "contend", "contend", "end_report"])
-    dice.shuffle(rounds)
-    yield from ["create_tables_for_migrations"] * (not setup.uses_mysql)
-    yield from ["create_contended_tables", "start_hub"]
-    for each in (["contend"] * 2, *rounds) if dice.chance(0.5) else rounds:
-        yield from ["agree", *each]
+# -- outages
 
 
-def _distant_events(setup, dice):
-    """Yield a plan whose lines mostly get their delay after the first copy, which would take most of the time."""
-    rounds = [list(_outage(dice.weighted(each), dice)) for each in (LINE_OUTAGES, HOLDS, LINE_OUTAGES | OUTAGES)]
-    dice.shuffle(rounds)
-    yield from ["create_tables_for_migrations"] * (not setup.uses_mysql and dice.chance(0.5))
-    yield from ["create_contended_tables", "start_hub", *["delay_lines"] * dice.chance(0.2)]
-    for each in rounds:
-        yield from ["agree", "delay_lines", *each]
+def _outages(setup, dice):
+    """A plan has many agreements, since a later edit would hide the loss of an earlier one."""
+    if setup.has_nodes:
+        outages = NODE_OUTAGES | NODE_LINE_OUTAGES
+    else:
+        outages = OUTAGES | SERVER_OUTAGES if setup.has_servers else OUTAGES
+    migrations = dice.sample(["rename_dividing_column", "add_divided_table", "trade", "trade"], 2)
+    for migration in migrations[: dice.randint(1, 2) * setup.has_outages]:
+        yield list(_outage(setup, dice.weighted(outages), dice, [migration, "move_clients"] * setup.has_subsets))
 
 
-def _site_events(setup, dice):
-    """Yield a plan in which nodes are killed, and their lines to the office are long and fail."""
-    kinds = (NODE_OUTAGES, NODE_OUTAGES if setup.is_mesh else NODE_LINE_OUTAGES)
-    rounds = [list(_outage(dice.weighted(each), dice)) for each in kinds]
-    dice.shuffle(rounds)
-    yield from ["create_tables_for_migrations"] * dice.chance(0.3)
-    yield from ["create_contended_tables", "start_hub", "agree", "start_readers", "delay_lines", *rounds[0]]
-    yield from ["agree", "delay_lines", *rounds[1]]
+def _distance(setup, dice):
+    """The lines get their delay after the first copy, which would take most of the time."""
+    if setup.is_distant and setup.has_lines:
+        kinds = [NODE_LINE_OUTAGES] if setup.has_nodes else [LINE_OUTAGES, *[HOLDS] * setup.is_contended]
+        for outages in kinds:
+            yield ["delay_lines", *_outage(setup, dice.weighted(outages), dice)]
 
 
-def _subset_events(setup, dice):
-    """Yield a plan in which rows move during outages and migrations.  With one hub, an incident may follow."""
-    outages = OUTAGES if set(setup.kinds) == {SQLITE} else OUTAGES | SERVER_OUTAGES
-    yield from ["create_divided_tables", "start_hub", "agree", "watch_sales", *["delay_lines"] * setup.has_nodes]
-    for migration in dice.sample(["rename_dividing_column", "add_divided_table", "trade", "trade"], DISTURBED_ROUNDS):
-        first, *rest = dice.weighted(NODE_OUTAGES | NODE_LINE_OUTAGES if setup.has_nodes else outages)
-        yield from ["trade", first, "trade", migration, "move_clients"]
-        for step in rest:
-            yield from [step, "trade"]
-        yield from ["trade", "agree"]
-    if not setup.has_nodes:
-        restore = ["back_up_hub", "move_clients", "agree", "restore_hub"]
-        lost_log = ["move_clients", "kill_hub", "move_clients", "lose_logs"]
-        yield from ["stop_watching", *dice.choice((restore, lost_log)), "agree", "move_clients"]
-
-
-def _outage(steps, dice):
-    yield "contend"
-    for step in steps[:-1]:
-        yield from [step, "write", *["contend"] * dice.randint(2, 3)]
-    yield steps[-1]
+def _outage(setup, steps, dice, meanwhile=()):
+    """No read may see a part of a transaction, until the databases agree again."""
+    yield from ["start_readers", "work"]
+    for at, step in enumerate(steps[:-1] or steps):
+        yield from [step, "work", *(meanwhile if at == 0 else ()), *_shared_writes(setup, dice, 0.7)]
+    yield from steps[1:][-1:]
     if dice.chance(0.5):  # the hub catches up while the sites write
-        yield from ["contend", "answer_about_counters", "contend"]
+        yield from ["work", "answer_about_counters", *_shared_writes(setup, dice, 1)]
 
 
-def _incident_events(setup, dice):
-    """Yield a short plan.  A second incident meets whatever the first has left behind."""
-    yield from ["create_table", "create_table", "fill"] * (dice.chance(0.4) or not setup.is_two_way)
-    yield from [*["create_contended_tables"] * setup.is_two_way, "start_hub", "agree"]
-    for _ in range(dice.choice((1, 1, 2))):
-        yield from dice.choice((_lost_logs, _restored_database, _restored_hub))(dice)
-        yield from ["start_hub", *["kill_and_start_hub"] * dice.chance(0.15), "agree"]
-    yield "work"
+# -- incidents
+
+
+def _incidents(setup, dice):
+    """A second incident meets whatever the first has left behind."""
+    for _ in range(dice.choice((1, 1, 2)) * setup.has_incidents):
+        steps = dice.choice((_lost_logs, _restored_database, _restored_hub))(dice)
+        yield [*steps, "start_hub", *["kill_and_start_hub"] * (setup.has_outages and dice.chance(0.3))]
 
 
 def _lost_logs(dice):

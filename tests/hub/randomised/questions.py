@@ -142,7 +142,8 @@ class Questions:
 
     def discard_saved(self):
         """Discard the tables that the hub lists as saved, if it has had a reason to save any without a question."""
-        if self._trial.setup.reshapes or self._has_saved_whole or any(map(self._is_saved_whole, self._expected)):
+        is_unasked = self._trial.setup.reshapes or not self._trial.setup.asks_about_drops
+        if is_unasked or self._has_saved_whole or any(map(self._is_saved_whole, self._expected)):
             hub = self._trial.hub
             names = {row["table"] for row in json.loads(hub.command("discard").out)}
             if saved := sorted(filter(SAVED.search, names)):

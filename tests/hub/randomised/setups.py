@@ -1,4 +1,4 @@
-"""Which databases a seed has, and in which direction the hub syncs them."""
+"""Which databases and features a seed has.  It draws each feature independently, which is called swarm testing."""
 
 import itertools
 from typing import NamedTuple
@@ -8,94 +8,72 @@ from tests.hub.randomised.dice import Dice
 KINDS = POSTGRES, MARIADB, SQLITE = "postgres", "mariadb", "sqlite"
 # Two databases of one kind come twice, since they alone can have some types, triggers and migrations.
 PAIRS = [*itertools.product(KINDS, KINDS), *zip(KINDS, KINDS, strict=True)]
-CHANGING_SEEDS = range(100, 200)  # they change their hub files
-MIGRATING_SEEDS = range(200, 300)  # they rename, drop and convert
-INTERLEAVED_SEEDS = range(300, 400)  # each MariaDB database has a server of its own, with its own offset
+SERVER_PAIRS = [pair for pair in PAIRS if pair != (SQLITE, SQLITE)]
 INTERLEAVED_PAIRS = [(MARIADB, MARIADB), (MARIADB, POSTGRES), (MARIADB, MARIADB), (POSTGRES, MARIADB)]
-CONTENDED_SEEDS = range(10_000, 100_000)  # their sites write the same rows
-DISTANT_SEEDS = range(100_000, 200_000)  # the same over long lines that fall silent, and with rows that stay locked
-INCIDENT_SEEDS = range(200_000, 300_000)  # they lose logs, and restore a database or the hub
-RESHAPING_SEEDS = range(300_000, 400_000)  # they migrate enums, partitions and tables without a key, and truncate
-RESHAPING_PAIRS = [*PAIRS[: len(KINDS) ** 2], (POSTGRES, POSTGRES), (POSTGRES, POSTGRES)]
-SITE_SEEDS = range(400_000, 500_000)  # each site has a node.  Every fourth migrates, and the others contend
-SUBSET_SEEDS = range(500_000, 600_000)  # two branches hold only their own rows.  The odd ones have a node at each site
 ID_STEP = 10
+QUIET_SHARE = 4
+CHANCES = {  # a seed costs more with each feature, so most seeds have only a few
+    "invents_tables": 0.25, "is_contended": 0.2, "has_subsets": 0.15, "has_bulk": 0.02, "has_long_values": 0.15,
+    "is_busy": 0.1, "grows": 0.25, "migrates": 0.25, "reshapes": 0.2, "asks_about_drops": 0.5, "has_outages": 0.4,
+    "is_distant": 0.3, "has_incidents": 0.3, "changes_file": 0.2, "has_nodes": 0.2, "is_mesh": 0.3,
+    "is_interleaved": 0.15, "uses_mysql": 0.25,
+}  # fmt: skip
+# These are all the features that the generator cannot combine.  Of two such, a seed keeps the one that it draws first.
+EXCLUSIONS = {
+    # SQLite has no interleaved ids.
+    "is_virtual": ("is_interleaved", "uses_mysql"),
+    # `hub init` and `hub remove` edit one file that reaches all databases, and the file of a site's node does not.
+    "has_nodes": ("changes_file",),
+    # The invented types, the tools for backups and the servers that interleave are MariaDB's.
+    "uses_mysql": ("invents_tables", "grows", "migrates", "reshapes", "has_incidents", "is_interleaved"),
+}
 
 
 class Setup(NamedTuple):
     """It covers the whole trial, so that a seed's tables suit every database and direction that its file will have."""
 
     kinds: tuple[str, ...]  # the source's first
-    is_two_way: bool  # at any time
-    starts_two_way: bool
+    is_two_way: bool = True  # at any time
+    starts_two_way: bool = True
+    is_virtual: bool = False  # the hub runs in the test's process, on the virtual clock
+    invents_tables: bool = False
+    is_contended: bool = False  # all sites write the same rows and counters
+    has_subsets: bool = False
+    has_bulk: bool = False  # thousands of rows come at once
+    has_long_values: bool = False
+    is_busy: bool = False  # the sites run several times as many transactions
+    grows: bool = False  # tables, columns and indexes are added
+    migrates: bool = False  # they are renamed, dropped and converted
+    reshapes: bool = False  # enums, partitions and tables without a key are migrated, and tables are truncated
+    asks_about_drops: bool = False  # the file lacks `follow_drops`
+    has_outages: bool = False  # hubs are killed, servers crash and lines are cut
+    is_distant: bool = False  # lines are slow and fall silent, and rows stay locked
+    has_incidents: bool = False  # logs are lost, and a database or the hub is restored
     changes_file: bool = False
     adds_database: bool = False  # the last one is not in the first file
-    migrates: bool = False
-    is_interleaved: bool = False
-    is_contended: bool = False
-    uses_mysql: bool = False  # in place of MariaDB.  It lacks some of the types, so no tables are invented
-    is_distant: bool = False
-    reshapes: bool = False
-    has_incidents: bool = False
     has_nodes: bool = False  # one at each site
     is_mesh: bool = False  # the branches' nodes reach each other
-    has_subsets: bool = False
+    is_interleaved: bool = False  # each MariaDB database has a server of its own, with its own offset
+    uses_mysql: bool = False  # in place of MariaDB
 
     @classmethod
-    def of(cls, seed):
-        """Any 36 seeds in a row have each pair of kinds, one-way and two-way."""
-        if seed in INTERLEAVED_SEEDS:
-            return cls._interleaved(seed)
-        if seed in CONTENDED_SEEDS:
-            return cls._contended(seed, PAIRS[: len(KINDS) ** 2])
-        if seed in DISTANT_SEEDS:
-            return cls._contended(seed, [pair for pair in PAIRS if set(pair) != {SQLITE}])._replace(is_distant=True)
-        if seed in SITE_SEEDS:
-            return cls._with_nodes(seed)
-        if seed in SUBSET_SEEDS:
-            kinds, is_two_way = (*PAIRS[seed % len(KINDS) ** 2], Dice(seed, "setup").choice(KINDS)), seed % 7 != 3
-            return cls(kinds, is_two_way, is_two_way, is_contended=True, has_nodes=seed % 2 == 1, has_subsets=True)
-        if seed in INCIDENT_SEEDS:
-            dice, is_two_way = Dice(seed, "setup"), seed % 7 != 2
-            kinds = (*PAIRS[seed % len(KINDS) ** 2], *[dice.choice(KINDS)] * dice.chance(0.2))
-            return cls(kinds, is_two_way, is_two_way, has_incidents=True)
-        if seed in RESHAPING_SEEDS:
-            return cls(RESHAPING_PAIRS[seed % len(RESHAPING_PAIRS)], seed % 4 != 3, seed % 4 != 3, reshapes=True)
-        dice, (lap, pair) = Dice(seed, "setup"), divmod(seed, len(PAIRS))
-        changes_file, is_two_way = seed in CHANGING_SEEDS, (lap + pair) % 3 != 0
-        third = [dice.choice(KINDS)] if dice.chance(0.6 if changes_file else 0.2) else []
-        adds_database = changes_file and bool(third) and dice.chance(0.7)
-        kinds, migrates = (*PAIRS[pair], *third), seed in MIGRATING_SEEDS
-        return cls(kinds, is_two_way or changes_file, is_two_way, changes_file, adds_database, migrates)
-
-    @classmethod
-    def _interleaved(cls, seed):
-        """Every third changes its file.  PostgreSQL databases are never two-way alone, or they would get ranges."""
-        dice, pair, changes_file = Dice(seed, "setup"), INTERLEAVED_PAIRS[seed % len(INTERLEAVED_PAIRS)], seed % 3 == 2
-        further = (MARIADB,) if pair[0] == POSTGRES else (MARIADB, POSTGRES)
-        third = [dice.choice(further)] if dice.chance(0.6 if changes_file else 0.25) else []
-        adds_database = changes_file and bool(third) and dice.chance(0.7)
-        starts_two_way = not changes_file or dice.chance(0.5)
-        return cls((*pair, *third), True, starts_two_way, changes_file, adds_database, is_interleaved=True)
-
-    @classmethod
-    def _contended(cls, seed, pairs):
-        """The seeds take the pairs of kinds in turn."""
+    def of(cls, seed, *, is_virtual):
         dice = Dice(seed, "setup")
-        kinds = (*pairs[seed % len(pairs)], *[dice.choice(KINDS)] * dice.chance(0.35))
-        return cls(kinds, True, True, is_contended=True, uses_mysql=MARIADB in kinds and dice.chance(0.25))
-
-    @classmethod
-    def _with_nodes(cls, seed):
-        dice, migrates, is_mesh = Dice(seed, "setup"), seed % 4 == 3, seed % 5 == 1
-        kinds = (*PAIRS[seed % len(KINDS) ** 2], *[dice.choice(KINDS)] * (dice.chance(0.5) or is_mesh))
-        return cls(kinds, True, True, migrates=migrates, is_contended=not migrates, has_nodes=True, is_mesh=is_mesh)
+        features = _features(dice, {"is_virtual"} if is_virtual else set())
+        kinds, changes_file = _kinds(dice, features), "changes_file" in features
+        starts_two_way = dice.chance(0.75)
+        return cls(
+            kinds,
+            is_two_way=starts_two_way or changes_file,
+            starts_two_way=starts_two_way,
+            adds_database=changes_file and len(kinds) > 2 and dice.chance(0.7),
+            **dict.fromkeys(features, True),
+        )
 
     def __str__(self):
         targets = (" and later " if self.adds_database else ", ").join(self.kinds[1:])
-        text = f"{self.source} {'<->' if self.starts_two_way else '->'} {targets}"
-        text += f", nodes in a {'mesh' if self.is_mesh else 'star'}" * self.has_nodes + ", subsets" * self.has_subsets
-        return (text.replace(MARIADB, "mysql") if self.uses_mysql else text) + ", interleaved" * self.is_interleaved
+        features = [name for name in CHANCES if getattr(self, name)]
+        return f"{self.source} {'<->' if self.starts_two_way else '->'} {targets} ({', '.join(features)})"
 
     @property
     def source(self):
@@ -114,3 +92,38 @@ class Setup(NamedTuple):
     def has_one_kind_of_writer(self):
         """Whether every write meets the source's exact schema, with its triggers and its later rules."""
         return len(set(self.writers)) == 1
+
+    def share_of(self, transactions):
+        """Return how many transactions this seed runs where a busy one runs so many."""
+        return transactions if self.is_busy else transactions // QUIET_SHARE
+
+    @property
+    def has_lines(self):
+        return self.has_nodes or (self.has_servers and (self.has_outages or self.is_distant))
+
+    @property
+    def has_servers(self):
+        return set(self.kinds) != {SQLITE}
+
+
+def _features(dice, drawn):
+    for name in dice.sample(list(CHANCES), len(CHANCES)):
+        excluded = {*EXCLUSIONS.get(name, ()), *(other for other, names in EXCLUSIONS.items() if name in names)}
+        if dice.chance(CHANCES[name]) and drawn.isdisjoint(excluded):
+            drawn.add(name)
+    if drawn.isdisjoint(("is_contended", "has_subsets", "migrates", "reshapes")):  # then it needs other tables
+        drawn.add("is_contended" if "uses_mysql" in drawn else "invents_tables")
+    return drawn
+
+
+def _kinds(dice, features):
+    """Interleaving PostgreSQL databases are never two-way alone, or they would get ranges."""
+    if "is_virtual" in features:
+        pair, further = (SQLITE, SQLITE), (SQLITE,)
+    elif "is_interleaved" in features:
+        pair = dice.choice(INTERLEAVED_PAIRS)
+        further = (MARIADB,) if pair[0] == POSTGRES else (MARIADB, POSTGRES)
+    else:
+        pair = dice.choice([each for each in SERVER_PAIRS if MARIADB in each or "uses_mysql" not in features])
+        further = KINDS
+    return (*pair, dice.choice(further)) if dice.chance(0.25) else pair

@@ -59,7 +59,7 @@ def _set(table, tag, change):
 
 class Subsets:
     def __init__(self, trial):
-        self._trial, self.tables, self._column = trial, [], FIRST_NAME
+        self._trial, self.tables, self.column = trial, [], FIRST_NAME
         self._users, self._owners = defaultdict(set), {}  # by thing, the sites since the last agreement
 
     # -- migrations
@@ -87,7 +87,7 @@ class Subsets:
 
     def rename_column(self):
         self._trial.migrate([f"ALTER TABLE client RENAME COLUMN {FIRST_NAME} TO {LATER_NAME}"])
-        self._column = LATER_NAME
+        self.column = LATER_NAME
 
     # -- transactions
 
@@ -161,10 +161,10 @@ class Subsets:
 
     def _run(self, site, *statements):
         """A branch may not have got the column's new name yet."""
-        for name in dict.fromkeys([self._column, FIRST_NAME]):
+        for name in dict.fromkeys([self.column, FIRST_NAME]):
             if self._commits(site, [each.format(shop=name) for each in statements]):
                 for each in statements:
-                    self._trial.oracle.run(each.format(shop=self._column))
+                    self._trial.oracle.run(each.format(shop=self.column))
                 return
 
     def _commits(self, site, statements):
@@ -172,7 +172,7 @@ class Subsets:
         try:
             has_rows = all(map(site.changes_rows, statements))
         except ERRORS as error:
-            is_about_name = self._column == LATER_NAME and any(each in str(error) for each in (FIRST_NAME, LATER_NAME))
+            is_about_name = self.column == LATER_NAME and any(each in str(error) for each in (FIRST_NAME, LATER_NAME))
             if not (is_refusal(error) or is_transient(error) or is_about_name):
                 raise
             has_rows = False
@@ -183,13 +183,13 @@ class Subsets:
     # -- the comparison
 
     def rows_with(self, site, table, tag):
-        return [row for row in _read(site, f"SELECT {QUERIES[table][0].format(shop=self._column)}") if row[0] == tag]
+        return [row for row in _read(site, f"SELECT {QUERIES[table][0].format(shop=self.column)}") if row[0] == tag]
 
     def wrong_rows(self, site):
         """Yield a sentence for each table that has other rows than the oracle selects for the site."""
-        number = self._trial.sites.index(site)
+        number = self._trial.all_sites.index(site)
         for table in self.tables:
-            rows, condition = (each.format(shop=self._column, n=number) for each in QUERIES[table])
+            rows, condition = (each.format(shop=self.column, n=number) for each in QUERIES[table])
             expected = _read(self._trial.oracle, f"SELECT {rows}" + f" WHERE {condition}" * bool(number))
             if (found := _read(site, f"SELECT {rows}")) != expected:
                 yield f"{table} lacks {sorted(expected - found)}, and should not have {sorted(found - expected)}"

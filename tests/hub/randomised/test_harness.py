@@ -1,19 +1,20 @@
 """The parts of the randomised test that could weaken it unnoticed."""
 
+from itertools import combinations
 from unittest.mock import Mock
 
 import pytest
 
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
-from tests.hub.randomised import rows
+from tests.hub.randomised import rows, test_servers, test_virtual_time
 from tests.hub.randomised.column_types import AMOUNT, ID, TAG
+from tests.hub.randomised.events.preparation import MIGRATIONS
 from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.incidents import Incidents
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.schema import Column, Table
-from tests.hub.randomised.setups import KINDS, Setup
+from tests.hub.randomised.setups import CHANCES, EXCLUSIONS, KINDS, SQLITE, Setup
 from tests.hub.randomised.shrinking import shrunk
-from tests.hub.randomised.test_randomised import MIGRATING, QUICK, SEEDS
 
 SCHEMA = {
     "tree": Table(
@@ -26,29 +27,50 @@ SCHEMA = {
         },
     )
 }
-OF_MIGRATING_SEEDS = (
-    "rename_table", "rename_column", "widen_type", "swap_table", "drop_foreign_key", "drop_cascade", "drop_unique_key",
-    "drop_check", "drop_not_null", "drop_trigger", "drop_column", "drop_table", "change_primary_key", "narrow_type",
-    "convert_values", "answer_to_follow", "answer_to_keep", "answer_for_always", "stop_hub", "kill_hub",
-    "kill_and_start_hub",
-)  # fmt: skip
+OF_SERVERS = {
+    "restart_server", "lose_an_answer", "hold_row", "await_overtaking", "release_rows", "begin_report", "end_report",
+    "add_enum_value", "rename_enum_value", "remove_enum_value", "add_partition", "attach_partition", "detach_partition",
+    "drop_partition", "add_check", "widen_column", "change_default",
+}  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def server_plans():
+    return [Plan.of(seed, is_virtual=False) for seed in range(2000)]
+
+
+def events_of(plans):
+    return {step.event for plan in plans for step in plan.steps}
 
 
 def test_the_quick_seeds_have_each_kind_of_database_as_a_writer():
-    assert {kind for seed in QUICK if Setup.of(seed).is_two_way for kind in Setup.of(seed).kinds} == set(KINDS)
+    assert {kind for seed in test_servers.QUICK for kind in Setup.of(seed, is_virtual=False).writers} == set(KINDS)
 
 
-def test_the_seeds_have_every_event_and_every_pair_of_kinds_in_both_ways():
-    plans = [Plan.of(seed) for seed in SEEDS]
-    assert {step.event for plan in plans for step in plan.steps} == set(EVENTS)
-    assert len({(plan.setup.kinds[:2], plan.setup.starts_two_way) for plan in plans}) == 2 * len(KINDS) ** 2
+def test_the_seeds_on_servers_have_every_event_and_every_pair_of_kinds_in_both_ways(server_plans):
+    assert events_of(server_plans) == set(EVENTS)
+    pairs = {(plan.setup.kinds[:2], plan.setup.starts_two_way) for plan in server_plans}
+    assert len(pairs) == 2 * (len(KINDS) ** 2 - 1) and ((SQLITE, SQLITE), True) not in pairs
 
 
-@pytest.mark.parametrize("event", OF_MIGRATING_SEEDS)
-def test_the_migrating_seeds_have_each_migration_in_each_kind_of_source_and_of_sync(event):
-    setups = [plan.setup for plan in map(Plan.of, MIGRATING) if event in (step.event for step in plan.steps)]
-    assert {setup.source for setup in setups} == set(KINDS)
-    assert {setup.is_two_way for setup in setups} == {setup.is_one_kind for setup in setups} == {False, True}
+def test_virtual_time_has_every_event_that_needs_no_server():
+    plans = (Plan.of(seed, is_virtual=True) for seed in test_virtual_time.SEEDS)
+    assert events_of(plans) == set(EVENTS) - OF_SERVERS
+
+
+def test_each_kind_of_source_has_each_migration_that_it_can_have(server_plans):
+    for kind in KINDS:
+        setup = Setup((kind, kind), reshapes=True)
+        possible = {name for name in MIGRATIONS if EVENTS[name].when(setup)}
+        assert possible <= events_of(plan for plan in server_plans if plan.setup.source == kind)
+
+
+def test_any_two_features_meet_unless_they_exclude_each_other():
+    setups = [Setup.of(seed, is_virtual=seed % 2 == 0) for seed in range(10_000)]
+    names = sorted(["is_virtual", *CHANCES])
+    met = {pair for setup in setups for pair in combinations([name for name in names if getattr(setup, name)], 2)}
+    excluded = {tuple(sorted((name, other))) for name, others in EXCLUSIONS.items() for other in others}
+    assert set(combinations(names, 2)) - met == excluded
 
 
 @pytest.mark.parametrize(
@@ -102,5 +124,6 @@ def test_the_operator_deletes_once_what_an_answer_has_kept_beside_lost_rows(monk
 
 
 def test_shrinking_keeps_only_the_steps_that_a_failure_needs():
-    *_, last = shrunk(Plan.of(0), lambda plan: {2, 17, 30} <= {step.number for step in plan.steps})
-    assert last == Plan.of(0).only({2, 17, 30})
+    whole = Plan.with_events(0, None, ["write"] * 40)
+    *_, last = shrunk(whole, lambda plan: {2, 17, 30} <= {step.number for step in plan.steps})
+    assert last == whole.only({2, 17, 30})

@@ -3,11 +3,9 @@
 import itertools
 import json
 import re
-import time
 from contextlib import ExitStack, contextmanager
 
-from crdtsync.devtools.demo.line import Line
-from tests.hub.careless.hub import Hub
+from tests.hub.clock import clock
 from tests.hub.randomised import catalogues, commands, dialects, rows, subsets
 from tests.hub.randomised.application import Application
 from tests.hub.randomised.claims import Claim
@@ -18,13 +16,14 @@ from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.ids import Ids
 from tests.hub.randomised.incidents import Incidents
 from tests.hub.randomised.journal import Journal, shortened
-from tests.hub.randomised.nodes import Nodes
+from tests.hub.randomised.processes import processes
 from tests.hub.randomised.questions import FOLLOW_DROPS, SAVED, Questions
 from tests.hub.randomised.readers import Readers
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import MARIADB, SQLITE
 from tests.hub.randomised.sites import empty_site
 from tests.hub.randomised.statements import Insert, Update
+from tests.hub.randomised.virtual.runtime import simulation
 from tests.hub.whole_databases.databases import ERRORS, Database, init
 
 LOG_LINES = 40
@@ -55,12 +54,10 @@ def trial_of(plan, folder, server_of, patience):
         ]
         for site in sites:
             site.is_interleaved = setup.is_interleaved
-        trial = Trial(plan, folder, oracle, sites, patience)
-        for line in trial.lines.values():
-            stack.enter_context(line)
+        runtime = stack.enter_context((simulation if setup.is_virtual else processes)(plan, folder, sites))
+        trial = Trial(plan, folder, oracle, sites, runtime, patience)
         stack.callback(trial.contention.release_rows)
         stack.callback(trial.end_reports)
-        stack.callback(trial.hub.kill)
         stack.callback(trial.readers.stop)
         yield trial
 
@@ -71,22 +68,14 @@ class Trial:
     `sites` are those of `all_sites` that the hub's file has now, in its order, and `writers` those that the hub reads.
     """
 
-    def __init__(self, plan, folder, oracle, sites, patience):
+    def __init__(self, plan, folder, oracle, sites, runtime, patience):
         self.setup, self.oracle, self.all_sites, self.source = plan.setup, oracle, sites, sites[0]
         self.sites = sites[: -1 if plan.setup.adds_database else None]
         self.writers = self.sites[: None if plan.setup.starts_two_way else 1]
         self.ids = Ids(self.sites, self.writers, are_interleaved=plan.setup.is_interleaved)
         self.departed = {}  # by site that has left the file, the schema and the rows that it had then
-        # A table that comes back keeps its interleaved ids only if `hub init` can ask the hub.
-        has_admin_socket = plan.setup.is_interleaved and plan.setup.changes_file
         self.journal, self.readers = Journal(), Readers(self)
-        if plan.setup.has_nodes:
-            self.hub = Nodes(folder, sites, is_mesh=plan.setup.is_mesh)
-            self.lines = self.hub.lines
-        else:  # the hub reaches a server through its line, and the application directly
-            self.hub = Hub(folder, "", has_admin_socket=has_admin_socket)
-            self.lines = {site: Line(site.server.port) for site in sites if site.server and plan.setup.is_contended}
-        self.hub.file.unlink()  # `hub init` writes it
+        self.runtime, self.hub, self.lines = runtime, runtime.hub, runtime.lines
         self.application = Application(oracle, self.journal)
         self.schema = self.application.schema
         self.plan, self.questions = plan, Questions(self)
@@ -115,7 +104,6 @@ class Trial:
             EVENTS[step.event].run(self, Dice(self.plan.seed, step.number))
         if not self._is_finished:
             self.finish()
-        self.readers.check()
         for log in self.hub.logs:
             assert not (bug := BUG.search(log.read_text())), f"The hub has logged a bug of its own: {bug[0]}"
 
@@ -145,27 +133,29 @@ class Trial:
     def migrate(self, statements):
         """Change the source's schema, as `schema` already reflects."""
         self.application.migrate(self.source, statements)
-        self._definitions, self.migrated_at = None, time.monotonic()
+        self._definitions, self.migrated_at = None, clock.monotonic()
         self._has_right_schema.clear()
 
     def start_hub(self):
         """Start the hub unless it runs.  Before its first start, `hub init` writes its file."""
         if not self.hub.file.exists():
-            options = ["--two-way"] * self.setup.starts_two_way + ["--counters", COUNTERS] * ("accounts" in self.schema)
-            options += ["--counters", subsets.COUNTERS] * bool(self.subsets.tables and self.setup.is_two_way)
+            counters = [COUNTERS] * ("accounts" in self.schema) + [subsets.COUNTERS] * bool(self.subsets.tables)
+            options = ["--two-way"] * self.setup.starts_two_way
+            options += ["--counters", ",".join(counters)] * bool(counters and self.setup.is_two_way)
             done = init(self._folder, *map(self._database_for_hub, self.sites), options=options)
             assert done.code == 0, f"`hub init` has failed:\n{done.out}{done.err}"
-            if self.setup.migrates:  # these seeds test the questions that the hub asks without this option
+            if self.setup.asks_about_drops:
                 self.hub.file.write_text(self.hub.file.read_text().replace(FOLLOW_DROPS, ""))
-            if self.subsets.tables:
-                self._add_subsets()
+            self.add_subsets(self.sites)
         self.hub.start()
 
-    def _add_subsets(self):
-        document = commands.read_file(self)
-        for number, system in enumerate(list(document["systems"].values())[1:], 1):
-            system["subset"] = f"{subsets.FIRST_NAME} = {number}"
-        commands.write_file(self, document)
+    def add_subsets(self, sites):
+        """Give a subset to each branch in the file, whose systems are these sites."""
+        if self.subsets.tables:
+            document = commands.read_file(self)
+            for site, system in list(zip(sites, document["systems"].values(), strict=True))[1:]:
+                system.setdefault("subset", f"{self.subsets.column} = {self.all_sites.index(site)}")
+            commands.write_file(self, document)
 
     def _database_for_hub(self, site):
         if not self.setup.has_nodes and (line := self.lines.get(site)):
@@ -196,8 +186,9 @@ class Trial:
         self._await_nothing_wrong(remedy=self.questions.attend)
         self.application.claims.release()
         self.subsets.release()
+        self.readers.check()
         self.questions.note_agreement()
-        self._agreed_at = time.monotonic()
+        self._agreed_at = clock.monotonic()
 
     def await_markers(self, sites=None):
         """Wait until a further change of each writer has reached all databases, which need not agree otherwise.
@@ -250,10 +241,10 @@ class Trial:
 
     def await_none(self, find_wrong, remedy=lambda: None, details=list, hub=None):
         """Wait until `find_wrong()` returns no sentences.  A failure also shows `details()` and the status."""
-        began = changed = time.monotonic()
+        began = changed = clock.monotonic()
         last = None
         while True:
-            looked = time.monotonic()
+            looked = clock.monotonic()
             assert (hub or self.hub).is_running, "The hub has ended by itself."
             if not (wrong := find_wrong()):
                 return
@@ -265,7 +256,7 @@ class Trial:
                 raise AssertionError("\n".join([f"The databases do not come to agree.{verdict}", *wrong]))
             remedy()
             # The looks get rarer, and leave the hub most of a busy machine.
-            time.sleep(min(max(0.1, 2 * (time.monotonic() - looked), (looked - began) / 8), 2))
+            clock.sleep(min(max(0.2, 2 * (clock.monotonic() - looked), (looked - began) / 5), 2))
 
     def _wrong(self, expected):
         """Return what is wrong, from the cheapest check that finds anything."""
@@ -315,16 +306,16 @@ class Trial:
             yield f"the schemas cannot be compared: {str(error).splitlines()[0]}"
 
     def _differences_of_schemas(self):
+        divided = self.subsets.tables
         for site in self.sites:
             if site in self._has_right_schema:
                 continue
             if site.kind == self.oracle.kind:
                 self._definitions = self._definitions or catalogues.definitions(self.oracle)
                 wrong = list(catalogues.exact_differences(self._definitions, site))
-            elif self.subsets.tables:  # which are not in `schema`
-                wrong = sorted(catalogues.outline(self.oracle) ^ catalogues.outline(site))
             else:
-                wrong = list(catalogues.outline_differences(self.schema, site))
+                wrong = list(catalogues.outline_differences(self.schema, site, divided))
+                wrong += sorted(catalogues.outline(self.oracle, divided) ^ catalogues.outline(site, divided))
             if any(map(SAVED.search, wrong)):
                 self.questions.discard_saved()
             yield from (f"{site.name}: {each}" for each in wrong)

@@ -1,12 +1,11 @@
 """All sites write the same rows, while lines fail, policies change and reports hold a copy's tables."""
 
-import time
-from concurrent.futures import ThreadPoolExecutor
-
 from crdtsync.hub.tasks.lifecycle.conditions import COPY_SCHEMA
+from tests.hub.clock import clock
 from tests.hub.randomised import commands
 from tests.hub.randomised.dialects import quoted
 from tests.hub.randomised.events.registry import event
+from tests.hub.randomised.jobs import Job
 
 TRANSACTIONS = {8: 1, 40: 3}  # in a turn.  A short turn leaves the results of earlier ones in place
 PAUSE_SECONDS = (0, 0, 0.005, 0.03)
@@ -25,10 +24,16 @@ def create_contended_tables(trial, dice):
 def contend(trial, dice):
     """Run the transactions of one turn."""
     if _can_contend(trial):
-        trial.contention.begin_turn(dice)
-        for _ in range(dice.weighted(TRANSACTIONS)):
-            trial.contention.write(dice)
-            time.sleep(dice.choice(PAUSE_SECONDS))
+        for pause in _turn(trial, dice):
+            clock.sleep(pause)
+
+
+def _turn(trial, dice):
+    """Yield the pauses between the transactions."""
+    yield trial.contention.begin_turn(dice)
+    for _ in range(trial.setup.share_of(dice.weighted(TRANSACTIONS))):
+        trial.contention.write(dice)
+        yield dice.choice(PAUSE_SECONDS)
 
 
 @event()
@@ -69,11 +74,13 @@ def switch_counter(trial, dice):
         commands.write_file(trial, document)
     else:
         commands.edit_with_init(trial, "--counters", "accounts.points")
-    with ThreadPoolExecutor(1) as pool:
-        applied = pool.submit(commands.applying(trial, dice))
-        while not applied.done():
-            contend(trial, dice)
-        applied.result()
+    job = Job(commands.applying(trial, dice))
+
+    def turns():
+        while not job.is_done:
+            yield from _turn(trial, dice)
+
+    trial.runtime.run_beside(job, turns())
     trial.contention.counts_points = not was_counter
 
 

@@ -44,8 +44,9 @@ def reset_lines(trial, dice):
 
 @event()
 def hold_row(trial, dice):
-    if "accounts" in trial.schema and trial.has_agreed:
-        trial.contention.hold_row(dice.one(trial.lines), dice)
+    site = dice.one([each for each in trial.writers if each.server])
+    if site and len(trial.writers) > 1 and "accounts" in trial.schema and trial.has_agreed:
+        trial.contention.hold_row(site, dice)
 
 
 @event()

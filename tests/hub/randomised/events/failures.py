@@ -1,8 +1,11 @@
 """Kills, restarts and damage.  A hub that is down stays so until a later step, or the next agreement, starts it."""
 
 from tests.hub.randomised.events.registry import event
-from tests.hub.randomised.setups import SQLITE
 from tests.hub.randomised.statements import Update
+
+
+def _has_outages(setup):
+    return setup.has_outages
 
 
 @event()
@@ -10,23 +13,23 @@ def start_hub(trial, dice):
     trial.start_hub()
 
 
-@event(weight=4, aftermath=0)
+@event(weight=4, aftermath=0, when=_has_outages)
 def kill_hub(trial, dice):
     trial.hub.kill()
 
 
-@event(weight=1, aftermath=0)
+@event(weight=1, aftermath=0, when=_has_outages)
 def stop_hub(trial, dice):
     trial.hub.stop()
 
 
-@event(weight=3)
+@event(weight=3, when=_has_outages)
 def kill_and_start_hub(trial, dice):
     trial.hub.kill()
     trial.start_hub()
 
 
-@event(weight=4, when=lambda setup: set(setup.kinds) != {SQLITE})
+@event(weight=4, when=lambda setup: setup.has_outages and setup.has_servers)
 def restart_server(trial, dice):
     """Crash a server or shut it down, and start it again.  That hits all databases of its kind."""
     site, is_crash = dice.choice([each for each in trial.all_sites if each.server]), dice.chance(0.6)

@@ -6,17 +6,15 @@ earlier row, may lack these, and has to equal the oracle in each row that it has
 
 import copy
 import json
-import threading
-from concurrent.futures import ThreadPoolExecutor, wait
 
 from tests.hub.randomised import catalogues, commands, rows, writes
 from tests.hub.randomised.events.registry import event
 from tests.hub.randomised.events.traffic import write, write_one_row, write_steadily
+from tests.hub.randomised.jobs import Job
 from tests.hub.randomised.schema import Schema
 
 WRITES_DURING_A_CHANGE = 60
 FIRST_PAUSE, PAUSE_GROWTH = 0.04, 1.05  # together 14 s, unless the change is done earlier
-FROZEN_SECONDS_MAX = 2
 SOURCE_KEYS = ("new_tables", "known_tables", "except")  # only a flow with "*" has them
 MISTAKES = (
     "[entities.unfinished",
@@ -31,6 +29,7 @@ def add_database(trial, dice):
     if site in trial.sites or site in trial.departed or not trial.has_agreed:
         return
     commands.edit_with_init(trial, "--to", site.database.url, *["--two-way"] * is_two_way)
+    trial.add_subsets([*trial.sites, site])
     _apply(trial, dice)
     writers = [*trial.writers, *[site] * is_two_way]
     trial.sites.append(site)
@@ -192,28 +191,21 @@ def _apply(trial, dice):
 
 
 def _leave_pending(trial, dice):
-    """Write while the hub is frozen.  It may hold a lock that a write needs, so it is not kept waiting for long."""
-    written = threading.Event()
-
-    def freeze():
-        with trial.hub.frozen():
-            written.wait(FROZEN_SECONDS_MAX)
-
-    with ThreadPoolExecutor(1) as pool:
-        pool.submit(freeze)
+    with trial.runtime.briefly_frozen():
         write(trial, dice)
         write(trial, dice)
-        written.set()
 
 
 def _during(trial, dice, job, write_once=write_one_row):
     """Return the job's result.  The number of writes is fixed, so that a seed's statements do not depend on timing."""
-    with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(job)
-        for number in range(WRITES_DURING_A_CHANGE):
+    job = Job(job)
+
+    def steps():
+        for number in range(trial.setup.share_of(WRITES_DURING_A_CHANGE)):
             write_once(trial, dice)
-            wait([running], FIRST_PAUSE * PAUSE_GROWTH**number)
-        return running.result()
+            yield 0 if job.is_done else FIRST_PAUSE * PAUSE_GROWTH**number
+
+    return trial.runtime.run_beside(job, steps())
 
 
 def _insert(trial, dice, site=None, tables=None):

@@ -1,4 +1,4 @@
-"""Additions to the source's schema, which any seed can have."""
+"""Additions to the source's schema."""
 
 from dataclasses import replace
 
@@ -7,6 +7,10 @@ from tests.hub.randomised.application import DELETIONS_MAX
 from tests.hub.randomised.dialects import literal, quoted
 from tests.hub.randomised.events.registry import event
 from tests.hub.randomised.setups import KINDS, MARIADB, POSTGRES, SQLITE
+
+
+def _addition(*, when=lambda setup: True, **options):
+    return event(when=lambda setup: setup.grows and when(setup), **options)
 
 
 def _can_alter_columns(setup):
@@ -26,14 +30,14 @@ def create_table(trial, dice):
     return table
 
 
-@event(weight=12, aftermath=6)
+@_addition(weight=12, aftermath=6)
 def add_table(trial, dice):
     table = create_table(trial, dice)
     with trial.application.transaction(trial.source) as transaction:
         writes.insert(transaction, table, dice, 4)
 
 
-@event(weight=6, aftermath=3)
+@_addition(weight=6, aftermath=3)
 def add_column(trial, dice):
     if table := dice.one(trial.schema.open_tables):
         column = shapes.value_column(trial.setup, dice)
@@ -47,7 +51,7 @@ def add_column(trial, dice):
         trial.migrate([f"ALTER TABLE {quoted(table.name)} ADD {definition}"])
 
 
-@event(weight=3, aftermath=6, when=lambda setup: setup.has_one_kind_of_writer)
+@_addition(weight=3, aftermath=6, when=lambda setup: setup.has_one_kind_of_writer)
 def add_reference(trial, dice):
     """Add a column with a foreign key.  A copy of another kind gets only the column."""
     tables = trial.schema.open_tables
@@ -63,7 +67,7 @@ def add_reference(trial, dice):
         trial.migrate([statement])
 
 
-@event(weight=2, aftermath=2)
+@_addition(weight=2, aftermath=2)
 def add_index(trial, dice):
     if table := dice.one(trial.schema.open_tables):
         index = "UNIQUE INDEX" if table.key and dice.chance(0.5) else "INDEX"
@@ -71,19 +75,19 @@ def add_index(trial, dice):
         trial.migrate([f"CREATE {index} {dice.name('index')} ON {quoted(table.name)} ({columns})"])
 
 
-@event(weight=1, aftermath=2, when=lambda setup: setup.source != SQLITE)
+@_addition(weight=1, aftermath=2, when=lambda setup: setup.source != SQLITE)
 def add_check(trial, dice):
     if table := dice.one(trial.schema.open_tables):
         trial.migrate([f"ALTER TABLE {quoted(table.name)} ADD {dialects.check(dice.name('check'))}"])
 
 
-@event(weight=1)
+@_addition(weight=1)
 def add_view(trial, dice):
     if table := dice.one(trial.schema.open_tables):
         trial.migrate([f'CREATE VIEW {dice.name("view")} AS SELECT tag, "order" FROM {quoted(table.name)}'])
 
 
-@event(weight=4, aftermath=3, when=_can_alter_columns)
+@_addition(weight=4, aftermath=3, when=_can_alter_columns)
 def widen_column(trial, dice):
     kind, place = trial.source.kind, KINDS.index(trial.source.kind)
     table = dice.one(trial.schema.open_tables)
@@ -96,7 +100,7 @@ def widen_column(trial, dice):
         trial.migrate([f"ALTER TABLE {quoted(table.name)} {change}"])
 
 
-@event(weight=3, aftermath=2, when=lambda setup: setup.has_one_kind_of_writer and setup.source != SQLITE)
+@_addition(weight=3, aftermath=2, when=lambda setup: setup.has_one_kind_of_writer and setup.source != SQLITE)
 def change_default(trial, dice):
     table = dice.one(trial.schema.open_tables)
     if column := table and dice.one([each for each in table.free_columns if each.type.has_defaults]):

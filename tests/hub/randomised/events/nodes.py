@@ -1,16 +1,9 @@
 """Each site has a node, and single nodes fail.  The events of `distance` and `contention` disturb their lines."""
 
-import time
-
+from tests.hub.clock import clock
 from tests.hub.randomised.events.registry import event
 
 AWAY_SECONDS = 14  # longer than the hubs' `failover_after`
-
-
-@event()
-def start_readers(trial, dice):
-    if "accounts" in trial.schema and trial.has_agreed:
-        trial.readers.start()
 
 
 @event()
@@ -32,7 +25,7 @@ def kill_and_start_node(trial, dice):
 @event()
 def stay_away(trial, dice):
     """An outage lasts until the hubs have noticed it."""
-    time.sleep(AWAY_SECONDS)
+    clock.sleep(AWAY_SECONDS)
 
 
 @event()

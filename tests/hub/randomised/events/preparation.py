@@ -1,4 +1,4 @@
-"""Registers the migrations of the seeds from 200 on, and sees to it that each finds something to change."""
+"""Registers the migrations that rename, drop and convert, and sees to it that each finds something to change."""
 
 from collections.abc import Callable
 from functools import wraps

@@ -3,14 +3,16 @@
 from tests.hub.randomised import backups, commands
 from tests.hub.randomised.events.contention import contend
 from tests.hub.randomised.events.registry import event
+from tests.hub.randomised.events.subsets import trade
 from tests.hub.randomised.events.traffic import write
 
 
 @event()
 def work(trial, dice):
-    """The sites write both the invented tables and the contended ones."""
+    """The sites write the invented tables, the contended ones and those with subsets."""
     write(trial, dice)
     contend(trial, dice)
+    trade(trial, dice)
 
 
 @event()

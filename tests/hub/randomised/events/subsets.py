@@ -1,10 +1,8 @@
 """Each branch holds only its own rows, which move while all sites write them."""
 
-import time
-
+from tests.hub.clock import clock
 from tests.hub.randomised.events.contention import PAUSE_SECONDS, TRANSACTIONS
 from tests.hub.randomised.events.registry import event
-from tests.hub.randomised.subsets import half_sales
 
 
 def _is_open(trial):
@@ -17,22 +15,10 @@ def create_divided_tables(trial, dice):
 
 
 @event()
-def watch_sales(trial, dice):
-    if _is_open(trial):
-        trial.readers.start(half_sales)
-
-
-@event()
-def stop_watching(trial, dice):
-    """What verification repairs after a gap does not arrive in whole transactions."""
-    trial.readers.check()
-
-
-@event()
 def trade(trial, dice):
-    for _ in range(dice.weighted(TRANSACTIONS) if _is_open(trial) else 0):
+    for _ in range(trial.setup.share_of(dice.weighted(TRANSACTIONS)) if _is_open(trial) else 0):
         trial.subsets.write(dice)
-        time.sleep(4 * dice.choice(PAUSE_SECONDS))  # so that rows leave and return within a turn
+        clock.sleep(4 * dice.choice(PAUSE_SECONDS))  # so that rows leave and return within a turn
 
 
 @event()

@@ -1,10 +1,10 @@
 """The application's writes, and the pause in which the databases come to agree."""
 
-import time
 from contextlib import contextmanager
 from itertools import cycle, islice
 
 from crdtsync.hub.schema.new_tables.review import QUIET_SECONDS
+from tests.hub.clock import clock
 from tests.hub.randomised import writes
 from tests.hub.randomised.events.registry import event
 from tests.hub.randomised.setups import SQLITE
@@ -25,7 +25,7 @@ def fill(trial, dice):
                 writes.insert(transaction, table, dice, count)
 
 
-@event(weight=1)
+@event(weight=1, when=lambda setup: setup.has_bulk)
 def load(trial, dice):
     """Insert many rows at once, and update many."""
     with trial.application.transaction(dice.choice(trial.writers)) as transaction:
@@ -54,10 +54,11 @@ def write_in_source(trial, dice):
 @event()
 def write_steadily(trial, dice, sites=None):
     """Keep the hub busy for a second with small transactions, so that whatever it does meets a change under way."""
-    for _ in range(STEADY_RATE):
-        due = time.monotonic() + 1 / STEADY_RATE
+    rate = trial.setup.share_of(STEADY_RATE)
+    for _ in range(rate):
+        due = clock.monotonic() + 1 / rate
         write_one_row(trial, dice, sites)
-        time.sleep(max(0, due - time.monotonic()))
+        clock.sleep(max(0, due - clock.monotonic()))
 
 
 @event()
@@ -79,17 +80,17 @@ def flood(trial, dice):
     touches these rows, so none can make up for one that is lost.
     """
     writers = trial.writers if trial.has_agreed else [trial.source]
-    time.sleep(max(0, trial.migrated_at + NOTICE_SECONDS - time.monotonic()))
+    clock.sleep(max(0, trial.migrated_at + NOTICE_SECONDS - clock.monotonic()))
     trial.journal.note("", "-- the hub is frozen")
     with _frozen_without_locks(trial.hub, writers):
-        until = time.monotonic() + QUIET_SECONDS
+        until = clock.monotonic() + QUIET_SECONDS
         for site in islice(cycle(writers), FLOOD_TRANSACTIONS):
             rows = [{"tag": dice.name("flood")} for _ in range(FLOOD_ROWS)]
             statement = Insert(trial.schema["marker"], rows).sql(site)
             trial.journal.note(site.name, statement)
             site.run(statement)
             trial.oracle.run(statement)
-        time.sleep(max(0, until - time.monotonic()))
+        clock.sleep(max(0, until - clock.monotonic()))
 
 
 @contextmanager
@@ -102,6 +103,13 @@ def _frozen_without_locks(hub, sites):
         for site in files:
             site.run("COMMIT")
         yield
+
+
+@event()
+def start_readers(trial, dice):
+    """They read until the next agreement."""
+    if trial.has_agreed:
+        trial.readers.start()
 
 
 @event()

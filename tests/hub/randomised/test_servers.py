@@ -1,0 +1,59 @@
+"""Seeds on real servers and with real processes, which alone have other dialects, locks and protocols."""
+
+from contextlib import ExitStack
+from functools import cache
+
+import pytest
+
+from tests.hub.randomised import verdicts
+from tests.hub.randomised.kept_plans import KEPT_PLANS
+from tests.hub.randomised.plan import Plan
+from tests.hub.randomised.setups import ID_STEP
+from tests.hub.servers.mysql import MariaDBServer
+from tests.lengths import long_share
+
+SEEDS = range(400)
+QUICK = (16,)
+SHRINK_SECONDS = verdicts.shrink_seconds(0)
+FILE = "tests/hub/randomised/test_servers.py"
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900 + 2 * SHRINK_SECONDS)]
+
+
+def seeds():
+    share = sorted({*QUICK, *long_share(SEEDS, at_least=10)})
+    return [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
+
+
+@pytest.fixture(scope="module")
+def interleaving_server():
+    """`interleaving_server(offset)` is a MariaDB server with these settings, which it keeps through a restart."""
+
+    @cache
+    def start(offset):
+        settings = {"server_id": offset, "auto_increment_increment": ID_STEP, "auto_increment_offset": offset}
+        return stack.enter_context(MariaDBServer(**settings))
+
+    with ExitStack() as stack:
+        yield start
+
+
+@pytest.fixture
+def server_of(request, interleaving_server):
+    def server_of(kind, offset=None):
+        return interleaving_server(offset) if offset else request.getfixturevalue(f"{kind}_server")
+
+    return server_of
+
+
+@pytest.mark.parametrize("seed", verdicts.chosen_seeds() or seeds())
+def test_every_database_ends_up_like_the_oracle(seed, server_of, tmp_path):
+    plan, selection = Plan.of(seed, is_virtual=False), f"RANDOMISED_SEEDS={seed} pytest {FILE}"
+    verdicts.require_success(plan, tmp_path, selection, server_of, shrink_for=SHRINK_SECONDS)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("plan", KEPT_PLANS, ids=lambda plan: f"kept{plan.seed}")
+def test_a_plan_that_has_found_a_fault_passes(plan, server_of, tmp_path):
+    selection = f"pytest {FILE} -m long -k kept{plan.seed}"
+    verdicts.require_success(plan, tmp_path, selection, server_of, shrink_for=SHRINK_SECONDS)

@@ -1,0 +1,24 @@
+"""Whatever a seed does, every SQLite file ends up like one that has run the same statements without a hub."""
+
+import pytest
+
+from tests.hub.randomised import verdicts
+from tests.hub.randomised.plan import Plan
+from tests.lengths import long_share
+
+SEEDS = range(2000)
+QUICK = (3, 4, 7)
+SHRINK_SECONDS = verdicts.shrink_seconds(120)
+
+
+def seeds():
+    share = sorted({*QUICK, *long_share(SEEDS, at_least=60)})
+    return [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300 + 2 * SHRINK_SECONDS)
+@pytest.mark.parametrize("seed", verdicts.chosen_seeds() or seeds())
+def test_every_database_ends_up_like_the_oracle(seed, tmp_path):
+    selection = f"RANDOMISED_SEEDS={seed} pytest tests/hub/randomised/test_virtual_time.py"
+    verdicts.require_success(Plan.of(seed, is_virtual=True), tmp_path, selection, shrink_for=SHRINK_SECONDS)

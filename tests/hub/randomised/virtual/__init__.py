@@ -1,0 +1,9 @@
+"""Runs a trial in virtual time: on real SQLite files, with the real hub and its commands in this process.
+
+| module        | job                                                              |
+|---------------|------------------------------------------------------------------|
+| `computer`    | makes the time of day and the random numbers repeat in a replay  |
+| `connections` | spares SQLite the parsing of its schema for each transaction     |
+| `hubs`        | the nodes with their hubs, and the lines between them            |
+| `runtime`     | what `processes.Processes` is in real time                       |
+"""
