@@ -1,7 +1,6 @@
 """What an administrator does with a database's own tools: dumps, restores, and the removal of a log."""
 
 import sqlite3
-import subprocess
 from contextlib import closing
 
 from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
@@ -14,9 +13,7 @@ def dump(site):
         path = site.database.path.with_suffix(".backup")
         _copy_file(site.database.path, path)
         return path
-    if site.kind == POSTGRES:
-        return _output(site.server.bin / "pg_dump", "--clean", "--if-exists", site.database.url)
-    return _output("mariadb-dump", "--single-transaction", *_client_options(site))
+    return site.server.dump(_name(site))
 
 
 def restore(site, backup, *, in_place):
@@ -25,14 +22,9 @@ def restore(site, backup, *, in_place):
     if site.kind == SQLITE:
         _copy_file(backup, site.database.path)
     elif site.kind == MARIADB:
-        _output("mariadb", *_client_options(site), given=backup)
+        site.server.load(_name(site), backup)
     else:
-        server, name = site.server, _name(site)
-        loaded = name if in_place else server.create_database()
-        _output(server.bin / "psql", "-qX", "-v", "ON_ERROR_STOP=1", server.dsn(loaded), given=backup)
-        if not in_place:
-            server.drop_database(name)
-            postgres.execute(server.dsn(), f"ALTER DATABASE {loaded} RENAME TO {name}")
+        site.server.load(_name(site), backup, in_place=in_place)
 
 
 def remove_log(site, system):
@@ -52,14 +44,3 @@ def _copy_file(origin, target):
 
 def _name(site):
     return site.database.url.rpartition("/")[2]
-
-
-def _client_options(site):
-    return "--host=127.0.0.1", f"--port={site.server.port}", "--user=root", _name(site)
-
-
-def _output(program, *arguments, given=None):
-    own_options = ["--no-defaults"] * str(program).startswith("mariadb")
-    done = subprocess.run([program, *own_options, *arguments], input=given, capture_output=True)
-    assert done.returncode == 0, done.stderr.decode()
-    return done.stdout

@@ -32,6 +32,13 @@ def program(name, *folders, advice):
     return found or absent(f"{name} is not installed ({advice})")
 
 
+def output_of(*command, given=None):
+    """Run a client program, which has to succeed, with `given` as its input."""
+    done = subprocess.run(command, input=given, capture_output=True)
+    assert done.returncode == 0, done.stderr.decode()
+    return done.stdout
+
+
 def installed(name):
     """The folder of a server that `.ci/servers` installs, whether or not it exists."""
     return Path(os.environ.get("HUB_TEST_SERVERS", "/var/tmp/crdtsync-servers"), name)

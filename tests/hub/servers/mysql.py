@@ -14,7 +14,7 @@ from urllib.parse import unquote, urlsplit
 
 import pytest
 
-from tests.hub.servers import Server, absent, installed, program
+from tests.hub.servers import Server, absent, installed, output_of, program
 from tests.system.integration.waiting import until
 
 try:
@@ -68,8 +68,7 @@ def execute(url, statement, parameters=None):
 
 def purge_log(url):
     """Remove all of the binary log.  The server keeps a file while a replica reads it, or a recovery could need it."""
-    for session, *_ in execute(url, "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'"):
-        end_session(url, session)
+    end_log_readers(url)
     execute(url, "FLUSH LOCAL BINARY LOGS")
 
     def is_purged():
@@ -77,6 +76,11 @@ def purge_log(url):
         return len(execute(url, "SHOW BINARY LOGS")) == 1
 
     until(is_purged, 30)
+
+
+def end_log_readers(url):
+    for session, *_ in execute(url, "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'"):
+        end_session(url, session)
 
 
 def end_session(url, session):
@@ -145,8 +149,8 @@ class _Server(Server):
         (self.folder / "snapshot").rename(self.folder / "data")
         self.start()
 
-    def create_database(self):
-        name = f"test{next(self.numbers)}"
+    def create_database(self, name=None):
+        name = name or f"test{next(self.numbers)}"
         execute(self.url(), f"CREATE DATABASE {name}")
         return name
 
@@ -171,6 +175,16 @@ class MariaDBServer(_Server):
         options = ["--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve"]
         small = ["--innodb-log-file-size=16M", "--innodb-flush-log-at-trx-commit=2", "--debug-no-sync"]
         self.run(installer, *self.folder_options(), *options, *small)
+
+    def dump(self, name):
+        """Return a backup of a whole database."""
+        return output_of("mariadb-dump", *self._client_options(), "--single-transaction", name)
+
+    def load(self, name, dump):
+        output_of("mariadb", *self._client_options(), name, given=dump)
+
+    def _client_options(self):
+        return "--no-defaults", "--host=127.0.0.1", f"--port={self.port}", "--user=root"
 
 
 class MySQLServer(_Server):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.hub.servers import Server, absent, installed, program
+from tests.hub.servers import Server, absent, installed, output_of, program
 from tests.system.integration.waiting import until
 
 try:
@@ -119,8 +119,20 @@ class PostgresServer(Server):
         subprocess.run([self.bin / "pg_basebackup", *options], cwd=other.folder, check=True, **self.user)
         return other
 
-    def create_database(self):
-        name = f"test{next(self.numbers)}"
+    def dump(self, name):
+        """Return a backup of a whole database."""
+        return output_of(self.bin / "pg_dump", "--clean", "--if-exists", self.dsn(name))
+
+    def load(self, name, dump, *, in_place=False):
+        """A dump that is loaded `in_place` passes through the log.  Otherwise a new database takes the name."""
+        loaded = name if in_place else self.create_database()
+        output_of(self.bin / "psql", "-qX", "-v", "ON_ERROR_STOP=1", self.dsn(loaded), given=dump)
+        if not in_place:
+            self.drop_database(name)
+            execute(self.dsn(), f"ALTER DATABASE {loaded} RENAME TO {name}")
+
+    def create_database(self, name=None):
+        name = name or f"test{next(self.numbers)}"
         execute(self.dsn(), f"CREATE DATABASE {name}")
         return name
 
