@@ -14,6 +14,8 @@ in docs/design/testing.md.
 | `incidents`    | what goes wrong, and when.  `migrations` has the statements of those     |
 | `sites`        | one database, and its rows in a form that can be compared                |
 | `hubs`         | the hub file, the nodes, and the means to hold a log back                |
+| `servers`      | runs a setting on PostgreSQL or MariaDB, with `server_sites`             |
+| `threaded_*`   | the hubs and the nodes of such a run, which has the machine's clock      |
 | `run`          | the order of events                                                      |
 | `expectations` | the right rows, from a single database without a hub                     |
 | `operator`     | answers the hub's questions, and notes what their previews have promised |
@@ -23,5 +25,6 @@ in docs/design/testing.md.
 
     python -m tests.hub.cases local-counter,unseen-12,sites     # one setting.  The other choices get their defaults
     python -m tests.hub.cases unseen-21 --pair rekey/delete --alone --trace
+    python -m tests.hub.cases ranges-unique,postgres            # it starts a server, and may not repeat exactly
     python -m tests.hub.cases --combine 3 --share 1/2           # one half of the full campaign
 """

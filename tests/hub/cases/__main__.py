@@ -7,10 +7,11 @@ import time
 from collections import Counter
 
 from tests.hub.cases.covering import covering
-from tests.hub.cases.dimensions import Setting
+from tests.hub.cases.dimensions import KEYS_OF_ENGINE, Setting
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import COMMAND, findings_of
 from tests.hub.cases.run import run_on_sqlite
+from tests.hub.cases.servers import Servers
 
 
 def parse_arguments(arguments=None):
@@ -21,16 +22,23 @@ def parse_arguments(arguments=None):
     parser.add_argument("--trace", action="store_true", help="print the steps, the questions and the hub's log")
     parser.add_argument("--known", action="store_true", help="also print the failures that known faults explain")
     parser.add_argument("--combine", type=int, choices=(2, 3), default=2, help="without settings: so many choices")
+    parser.add_argument("--engine", choices=KEYS_OF_ENGINE, default="sqlite", help="without settings: the databases")
     parser.add_argument("--share", default="1/1", help="run only the Ith of N shares of the campaign, as in 1/2")
     return parser.parse_args(arguments)
 
 
 def main(options):
+    with Servers() as servers:
+        return run_all(options, servers)
+
+
+def run_all(options, servers):
     index, shares = map(int, options.share.split("/"))
     counts = Counter()
-    for setting in options.settings or covering(options.combine)[index - 1 :: shares]:
+    for setting in options.settings or covering(options.combine, options.engine)[index - 1 :: shares]:
         chosen = [pair for pair in pairs_of(setting) if options.pair in (None, str(pair))]
-        run = run_on_sqlite(setting, chosen if options.alone else pairs_of(setting), print if options.trace else None)
+        perform = run_on_sqlite if setting.engine == "sqlite" else servers.run
+        run = perform(setting, chosen if options.alone else pairs_of(setting), print if options.trace else None)
         counts["cases"] += len(run.pairs)
         for finding in findings_of(run):
             if options.pair is None or finding.pair in chosen:

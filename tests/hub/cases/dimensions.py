@@ -83,7 +83,13 @@ class Setting(NamedTuple):
 
 
 def is_possible(chosen):
-    """Return whether some choices, by dimension, go together.  Nothing can refer to a row without a key."""
+    """Return whether some choices, by dimension, go together.  Nothing can refer to a row without a key.
+
+    An engine has only its own kinds of key.  PostgreSQL drops the part of its log that the hub has read, so a restored
+    hub never finds the old log of only one database.
+    """
+    if (chosen.get("engine"), chosen.get("incident")) == ("postgres", "restored-hub-one-log"):
+        return False
     key = chosen.get("table", "natural").partition("-")[0]
     if key == "keyless" and chosen.get("children", "childless") != "childless":
         return False

@@ -29,7 +29,22 @@ def statements(setting, kind):
 
 
 def _swap(setting, name_type):
-    """Put a copy of the table in its place, as Django does in SQLite."""
+    """Put a copy of the table in its place, as Django does in SQLite, and pt-online-schema-change with `drop_swap`."""
+    if setting.engine == "postgres":
+        return _swap_in_postgres(setting)
     copy = [tables.create_items(setting, "new_items", name_type), "INSERT INTO new_items SELECT * FROM items"]
     swap = ["DROP TABLE items", "ALTER TABLE new_items RENAME TO items", *tables.create_triggers(setting)]
+    if setting.engine == "mariadb":
+        return ["SET foreign_key_checks = 0", *copy, *swap, "SET foreign_key_checks = 1"]
     return ["PRAGMA foreign_keys = OFF", "BEGIN", *copy, *swap, "COMMIT", "PRAGMA foreign_keys = ON"]
+
+
+def _swap_in_postgres(setting):
+    """The copy's sequence goes on where the old one was, and the children get their foreign key again."""
+    copy = ["CREATE TABLE new_items (LIKE items INCLUDING ALL)", "INSERT INTO new_items SELECT * FROM items"]
+    if setting.key not in ("natural", "keyless"):
+        new, old = (f"pg_get_serial_sequence('{table}', 'id')" for table in ("new_items", "items"))
+        copy.append(f"SELECT setval({new}, nextval({old}))")
+    swap = ["DROP TABLE items CASCADE", "ALTER TABLE new_items RENAME TO items", *tables.create_triggers(setting)]
+    references = [f"ALTER TABLE parts ADD {tables.foreign_key(setting)}"] if setting.has_children else []
+    return ["BEGIN", *copy, *swap, *references, "COMMIT"]

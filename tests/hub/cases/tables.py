@@ -39,8 +39,12 @@ def create_items(setting, table="items", name_type=TEXT):
 
 def create_parts(setting):
     item = TEXT if setting.key == "natural" else "INTEGER"
-    rule = f"FOREIGN KEY (item) REFERENCES items (id) ON DELETE {ON_DELETE[setting.children]} ON UPDATE CASCADE"
-    return f"CREATE TABLE parts (id {key_type(setting)}, pair INTEGER, label {TEXT}, item {item}, {rule})"
+    columns = f"id {key_type(setting)}, pair INTEGER, label {TEXT}, item {item}"
+    return f"CREATE TABLE parts ({columns}, {foreign_key(setting)})"
+
+
+def foreign_key(setting):
+    return f"FOREIGN KEY (item) REFERENCES items (id) ON DELETE {ON_DELETE[setting.children]} ON UPDATE CASCADE"
 
 
 def create_triggers(setting):
