@@ -47,7 +47,9 @@ def _after_leaving(setting, pair):
     if pair.second not in ("upsert", *REINSERTIONS):
         return "nothing"
     has_new_key = setting.key == "keyless" or (pair.second == "upsert" and setting.key not in ("natural", "shared"))
-    return "duplicate" if has_new_key else "replace"
+    if has_new_key:
+        return "duplicate"
+    return "replace_by_upsert" if pair.second == "upsert" else "replace_by_insert"
 
 
 @cache

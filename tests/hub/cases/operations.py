@@ -49,26 +49,33 @@ class Application:
         self._site.insert("items", row if self._setting.key == "natural" else row | {"label": f"{NEW} {self._name}"})
 
     def upsert(self):
-        """A row that it inserts has the quantity that the old one had at the start."""
-        row = self._fresh_row() | {"quantity": tables.QUANTITY}
         if self._setting.key == "keyless":
             self.overwrite() if self._row else self.duplicate()
         elif self._row or self._setting.key in ("natural", "shared"):
-            self._site.insert("items", row | {"id": self._key}, or_update=self._naming() | self._addition())
+            row = self._upserted_row() | {"id": self._key}
+            self._site.insert("items", row, or_update=self._naming() | self._addition())
         else:
             self.duplicate()
-
-    def duplicate(self):
-        """Do what an upsert does if it finds no row, and the application does not choose the key."""
-        self._site.insert("items", self._fresh_row() | {"quantity": tables.QUANTITY})
 
     def overwrite(self):
         """Do what an upsert does if it finds the row."""
         self._site.update(self._where, self._naming() | self._addition())
 
-    def replace(self):
-        """Do what the answer to a clash of keys does."""
-        self._site.update(self._where, self._fresh_row())
+    def duplicate(self):
+        """Do what an upsert does if it finds no row, and the application does not choose the key."""
+        self._site.insert("items", self._upserted_row())
+
+    def replace_by_upsert(self):
+        self._replace(self._upserted_row())
+
+    def replace_by_insert(self):
+        self._replace(self._fresh_row())
+
+    def _replace(self, row):
+        """Insert a row under a key that only another site has, and choose it when the hub asks."""
+        self._site.update(self._where, row)
+        if self._setting.extra == "trigger":
+            self._site.run("UPDATE audit SET label = 'INSERT' WHERE id = (SELECT max(id) FROM audit)")
 
     def child(self):
         if self._row:
@@ -105,6 +112,10 @@ class Application:
         row = tables.old_item(self._setting, self._number) | {"name": self._text("name"), "note": self._text("note")}
         row.pop("id", None)
         return row | ({"quantity": 200 * self._step + 50} if self._setting.extra == "counter" else {})
+
+    def _upserted_row(self):
+        """Its counter has the value at the start, so a comparison with a backup does not show the change."""
+        return self._fresh_row() | {"quantity": tables.QUANTITY}
 
     def _new_key(self, suffix=""):
         """With shared ids, the application keeps new ids apart.  A generated key is left to the database."""
