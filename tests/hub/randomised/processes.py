@@ -73,6 +73,9 @@ class Processes:
         running = pool.submit(run)
         return stop
 
+    def end_step(self, dice):
+        """The hub has worked during the step, so it needs no pause."""
+
     def hold_locks(self, seconds):
         """Pause within a transaction."""
         time.sleep(seconds)

@@ -102,6 +102,7 @@ class Trial:
         for step in self.plan.steps:
             self.journal.note("", f"-- step {step.number}: {step.event}")
             EVENTS[step.event].run(self, Dice(self.plan.seed, step.number))
+            self.runtime.end_step(Dice(self.plan.seed, -step.number))
         if not self._is_finished:
             self.finish()
         for log in self.hub.logs:

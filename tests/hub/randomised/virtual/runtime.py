@@ -19,6 +19,7 @@ from tests.hub.randomised.virtual.computer import virtual_computer
 from tests.hub.randomised.virtual.hubs import Cluster, VirtualHub
 
 LONG_SECONDS = 3600
+STEP_SECONDS = (0, 0, 0.003, 0.02, 0.06)
 
 
 @contextmanager
@@ -51,6 +52,10 @@ class Simulation:
     def in_background(self, steps):
         task = _started("background", steps)
         return partial(clock.virtual.remove, task)
+
+    def end_step(self, dice):
+        """Statements take no virtual time, so without a pause the hub would see those of many steps at once."""
+        clock.sleep(dice.choice(STEP_SECONDS))
 
     def hold_locks(self, seconds):
         """No time passes, since the hub could not wait for a lock."""

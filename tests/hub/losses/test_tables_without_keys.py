@@ -1,0 +1,85 @@
+"""A table without a key loses its log.  These tests need MariaDB, since SQLite logs what a foreign key changes."""
+
+import pytest
+
+from crdtsync.hub.operations import views
+from crdtsync.hub.operations.verify import verify
+from crdtsync.hub.safety.verification.verifier import Verifier
+from tests.hub.helpers import until
+from tests.hub.servers import mysql
+from tests.hub.whole_databases.copying import TWO_WAYS, become_equal, owned
+from tests.hub.whole_databases.databases import init, status_of
+
+pytestmark = pytest.mark.long
+
+SETUP = (
+    "CREATE TABLE shelf (id int PRIMARY KEY)",
+    "CREATE TABLE note (shelf int, words varchar(20), FOREIGN KEY (shelf) REFERENCES shelf (id) ON UPDATE CASCADE)",
+    "INSERT INTO shelf VALUES (1)",
+    "INSERT INTO note VALUES (1, 'old')",
+)
+DOUBLED = pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="Only verification learns of a cascade. If the log is lost before that, the row that the cascade has made "
+    "in one database and its edited form in the other both pass for new rows.",
+)
+
+
+class TimedOut(Exception):
+    """It is not the expected failure."""
+
+
+@pytest.fixture
+def databases(request):
+    with owned(request, "mariadb", None) as source, owned(request, "mariadb", None) as target:
+        yield source, target
+
+
+def notes_of(database):
+    return database.run("SELECT shelf, words FROM note ORDER BY words")
+
+
+def wait_for(condition):
+    try:
+        until(condition, 60)
+    except AssertionError as error:
+        raise TimedOut from error
+
+
+def verify_nothing(verifier, worker):
+    yield 0.1
+
+
+@pytest.mark.parametrize("cascade", ["verified", pytest.param("unverified", marks=DOUBLED)])
+def test_a_row_that_is_edited_after_a_cascade_is_not_doubled(cascade, databases, mariadb_server, hub, tmp_path):
+    source, target = databases
+    source.run(*SETUP)
+    assert init(tmp_path, source, target, options=TWO_WAYS).code == 0
+    text = (tmp_path / "hub.toml").read_text()
+    with hub(text) as running:
+        become_equal(source, target)
+        verify(running.pipeline.state, wait=60)
+    with pytest.MonkeyPatch.context() as patch:
+        if cascade == "unverified":  # as if the hub were killed a moment after the delivery
+            patch.setattr(Verifier, "_verify_next", verify_nothing)
+        with hub(text) as running:
+            source.run("UPDATE shelf SET id = 2")
+            wait_for(lambda: notes_of(target) == [(2, "old")])
+            wait_for(lambda: cascade == "unverified" or is_settled(running))
+    source.run("UPDATE note SET words = 'new'")
+    mysql.purge_log(mariadb_server.url())
+
+    running = hub(text)
+    wait_for(lambda: asks(running) or ((2, "new") in notes_of(target) and is_settled(running)))
+    assert asks(running) or notes_of(source) == notes_of(target) == [(2, "new")]
+
+
+def asks(running):
+    return any(views.conflicts_of_hub(running.pipeline.state, status="open"))
+
+
+def is_settled(running):
+    flows = verify(running.pipeline.state, wait=10)
+    is_verified = all((flow["state"], flow["repaired"]) == ("verified", 0) for flow in flows)
+    return is_verified and status_of(running)["state"] == "healthy"
