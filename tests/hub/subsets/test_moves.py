@@ -2,8 +2,9 @@
 
 import pytest
 
+from tests.hub.clock import clock
 from tests.hub.helpers import until
-from tests.hub.subsets.chain import ANN, BOB, edit, holds, id_of, new_customer, new_line, new_sale
+from tests.hub.subsets.chain import ANN, BOB, edit, holds, id_of, names_in, new_customer, new_line, new_sale
 from tests.hub.whole_databases.sites import has
 
 ANNS_VALUES = "SELECT points, note FROM customer WHERE name = 'ann'"
@@ -46,6 +47,13 @@ def test_edits_just_before_the_removal_count_and_leave_no_half_sale(chain, kinds
         has(each, ANNS_VALUES, [(112, "last")])
     assert chain.is_in_step()
     assert list(map(len, states)) == [4, 0, 5] and "dead letter" not in caplog.text
+
+
+def test_a_row_that_is_entered_outside_the_subset_leaves_although_nothing_else_happens(chain):
+    office, leeds, _ = chain.open()
+    leeds.run(new_customer("cy", 2))
+    clock.sleep(3)  # verification would find it later
+    assert "cy" in names_in(office) and "cy" not in names_in(leeds)
 
 
 @long

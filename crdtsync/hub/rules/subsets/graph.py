@@ -92,8 +92,13 @@ class Graph:
         rows = ((entity, key, 1 if is_certain else -1) for key in keys)
         self._db.executemany("INSERT OR REPLACE INTO node (entity, key, stored) VALUES (?, ?, ?)", rows)
 
-    def update(self, entity: str, nodes: Mapping[str, Node | None]) -> None:
-        """Take the present state of some rows, by key.  None stands for one that does not exist."""
+    def update(self, entity: str, nodes: Mapping[str, Node | None], entered: Iterable[str] = ()) -> None:
+        """Take the present state of some rows, by key.  None stands for one that does not exist.
+
+        The rows that were `entered` in the subset's system begin there, so a new one that is no member has to leave.
+        """
+        query = "SELECT 1 FROM node WHERE entity = ? AND key = ? AND digest IS NOT NULL"
+        new_here = [(entity, key) for key in entered if not self._db.execute(query, (entity, key)).fetchone()]
         left_parents: list[tuple[int]] = []
         before = self._db.total_changes
         for key, node in nodes.items():
@@ -105,6 +110,7 @@ class Graph:
         self._db.executemany("INSERT OR IGNORE INTO doubt VALUES (?)", left_parents)
         for statement in MEMBERSHIP:
             self._db.execute(statement)
+        self._db.executemany("UPDATE node SET stored = -1 WHERE entity = ? AND key = ? AND NOT is_member", new_here)
         self._db.execute("DELETE FROM node WHERE id IN doubt AND digest IS NULL AND NOT stored")
         self._db.execute("DELETE FROM doubt")
 

@@ -110,7 +110,7 @@ class Selection:
             for unread in cursor.pages(self._log, ends):
                 if most <= 0:
                     return False
-                self._read(cursor.entity, [each.key for each in unread.page.changed_records()])
+                self._read(cursor.entity, [each.key for each in unread.page.changed_records()], are_changes=True)
                 cursor.advance(unread)
                 most -= unread.page.count
         return True
@@ -125,10 +125,13 @@ class Selection:
         self.graph.note_moves(moves)
         return bool(moves)
 
-    def _read(self, entity: str, keys: list[str]) -> None:
+    def _read(self, entity: str, keys: list[str], *, are_changes: bool = False) -> None:
+        """A build cannot tell which rows are new, but it follows a start, after which the flows read all changes."""
         referring = [join for joins in self.shape.joins.values() for join in joins if join.parent == entity]
-        rows = zip(keys, self._store.rows.packed(state.merged_prefix(entity), keys), strict=True)
-        self.graph.update(entity, {key: self._node(entity, key, packed, referring) for key, packed in rows})
+        rows = dict(zip(keys, self._store.rows.packed(state.merged_prefix(entity), keys), strict=True))
+        nodes = {key: self._node(entity, key, packed, referring) for key, packed in rows.items()}
+        entered = (key for key, row in rows.items() if row and nodes[key] and read_creator(row) == self._system)
+        self.graph.update(entity, nodes, entered if are_changes else ())
 
     def _row(self, entity: str, key: str, packed: bytes | None) -> Row | None:
         """A withdrawn record has values, and stays in a two-way system."""
