@@ -24,7 +24,8 @@ class Retyping(NamedTuple):
 LONG_TEXT = Type(("text", "varchar(200)", "TEXT"), ("", "a long text " * 15 + "é", "x" * 61))
 SHORT_TEXT = Type(("varchar(8)",) * 3, ("", "a", "it's", "12345678", "漢字 größe"))
 WHOLE = decimals(12, 0, "numeric(12, 0)", "decimal(12, 0)", "DECIMAL(12, 0)")
-ROUNDING = Retyping(DECIMAL, WHOLE, "round({})", is_lost=lambda value: value % 1)  # MariaDB does that by itself too
+ROUNDED = "CASE WHEN abs({0}) < 9999999999 THEN round({0}) ELSE 0 END"  # the old type has to hold the result too
+ROUNDING = Retyping(DECIMAL, WHOLE, ROUNDED, is_lost=lambda value: value % 1)  # MariaDB rounds by itself too
 
 WIDER = (
     Retyping(SMALL, INTEGER),

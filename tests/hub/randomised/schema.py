@@ -44,6 +44,7 @@ class Table:
     is_spare: bool = False  # made to be dropped
     checks: list[str] = field(default_factory=list)  # names.  Only the tables that are made for migrations list them
     triggers: list[str] = field(default_factory=list)  # names
+    views: list[str] = field(default_factory=list)  # names
     partitions: dict[int, str] = field(default_factory=dict)  # their names, by period
     unique_index: str = ""  # its name, if the table's only unique rule is an index and no constraint
     former_names: list[str] = field(default_factory=list)

@@ -63,14 +63,13 @@ def add_id_column(trial, dice, table):
     """The source numbers the rows that it has."""
     _delete_duplicates(trial, table)
     table.add(Column("id", ID, is_nullable=False, ids_of=table.name, is_filled=True))
-    table.key, check = ("id",), f"CONSTRAINT {table.checks[0]} "
-    first_rule = "UNIQUE (" if table.uniques and not table.unique_index else check
+    table.key = ("id",)
     alter(
         trial,
         table,
         postgres='ADD "id" serial PRIMARY KEY',
         mariadb='ADD "id" int AUTO_INCREMENT PRIMARY KEY',
-        sqlite=(first_rule, f'"id" INTEGER PRIMARY KEY, {first_rule}'),
+        sqlite=_before_the_rules(table, '"id" INTEGER PRIMARY KEY'),
         values={"id": "NULL"},
     )
 
@@ -82,7 +81,7 @@ def add_primary_key(trial, dice, table):
     candidates = [names for names in table.uniques if not any(table.columns[name].is_nullable for name in names)]
     table.key = dice.choice([("tag",), *candidates])
     key = f"PRIMARY KEY ({quoted(*table.key)})"
-    alter(trial, table, postgres=f"ADD {key}", mariadb=f"ADD {key}", sqlite=("", key))
+    alter(trial, table, postgres=f"ADD {key}", mariadb=f"ADD {key}", sqlite=_before_the_rules(table, key))
     if table.unique_index:
         _drop_index(trial, table)
 
@@ -112,6 +111,14 @@ def drop_primary_key(trial, dice, table):
     clause, line = dropping(trial, table, "PRIMARY KEY", table.key), f", PRIMARY KEY ({quoted(*table.key)})"
     table.key = ()
     alter(trial, table, postgres=f"{clause}, REPLICA IDENTITY FULL", mariadb=clause, sqlite=(line, ""))
+
+
+def _before_the_rules(table, line):
+    """Return the change for `alter` that puts a line after the columns of a SQLite table that has had no key."""
+    rules = ["UNIQUE ("] * bool(table.uniques and not table.unique_index)
+    rules += [f"CONSTRAINT {name} " for name in table.checks]
+    rules += ["FOREIGN KEY (" for each in table.references if not each.is_late]
+    return (rules[0], f"{line}, {rules[0]}") if rules else ("", line)
 
 
 def _drop_index(trial, table):

@@ -56,6 +56,7 @@ def add_reference(trial, dice):
     """Add a column with a foreign key.  A copy of another kind gets only the column."""
     tables = trial.schema.open_tables
     pairs = {f"{child.name} {to.name}": (child, to) for at, child in enumerate(tables) for to in tables[:at]}
+    pairs = {name: pair for name, pair in pairs.items() if not pair[0].partitions}  # MariaDB would refuse those
     if chosen := dice.one([name for name, (_, parent) in pairs.items() if len(parent.key) == 1]):
         table, parent = pairs[chosen]
         reference = shapes.reference(table, parent, dice, "SET NULL", is_nullable=True, is_late=True)
@@ -70,21 +71,24 @@ def add_reference(trial, dice):
 @_addition(weight=2, aftermath=2)
 def add_index(trial, dice):
     if table := dice.one(trial.schema.open_tables):
-        index = "UNIQUE INDEX" if table.key and dice.chance(0.5) else "INDEX"
+        index = "UNIQUE INDEX" if table.key and not table.partitions and dice.chance(0.5) else "INDEX"
         columns = quoted(*dice.choice([("tag",), ("order", "tag")]))
         trial.migrate([f"CREATE {index} {dice.name('index')} ON {quoted(table.name)} ({columns})"])
 
 
 @_addition(weight=1, aftermath=2, when=lambda setup: setup.source != SQLITE)
 def add_check(trial, dice):
-    if table := dice.one(trial.schema.open_tables):
+    """A table that has lost a check may have rows that a new one would refuse."""
+    table, query = dice.one(trial.schema.open_tables), f'SELECT 1 FROM {{}} WHERE "order" >= {dialects.CHECKED_MAX}'
+    if table and not trial.oracle.run(query.format(quoted(table.name))):
         trial.migrate([f"ALTER TABLE {quoted(table.name)} ADD {dialects.check(dice.name('check'))}"])
 
 
 @_addition(weight=1)
 def add_view(trial, dice):
     if table := dice.one(trial.schema.open_tables):
-        trial.migrate([f'CREATE VIEW {dice.name("view")} AS SELECT tag, "order" FROM {quoted(table.name)}'])
+        table.views.append(dice.name("view"))
+        trial.migrate([f'CREATE VIEW {table.views[-1]} AS SELECT tag, "order" FROM {quoted(table.name)}'])
 
 
 @_addition(weight=4, aftermath=3, when=_can_alter_columns)

@@ -85,6 +85,7 @@ def _on_its_own(table, name, period):
     """Return an ordinary table with the columns of a partitioned one."""
     made = deepcopy(table)
     made.name, made.partitions, made.former_names, made.columns[PERIOD].type = name, {}, [], periods([period])
+    made.views = []
     return made
 
 

@@ -30,6 +30,9 @@ def migration(choices, *, is_exclusive=False, when=lambda setup: True):
             if _provide(trial, dice, choices) and trial.hub.file.exists():
                 trial.agree()
             table = dice.one([each for each in trial.schema.open_tables if choices(trial, each)])
+            if table.views and not change.__name__.startswith("rename"):  # a database would refuse most others
+                views, table.views = table.views, []
+                trial.migrate([f"DROP VIEW {name}" for name in views])
             change(trial, dice, table, dice.choice(choices(trial, table)))
 
         MIGRATIONS[change.__name__] = Migration(choices, is_exclusive)

@@ -3,9 +3,10 @@
 from tests.hub.randomised import alterations, dialects, shapes
 from tests.hub.randomised.dialects import quoted
 from tests.hub.randomised.events.preparation import migration
+from tests.hub.randomised.schema import PERIOD
 from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
 
-FIXED_NAMES = ("id", "tag", "order")  # the test's own statements have them
+FIXED_NAMES = ("id", "tag", "order", PERIOD)  # the test's own statements have them
 
 
 @migration(lambda trial, table: [table])
@@ -30,7 +31,7 @@ def rename_column(trial, dice, table, column):
     trial.migrate([f"ALTER TABLE {quoted(table.name)} {clause}"])
 
 
-@migration(lambda trial, table: [table] * trial.schema.is_leaf(table), is_exclusive=True)
+@migration(lambda trial, table: [table] * (trial.schema.is_leaf(table) and not table.partitions), is_exclusive=True)
 def swap_table(trial, dice, table, _):
     """Put a new table in its place.  After a nightly reload, that has other values and lacks a row."""
     trial.claim(("table", table.name))

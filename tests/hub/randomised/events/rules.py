@@ -17,7 +17,8 @@ def _has_ids(table, names):
 
 
 def _droppable_references(trial, table):
-    return [each for each in table.references if trial.schema.is_leaf(table) or not _has_ids(table, each.columns)]
+    first = [each for each in table.references if not each.is_late]  # which all copies have
+    return [each for each in first if trial.schema.is_leaf(table) or not _has_ids(table, each.columns)]
 
 
 @migration(_droppable_references, is_exclusive=True)
@@ -47,6 +48,8 @@ def drop_foreign_key(trial, dice, table, reference):
 
 def _other_actions(trial, table):
     """See `shapes.table` for why only a table with one parent refuses a deletion."""
+    if any(each.is_late for each in table.references):  # SQLite has that one elsewhere in the table's definition
+        return []
     cascades = [each for each in table.references if each.on_delete == "CASCADE"]
     optional = [(each, "SET NULL") for each in cascades if table.columns[each.columns[0]].is_nullable]
     is_single = len(table.references) == 1
@@ -82,7 +85,7 @@ def _delete_some(trial, dice, table, parents):
         any(transaction.run(Delete(table, [tag])) for tag in dice.some(set(parents.values()), 5))
 
 
-@migration(lambda trial, table: table.uniques)
+@migration(lambda trial, table: [] if table.unique_index else table.uniques)
 def drop_unique_key(trial, dice, table, names):
     trial.reserve(("table", table.name))
     clause, rows = dropping(trial, table, "UNIQUE", names), trial.application.rows[table.name]
@@ -127,7 +130,7 @@ def drop_trigger(trial, dice, table, _):
 
 def _new_keys(trial, table):
     """A wider key, or another one.  MariaDB may need the index of the old key for a foreign key."""
-    if not table.key or table.has_generated_key or not trial.schema.is_leaf(table):
+    if not table.key or table.has_generated_key or table.partitions or not trial.schema.is_leaf(table):
         return []
     is_referring = any(set(each.columns) & set(table.key) for each in table.references)
     return ["wider"] if is_referring or _has_ids(table, table.key) or "tag" in table.key else ["wider", "other"]
