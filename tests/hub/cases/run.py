@@ -10,6 +10,7 @@ from crdtsync.hub.kit.connector_faults import describe
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.stages.core.worker import Worker
+from crdtsync.hub.store.first_copies import COPIED
 from tests.hub.cases import laws, operations, tables
 from tests.hub.cases.expectations import Expectations
 from tests.hub.cases.hubs import VirtualHubs
@@ -174,9 +175,10 @@ class Run:
         return any((flow["verification"] or {}).get("state") == "gap" for flow in status(self.hubs.store)["flows"])
 
     def _complaints(self):
-        """Return what the status has against the hub.  A warning about past latency is true, and does not count."""
+        """Return what the status has against the hub, and first copies.  A warning about past latency is no fault."""
         found = status(self.hubs.store)
-        return [text for text in found["problems"] + found["warnings"] if "to arrive (p95)" not in text]
+        copies = [f"{key} is not done" for key, has_ended in self.hubs.store.rows.items(COPIED) if not has_ended]
+        return [text for text in found["problems"] + found["warnings"] + copies if "to arrive (p95)" not in text]
 
     def _judge(self, truth):
         rows, store = self._rows(), self.hubs.store

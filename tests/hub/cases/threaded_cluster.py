@@ -60,21 +60,22 @@ class ThreadedCluster:
 
     def kill(self, name):
         """The node sends nothing more.  Its directory keeps every write that has returned, as after `kill -9`."""
-        with self._network.lock:
-            if (transport := self._network.listening.get(self._addresses[name])) is not None:
-                for end in transport.ends():
-                    end.sever("connection reset")
+        self._split({name}, self._apart - {name})
         self._nodes.pop(name).close()
+        self._split(self._apart)
 
     def partition(self, names):
         """Cut these nodes off from the others."""
         self._apart = set(names)
-        sides = self._apart, self._addresses.keys() - self._apart
-        self._network.partition([[self._addresses[name] for name in side] for side in sides])
+        self._split(self._apart)
 
     def heal(self):
-        self._apart = set()
-        self._network.heal()
+        self.partition([])
+
+    def _split(self, *groups):
+        """The nodes that are not named form one more group."""
+        sides = *groups, set(self._addresses).difference(*groups)
+        self._network.partition([[self._addresses[name] for name in side] for side in sides])
 
     def await_replication(self):
         """Wait until each node has what those in its reach have written so far."""

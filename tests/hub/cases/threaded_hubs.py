@@ -45,6 +45,7 @@ class ThreadedHubs(Hubs):
         began = time.time()
         with self._waiting():
             time.sleep(seconds)
+        self._await_none(self._systems_without_runner)
         self._await_none(partial(self._streams_before, began))
         self._await_none(self._busy_tasks)
         if len(self._names) > 1:
@@ -80,7 +81,7 @@ class ThreadedHubs(Hubs):
 
     def _stall(self, tasks):
         self._stalled = tasks
-        self._await_none(lambda: [task for each in self._schedulers.values() for task in each.stepping(tasks)])
+        self._await_none(lambda: [name for each in self._schedulers.values() for name in each.stepping() & tasks])
 
     def _report_delivery(self, system):
         with self._turn:
@@ -94,28 +95,31 @@ class ThreadedHubs(Hubs):
         finally:
             self._turn.acquire()
 
-    def _await_none(self, find_tasks):
+    def _await_none(self, find_names):
         deadline = time.monotonic() + PATIENCE_SECONDS
-        while tasks := find_tasks():
-            assert time.monotonic() < deadline, f"These tasks do not finish: {[task.name for task in tasks]}"
+        while names := find_names():
+            assert time.monotonic() < deadline, f"The hubs do not catch up. The run waits for {names}."
             with self._waiting():
                 time.sleep(LOOK_SECONDS)
 
-    def _tasks(self):
-        return [task for scheduler in self._schedulers.values() for task in scheduler.tasks()]
+    def _systems_without_runner(self):
+        """Return those that a running hub is about to take, after its start or in a takeover."""
+        hubs = self._hubs.copy()
+        possible = {system for system in self._setting.sites if hubs.keys() & set(runners_of(self._setting, system))}
+        return possible.difference(*(hub.roles for hub in hubs.values()))
 
     def _killed_tasks(self):
-        return [task for scheduler in self._schedulers.values() if scheduler.is_killed for task in scheduler.tasks()]
+        return [task.name for each in self._schedulers.values() if each.is_killed for task in each.tasks()]
 
     def _busy_tasks(self):
         """A stream is always within a step, in which it waits for its server."""
-        return [task for each in self._schedulers.values() for task in each.busy() if not _is_stream(task)]
+        return [task.name for each in self._schedulers.values() for task in each.busy() if not _is_stream(task)]
 
     def _streams_before(self, moment):
         """Return those that are reading, and may still bring an earlier change."""
-        streams = [task for task in self._tasks() if _is_stream(task) and task.name not in self._stalled]
-        reading = [task for task in streams if task.state == "running"]
-        return [task for task in reading if not task.context.progress.streams.has_reached(task.system, moment)]
+        streams = [task for each in self._schedulers.values() for task in each.tasks() if _is_stream(task)]
+        reading = [task for task in streams if task.state == "running" and task.name not in self._stalled]
+        return [task.name for task in reading if not task.context.progress.streams.has_reached(task.system, moment)]
 
 
 def _is_stream(task):
@@ -143,8 +147,8 @@ class WatchedThreads(Threads):
     def tasks(self):
         return [task for task in self._tasks.copy() if not task.has_ended or task in self._stepping]
 
-    def stepping(self, names):
-        return [task for task in self._stepping.copy() if task.name in names]
+    def stepping(self):
+        return {task.name for task in self._stepping.copy()}
 
     def busy(self):
         """Return the tasks that are within a step, or due for one."""
