@@ -7,6 +7,7 @@ import logging
 import os
 import signal
 from collections.abc import Generator, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from unittest import mock
 
@@ -17,6 +18,7 @@ from hypothesis.internal.conjecture import providers
 import crdtsync
 from crdtsync import kernels
 from crdtsync.storage.wal import mmap_disk
+from tests.broken_rules import BrokenRules
 from tests.dialer import FakeDialer
 from tests.lengths import cases
 
@@ -36,6 +38,7 @@ providers.is_local_module_file = lambda path: path.startswith(FOLDERS_WITH_CONST
 
 GC_THRESHOLD = 20_000  # allocations between two collections.  Python's default makes the tests slower
 FOLDERS_WITH_WRITTEN_SEGMENTS = [Path(__file__).with_name(name) for name in ("storage", "system")]
+BENCHMARKS = Path(__file__).parent / "devtools" / "bench"
 
 # gRPC's fork handlers crash about one forked child in three with a segfault if other threads are in a call.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
@@ -56,6 +59,22 @@ def no_outside_dials(fake_dialer: FakeDialer) -> Iterator[None]:
     yield
     refused = fake_dialer.take_refused()
     assert not refused, f"The test tried to reach hosts outside this machine: {refused}"
+
+
+@pytest.fixture(scope="session", autouse=True)
+def broken_rules() -> Iterator[BrokenRules]:
+    """Has the hubs of this process and of its children check their commits."""
+    with BrokenRules() as rules:
+        yield rules
+        assert not (broken := rules.take()), broken  # as a fixture of the last test has ended
+
+
+@pytest.fixture(autouse=True)
+def no_broken_rules(request: pytest.FixtureRequest, broken_rules: BrokenRules) -> Iterator[None]:
+    """Fails the test if a hub has stored a row that breaks a rule.  The benchmarks' hubs run unchecked."""
+    with broken_rules.unchecked() if request.path.is_relative_to(BENCHMARKS) else nullcontext():
+        yield
+    assert not (broken := broken_rules.take()), broken
 
 
 @pytest.fixture(autouse=True)

@@ -21,6 +21,7 @@ from crdtsync.hub.connector import TransactionRefused, Unavailable
 from crdtsync.hub.records import shared_links
 from crdtsync.hub.rules.ids import blocks, pairs, tables
 from crdtsync.hub.runtime import role_tasks, runner
+from crdtsync.hub.stages.commit import checks
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.tasks.steps import Task
 
@@ -85,7 +86,7 @@ class _Trace(logging.Handler):
 
 @contextmanager
 def watching(world: World) -> Iterator[None]:
-    """Within it, the hubs log to the trace, and the run fails if a worker meets an exception that is a bug."""
+    """Within it, the hubs log to the trace.  The run fails if a worker meets a bug, or a commit breaks a rule."""
     failed = Worker.failed
 
     def judge_failure(worker: Worker, error: Exception) -> float:
@@ -98,6 +99,7 @@ def watching(world: World) -> Iterator[None]:
     with ExitStack() as stack:
         stack.enter_context(mock.patch.object(Worker, "failed", judge_failure))
         stack.enter_context(mock.patch.multiple(log, handlers=[_Trace(world)], propagate=False))
+        stack.enter_context(checks.reporting(lambda problem: world.fail(Violation(f"rule: {problem}"))))
         stack.callback(log.setLevel, log.level)
         log.setLevel(logging.INFO)
         for name, module in list(sys.modules.items()):

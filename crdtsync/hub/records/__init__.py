@@ -12,6 +12,7 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `settling`       | converts between the two forms                                               |
 | `stored`         | reads a record's row, in whichever form and format it is                     |
 | `shared_links`   | the links that a bulk creation stores once for a page of records             |
+| `invariants`     | the rules that every stored record keeps                                     |
 | `unmerged`       | what a branch has edited since the record's last merge                       |
 | `rivals`         | what nodes have written concurrently for a record, as around a failover      |
 | `places`         | under which key a system has a record, while a rename has not reached it     |

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, TypeVar
 
@@ -13,6 +13,7 @@ from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.deep_values import MAY_NEST, for_map
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.commit.checks import checker_for
 from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower, PageRoom
 from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, Updates, parts_of
 from crdtsync.hub.stages.merge.ledgers import add_entries
@@ -32,6 +33,7 @@ BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last part an
 COPIED_BATCH_BYTES = 1 << 20  # if a copy of the rows comes on top too
 SINGLE_ROWS_MAX = 5  # that are cheaper to set one by one
 BYSTANDER_RECORDS = 100
+UNCHECKED = nullcontext()
 # What `commit` raises if the store cannot hold one of the records.
 REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.FieldTypeError, errors.BatchTooLarge)
 
@@ -47,7 +49,7 @@ class Committer:
         self.flow_followers: dict[str, dict[str, FlowFollower]] = defaultdict(dict)  # by entity and flow
         self.link_followers: dict[str, Consumer] = {}  # by entity; they look for the edits that other nodes have read
         self._noted: dict[int, set[str]] = {}  # see `noting_references`
-        self._page_room = PageRoom()
+        self._page_room, self._checker = PageRoom(), checker_for(store)
 
     @contextmanager
     def noting_references(self) -> Iterator[set[str]]:
@@ -107,10 +109,11 @@ class Committer:
                 ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)] + merged_for
                 copied = [self._copied(work, batch)] if is_copied else []
                 bystanders = self._bystanders(work, batch)
-                if batch and (created := batch[0].created):
-                    self._write_created(batch[0].entity, created, step, ignored_by + bystanders)
-                else:
-                    self._write([*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
+                with UNCHECKED if self._checker is None else self._checker.checking(work, batch, changes):
+                    if batch and (created := batch[0].created):
+                        self._write_created(batch[0].entity, created, step, ignored_by + bystanders)
+                    else:
+                        self._write([*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
             is_written = True
         finally:

@@ -57,17 +57,17 @@ class Part(Struct):
         if self.expanded:  # without its conflicts and the like
             prefixes = state.merged_prefix(self.entity), state.entity_prefix(self.entity) + "l/"
             rows = {key: row for key, row in rows.items() if key.startswith(prefixes)}
-        fields = {name.partition(":")[2]: _field_names(values) for name, values in self.updates.items()}
+        fields = {name.partition(":")[2]: field_names(values) for name, values in self.updates.items()}
         deleted, renamed = self.keys if self.delete else [], self.keys if self.is_renamed else []
         return Copy(self.entity, rows, fields, deleted, renamed, self.echoed, joined=joined)
 
 
-def _field_names(updates: Updates) -> list[str]:
+def field_names(updates: Updates) -> list[str]:
     return list(_decode_names(updates) if isinstance(updates, bytes) else updates)
 
 
 def _counted(rows: PackedRows, updates: Mapping[str, Updates]) -> tuple[int, int]:
-    return sum(map(len, filter(None, rows.values()))), sum(map(len, map(_field_names, updates.values())))
+    return sum(map(len, filter(None, rows.values()))), sum(map(len, map(field_names, updates.values())))
 
 
 def reference_settled_columns(

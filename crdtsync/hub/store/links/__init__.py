@@ -16,7 +16,8 @@ Nothing here reads the store or calls a system.  tests/hub/test_schedules.py run
 
 Only this package changes a link.  For all other code, mypy makes its fields read-only (tests/link_ownership.py).
 
-A link's invariants are beside its fields.  `stages/edits/recovery.py` has the rules for a gap, and these hold always:
+A link's invariants are beside its fields, and `Link.broken_rules` checks those that a stored link shows.
+`stages/edits/recovery.py` has the rules for a gap, and these hold always:
 
 - A late snapshot is inserted into the history, since dropping it lets the wrong edit win.  Two different snapshots with
   one version cause a fresh read.

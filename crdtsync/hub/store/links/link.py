@@ -23,6 +23,7 @@ from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     AS_IT_IS,
     EXISTS,
+    INITIAL,
     NEVER,
     REMOVED,
     UNKNOWN,
@@ -62,6 +63,7 @@ class Link(Struct, array_like=True):
     """It is stored as a list of these fields, so only append."""
 
     # RULE: the version never falls, and an event below it changes only the fields in `versions`.
+    # A row that changes its key takes its link along, so the version under one key may fall.
     version: Version = -math.inf
     # RULE: these are the values that the system had in `version`, whoever wrote them.  After a deletion it has only
     # EXISTS, and the totals that outlast the row.
@@ -664,6 +666,33 @@ class Link(Struct, array_like=True):
         ref = self.ref if exists else None
         refused = {EXISTS: False} if self.refused.get(EXISTS) is False else {}  # or it would be sent without end
         return Link(self.version, {EXISTS: exists}, ref=ref, synced=self.synced, refused=refused)
+
+    # -- its rules
+
+    def broken_rules(self, accumulating: Container[str], before: Link | None = None) -> Iterator[str]:
+        """Yield the rules that the link breaks, also as the successor of the stored one if that is given.
+
+        `accumulating` has at least the fields that merge by sum or union.  Under test, each commit calls this.
+        """
+        if before is not None and self.version < before.version:
+            yield f"a link's version never falls, but it goes from {before.version} to {self.version}"
+        if late := [name for name, version in self.versions.items() if version > self.version]:
+            yield f"no field has a later version than its link, but {late} have"
+        existence = [each[EXISTS] for each in (self.known, self.pending) if EXISTS in each]
+        existence += [self.edits[EXISTS].value] if EXISTS in self.edits else []
+        if any(type(each) is not bool for each in existence):
+            yield f"a row exists or does not, but the link has {existence} for that"
+        left = fields_of(self.known) if self.known.get(EXISTS) is False and self.history is None else {}
+        if kept := [name for name, value in left.items() if name not in accumulating and value is not None]:
+            yield f"a deleted row keeps only its totals, but it has values of {kept}"
+        if early := [name for name, edit in self.edits.items() if INITIAL < edit.time < edit.after]:
+            yield f"an edit is not dated before what its author had seen, but those of {early} are"
+        if self.intent is not None and (undated := sorted(self.intent.values.keys() - self.intent.times.keys())):
+            yield f"a stored write has the time of each value, but it lacks those of {undated}"
+        if self.history is not None:
+            yield from self.history.broken_rules(self.version)
+            if self.pending:
+                yield f"only an exact log has pending values, but this link has a history and {list(self.pending)}"
 
     # -- storage
 

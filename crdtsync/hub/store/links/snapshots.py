@@ -10,7 +10,7 @@ The structs are stored as lists of their fields, so only append.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any
@@ -350,6 +350,16 @@ class History(Struct, array_like=True):
             self.base.advance(self.moments.pop(0), next(iter(self.moments), None), writes, policies)
             self.writes = [write for write in self.writes if write.high >= self.base.version]
         self.writes = [write for write in self.writes if write.high >= self.base.version][-WRITES_MAX:]
+
+    def broken_rules(self, link_version: Version) -> Iterator[str]:
+        """Yield the rules that the history of a link with this version breaks."""
+        versions = [moment.version for moment in self.moments]
+        if versions != sorted(set(versions)) or (versions and versions[0] < self.base.version):
+            yield f"a history is in the order of its versions, but {versions} follow {self.base.version}"
+        elif versions and link_version != versions[-1]:
+            yield f"a link has the version of its newest snapshot, but it has {link_version} and not {versions[-1]}"
+        if not all(moment.last and len(moment.seen) <= SNAPSHOTS_PER_VERSION for moment in self.moments):
+            yield f"a version has a last snapshot and at most {SNAPSHOTS_PER_VERSION}, but one has not"
 
     def _has_edits(self, policies: Mapping[str, str], name: str) -> bool:
         """Whether a change of a field in these snapshots can be an edit."""
