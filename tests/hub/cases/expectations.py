@@ -47,9 +47,7 @@ def _after_leaving(setting, pair):
     if pair.second not in ("upsert", *REINSERTIONS):
         return "nothing"
     has_new_key = setting.key == "keyless" or (pair.second == "upsert" and setting.key not in ("natural", "shared"))
-    if has_new_key:
-        return "duplicate"
-    return "replace_by_upsert" if pair.second == "upsert" else "replace_by_insert"
+    return "duplicate" if has_new_key else f"replace by {pair.second}"
 
 
 @cache

@@ -8,6 +8,9 @@ from tests.hub.cases.sites import Addition
 from tests.hub.cases.tables import OLD, OTHER_REGION
 
 STEPS = {OFFICE: 1, BRANCH: 2}  # keep the keys, and the amounts, of the two sites apart
+# These give a row that they insert another quantity.  The others give it the first one, which a hub that compares it
+# with a backup cannot tell from no change.
+RECOUNTS = {("insert", OFFICE), ("insert", BRANCH), ("reinsert", OFFICE), ("recreate", BRANCH)}
 NEW = "new"  # the label of an inserted row
 
 
@@ -17,9 +20,10 @@ class Application:
     Each public method is one transaction.  It finds the row by its label, whatever its key has become.
     """
 
-    def __init__(self, site, name, number):
+    def __init__(self, site, name, number, operation):
         self._site, self._name, self._number, self._setting = site, name, number, site.setting
         self._step, self._where = STEPS[name], f"pair = {number} AND label = '{OLD}'"
+        self._recounts = self._setting.extra == "counter" and (operation.rpartition(" ")[2], name) in RECOUNTS
         self._key = tables.first_key(self._setting, number)  # the latest that this site has seen
 
     def perform(self, transaction):
@@ -52,7 +56,7 @@ class Application:
         if self._setting.key == "keyless":
             self.overwrite() if self._row else self.duplicate()
         elif self._row or self._setting.key in ("natural", "shared"):
-            row = self._upserted_row() | {"id": self._key}
+            row = self._fresh_row() | {"id": self._key}
             self._site.insert("items", row, or_update=self._naming() | self._addition())
         else:
             self.duplicate()
@@ -63,17 +67,11 @@ class Application:
 
     def duplicate(self):
         """Do what an upsert does if it finds no row, and the application does not choose the key."""
-        self._site.insert("items", self._upserted_row())
+        self._site.insert("items", self._fresh_row())
 
-    def replace_by_upsert(self):
-        self._replace(self._upserted_row())
-
-    def replace_by_insert(self):
-        self._replace(self._fresh_row())
-
-    def _replace(self, row):
+    def replace(self):
         """Insert a row under a key that only another site has, and choose it when the hub asks."""
-        self._site.update(self._where, row)
+        self._site.update(self._where, self._fresh_row())
         if self._setting.extra == "trigger":
             self._site.run("UPDATE audit SET label = 'INSERT' WHERE id = (SELECT max(id) FROM audit)")
 
@@ -111,11 +109,7 @@ class Application:
         """Return a row without a key, which has the old row's unique value."""
         row = tables.old_item(self._setting, self._number) | {"name": self._text("name"), "note": self._text("note")}
         row.pop("id", None)
-        return row | ({"quantity": 200 * self._step + 50} if self._setting.extra == "counter" else {})
-
-    def _upserted_row(self):
-        """Its counter has the value at the start, so a comparison with a backup does not show the change."""
-        return self._fresh_row() | {"quantity": tables.QUANTITY}
+        return row | ({"quantity": 200 * self._step + 50} if self._recounts else {})
 
     def _new_key(self, suffix=""):
         """With shared ids, the application keeps new ids apart.  A generated key is left to the database."""
@@ -127,7 +121,7 @@ class Application:
 
 def transactions_of(operation):
     """Return the names of an operation's transactions.  The hub can work between two of them."""
-    return {"nothing": [], "recreate": ["delete", "insert_again"]}.get(operation, [operation])
+    return {"nothing": [], "recreate": ["delete", "insert_again"]}.get(operation, operation.split()[:1])
 
 
 def operations_of(setting):
@@ -157,7 +151,7 @@ def pairs_of(setting):
 
 def perform(site, name, operations, between=lambda: None):
     """Run each pair's operation, which `operations` has by its number.  `between` is called between the rounds."""
-    applications = {number: Application(site, name, number) for number in operations}
+    applications = {number: Application(site, name, number, each) for number, each in operations.items()}
     for position in 0, 1:
         for number, operation in operations.items():
             for transaction in transactions_of(operation)[position : position + 1]:

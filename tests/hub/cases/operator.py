@@ -4,7 +4,6 @@ from typing import NamedTuple
 
 from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from tests.hub.cases.sites import RENAMED_COLUMN, RENAMED_TABLE
 
 ENTITIES = ("items", "parts", "audit")
 
@@ -20,7 +19,7 @@ class Promise(NamedTuple):
 class Operator:
     def __init__(self, run):
         self._run = run
-        self._rows = {}  # (pair, label) by the name of a record.  It remembers those that were deleted
+        self._rows = {}  # the first values of each record, by its name.  Deleted records stay
         self.promises = []
         self.asked = set()  # the pairs that an incident's question was about
         self.misled = set()  # of those, the pairs for which no answer promised the right rows
@@ -31,11 +30,11 @@ class Operator:
         for entity in ENTITIES:
             for name in bucket.keys(f"{entity}:"):
                 if name not in self._rows and "pair" in (record := bucket.get(name) or {}):
-                    self._rows[name] = record["pair"], record.get("label")
+                    self._rows[name] = record
 
     def pair_of(self, record):
         """Return the number of a record's pair, or None if the hub has never had its values."""
-        return self._rows.get(record, [None])[0]
+        return self._rows.get(record, {}).get("pair")
 
     def answer(self, truth):
         """Answer all open questions, those about single rows first.  Return whether there were any."""
@@ -91,17 +90,20 @@ class Operator:
         return {"side": best["system"]}
 
     def _true_row(self, record, truth):
-        (number, label), entity = self._rows.get(record, (None, None)), record.partition(":")[0]
-        tables = (entity, RENAMED_TABLE) if entity == "items" else (entity,)
-        rows = [row for row in truth.get(number, [[]])[0] if row["table"] in tables and row["label"] == label]
-        key = record.partition(":")[2]
-        return next((row for row in rows if key in (row.get("id", key), str(row.get("id")))), None)
+        """Return the right row for a record, or None if it should have none."""
+        (entity, _, key), values = record.partition(":"), self._rows.get(record, {})
+        is_keyless = entity == "items" and self._run.setting.key == "keyless"
+        names = ("label", "name", "note", "region") if is_keyless else ("label",)
+        for row in truth.get(values.get("pair"), [[]])[0]:
+            is_there = row["table"] == entity and str(row.get("id", key)) == key
+            if is_there and all(row[name] == values.get(name) for name in names):
+                return row
+        return None
 
     def _is_true(self, result, truth):
         row, field = self._true_row(result["record"], truth), result["field"]
         if not field:
             return (result["value"] == "kept") == (row is not None)
-        field = RENAMED_COLUMN if field == "name" and RENAMED_COLUMN in (row or ()) else field
         return row is not None and (field in ("id", "item") or row.get(field) == result["value"])
 
     def broken_promises(self):
