@@ -15,7 +15,7 @@ from crdtsync.hub.store.links.marks import unpacked_time
 from crdtsync.hub.store.logs.change_log import Change
 
 
-def broken_by_record(key: str, merged: Merged, special: Container[str]) -> Iterator[str]:
+def broken_by_record(key: str, merged: Merged, special: Container[str], *, is_derived: bool) -> Iterator[str]:
     """Yield the rules that a merged state breaks.  The `special` fields merge neither by `lww` nor by `sum`."""
     if merged.exists and merged.version <= 0:
         yield "a record that exists has a version, but this one has none"
@@ -23,7 +23,7 @@ def broken_by_record(key: str, merged: Merged, special: Container[str]) -> Itera
         yield f"a deleted record has no values, but this one has {list(merged.values)}"
     if merged.erased and (merged.exists or merged.store_edits or merged.decisions):
         yield "an erased record stays deleted and has no edits, but this one does not"
-    if merged.exists:
+    if merged.exists and not is_derived:  # a query's result has no edits
         plain = [name for name in [EXISTS, *merged.values] if name not in special]
         if unnamed := [name for name in plain if name not in merged.winners]:
             yield f"a winner names the edit of each value, but {unnamed} have none"

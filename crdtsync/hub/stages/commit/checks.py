@@ -82,6 +82,7 @@ class _Stored(Struct):
     updates: Updates  # of its map
     changes: list[Change] = []
     deletes_map: bool = False
+    is_derived: bool = False
     is_step: bool = True  # the rows `before` are of the same record, and the unit of work has built on them
     merged_links: list[Link] | None = None  # all that the unit has merged, if it has expanded the record
 
@@ -150,6 +151,7 @@ class BatchChecker:
         are_own = layout.alone or all(self._written.get(name) == hash(row) for name in rows if (row := before[name]))
         is_replaced = part.is_renamed or records.takes_notices or work.joined or _moves_rows(work)
         record.deletes_map, record.is_step = part.delete, are_own and not is_replaced
+        record.is_derived = key in records.derived
         if expanded is not None and expanded.links.keys() >= layout.links.keys():
             record.merged_links = [expanded.links[prefix] for prefix in layout.links]
         return record
@@ -209,7 +211,7 @@ def _links_by_prefix(record: _Stored, rows: PackedRows, merged: Merged, settled:
 
 
 def _broken_by_record(record: _Stored, before: Merged, merged: Merged) -> Iterator[str]:
-    yield from invariants.broken_by_record(record.key, merged, record.layout.special)
+    yield from invariants.broken_by_record(record.key, merged, record.layout.special, is_derived=record.is_derived)
     yield from invariants.broken_by_changes(before if record.is_step else None, merged, record.changes)
     wrong = [name for name in field_names(record.updates) if name not in merged.values]
     if isinstance(record.updates, dict):  # the store's own encoding shows only the names
