@@ -319,7 +319,7 @@ def keep_no_intents(patch):
         (keep_no_intents, "restarts", "a value that nobody entered"),
     ],
 )
-def test_a_planted_fault_is_found(schedules, monkeypatch, plant, hazard, check):
+def test_a_planted_fault_is_found(schedules, monkeypatch, broken_rules, plant, hazard, check):
     def violated(schedule):
         try:
             schedule.run()
@@ -329,3 +329,4 @@ def test_a_planted_fault_is_found(schedules, monkeypatch, plant, hazard, check):
     plant(monkeypatch)
     chosen = (each for each in schedules(range(2000)) if each.hazards & {hazard, "long"} == {hazard})
     assert check in map(violated, chosen)
+    broken_rules.take()  # the commits may have noticed the fault too
