@@ -60,15 +60,13 @@ def differing(rows):
 
 
 def unfinished_work(operator, store):
-    for letter in views.dead_letters(store):
-        record = f"{letter['entity']}:{letter['key']}"
-        yield operator.pair_of(record), 1, f"{record} is a dead letter of {letter['flow']}: {letter['reason']}"
-    for question in views.conflict_log(store, status="open"):
-        record = f"{question['entity']}:{question['key']}"
-        yield operator.pair_of(record), 1, f"a question of the kind {question['kind']} stays open: {question['reason']}"
-    for question in operator.other_questions:
-        record = f"{question['entity']}:{question['key']}"
-        yield operator.pair_of(record), 4, f"a question of the kind {question['kind']} is asked: {question['reason']}"
+    """Yield the dead letters, and the questions that stay open or that no incident and no clash of keys explains."""
+    for each in views.dead_letters(store):
+        yield operator.pair_about(each), 1, f"{each['key']} is a dead letter of {each['flow']}: {each['reason']}"
+    for each in views.conflict_log(store, status="open"):
+        yield operator.pair_about(each), 1, f"a question of the kind {each['kind']} stays open: {each['reason']}"
+    for each in operator.other_questions:
+        yield operator.pair_about(each), 4, f"a question of the kind {each['kind']} is asked: {each['reason']}"
 
 
 def wrong_results(run, truth, rows):

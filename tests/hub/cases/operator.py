@@ -3,9 +3,8 @@
 from typing import NamedTuple
 
 from crdtsync.hub.operations import actions, letters, views
+from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
-
-ENTITIES = ("items", "parts", "audit")
 
 
 class Promise(NamedTuple):
@@ -27,7 +26,7 @@ class Operator:
 
     def note_records(self):
         bucket = self._run.hubs.store.bucket
-        for entity in ENTITIES:
+        for entity in describe(self._run.hubs.store).entities:
             for name in bucket.keys(f"{entity}:"):
                 if name not in self._rows and "pair" in (record := bucket.get(name) or {}):
                     self._rows[name] = record
@@ -35,6 +34,10 @@ class Operator:
     def pair_of(self, record):
         """Return the number of a record's pair, or None if the hub has never had its values."""
         return self._rows.get(record, {}).get("pair")
+
+    def pair_about(self, row):
+        """Return the number of the pair that a dead letter or a conflict is about, or None."""
+        return self.pair_of(f"{row['entity']}:{row['key']}")
 
     def answer(self, truth):
         """Answer all open questions, those about single rows first.  Return whether there were any."""
@@ -55,7 +58,7 @@ class Operator:
         store, numbers = self._run.hubs.store, {pair.number: pair for pair in overlapping}
         self.note_records()
         for letter in (found := list(views.dead_letters(store))):
-            pair = numbers.get(self.pair_of(f"{letter['entity']}:{letter['key']}"))
+            pair = numbers.get(self.pair_about(letter))
             both = set(pair[1:]) if pair else set()
             if both == {"delete", "rekey"} and letter["kind"] == "report":
                 letters.drop(store, [letter["id"]])

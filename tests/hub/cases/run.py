@@ -9,6 +9,7 @@ from crdtsync.devtools.hub_sim.watch import EXPECTED
 from crdtsync.hub.kit.connector_faults import describe
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.stages.commit import checks
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store.first_copies import COPIED
 from tests.hub.cases import laws, operations, tables
@@ -22,6 +23,7 @@ from tests.hub.clock import clock
 PAUSE_SECONDS = 1.0  # between two operations, so that their order is clear
 AGREEMENT_SECONDS = 5.0  # at most between the two transactions of an operation
 SETTLE_SECONDS_MAX = 300.0
+RECORDS_MAX = 1000  # whose rules are checked in one commit.  Each row is another case, so a sample would not do
 MEMORY = Path("/dev/shm")
 
 
@@ -70,7 +72,7 @@ class Run:
 
     @contextmanager
     def _watching_for_bugs(self):
-        """A task that raises an unforeseen exception only tries again, so its rows may still end right."""
+        """After an unforeseen exception, or a commit that breaks a rule, the rows may still end right."""
         failed = Worker.failed
 
         def judged(worker, error):
@@ -78,7 +80,11 @@ class Run:
                 self._note([(None, 1, f"the task {worker.name} has a bug: {describe(error)}")])
             return failed(worker, error)
 
-        with mock.patch.object(Worker, "failed", judged):
+        with (
+            mock.patch.object(Worker, "failed", judged),
+            mock.patch.object(checks, "RECORDS_MAX", RECORDS_MAX),
+            checks.reporting(lambda rule: self._note([(None, 1, f"a commit has broken a rule: {rule}")])),
+        ):
             yield
 
     def _reach(self, moment):
@@ -169,7 +175,13 @@ class Run:
                 has_cleared = self.operator.clear_letters(self.pairs)
             if not questions and calm >= waits.calm and not laws.differing(rows) and not self._complaints():
                 break
+            if not questions and calm >= waits.patience / 2 and self._have_letters(laws.differing(rows)):
+                break
         self._judge(truth)
+
+    def _have_letters(self, numbers):
+        """Return whether these pairs, and at least one, wait as dead letters.  The hub has tried them again by now."""
+        return bool(numbers) and numbers <= set(map(self.operator.pair_about, views.dead_letters(self.hubs.store)))
 
     def _is_comparing(self):
         return any((flow["verification"] or {}).get("state") == "gap" for flow in status(self.hubs.store)["flows"])
@@ -190,7 +202,8 @@ class Run:
             self._note(laws.unlogged_edits(self, rows, self._logged))
         self._note(laws.unfinished_work(self.operator, store))
         self._note((number, 4, text) for number, text in self.operator.broken_promises())
-        if not self.failures and (complaints := self._complaints()):
+        is_explained = any(each.law == 1 for failures in self.failures.values() for each in failures)
+        if not is_explained and (complaints := self._complaints()):
             self._note([(None, 1, f"the status says: {complaints[0]}")])
         differing = laws.differing(rows)
         agreed = [pair.number for pair in self.pairs if pair.number not in differing]
