@@ -118,7 +118,7 @@ class Contention:
     # -- rows that stay locked
 
     def hold_row(self, site, dice):
-        """Lock a row until `release_rows`, and have another site add to it."""
+        """Lock a row until `release_rows`, and have another site move a cent to it."""
         table, tag = self._schema[dice.choice(("accounts", "tills"))], dice.choice(HOT_ROWS)
         if any(held[1:] == (table.name, tag) for held in self.held):
             return
@@ -128,7 +128,9 @@ class Contention:
         connection = self.held[site, table.name, tag] = site.database.connect()
         connection.cursor().execute("BEGIN")
         connection.cursor().execute(f"SELECT * FROM {table.name} WHERE {key} = '{row[key]}' FOR UPDATE")
-        self._run(dice.one(set(self._trial.writers) - {site}), Add(table, tag, "balance", Decimal("0.01")))
+        other, cent = HOT_ROWS[HOT_ROWS.index(tag) - 1], Decimal("0.01")  # the readers know the sum of the tills
+        additions = Add(table, tag, "balance", cent), Add(table, other, "balance", -cent)
+        self._run(dice.one(set(self._trial.writers) - {site}), *additions)
 
     def release_rows(self):
         while self.held:

@@ -12,7 +12,7 @@ from tests.hub.randomised.events.preparation import MIGRATIONS
 from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.setups import SQLITE, Setup
 
-MIGRATIONS_IN_A_PLAN = {1: 3, 2: 4, 3: 2, 4: 1}  # of each of the two families
+MIGRATIONS_IN_A_PLAN = {1: 10, 2: 6, 3: 2, 4: 1}  # of each of the two families
 FAILURES = {"stop_hub": 2, "kill_hub": 2, "kill_and_start_hub": 3, "": 3}
 DROPS = ("drop_column", "drop_table")
 OUTAGES = {  # the steps of each, between which the sites contend
@@ -102,7 +102,7 @@ def _first_copy(setup, dice):
     yield from ["create_tables_for_migrations"] * (setup.migrates or setup.reshapes)
     yield from ["create_contended_tables"] * setup.is_contended + ["create_divided_tables"] * setup.has_subsets
     yield from ["write", *["load"] * setup.has_bulk, "start_hub"]
-    yield from _disturbance(setup, dice, may_flood=False) if dice.chance(0.3) else ["write"] * 2
+    yield from _disturbance(setup, dice, may_flood=False) if dice.chance(0.2) else ["write"] * 2
     yield "agree"
 
 
@@ -117,7 +117,7 @@ def _shared_writes(setup, dice, chance):
 
 
 def _growth(setup, dice):
-    for _ in range(dice.choice((1, 1, 2)) if setup.grows or setup.has_bulk else 0):
+    for _ in range(dice.choice((1, 1, 1, 2)) if setup.grows or setup.has_bulk else 0):
         steps = _disturbance(setup, dice, may_flood=setup.has_bulk)
         yield [*steps, *(_disturbance(setup, dice, may_flood=False) if dice.chance(0.3) else ()), "work"]
 
@@ -138,7 +138,7 @@ def _disturbance(setup, dice, *, may_flood):
 
 def _changes_of_the_file(setup, dice):
     for change in _file_changes(setup, dice) if setup.changes_file else ():
-        before = _disturbance(setup, dice, may_flood=False) if dice.chance(0.3) else ["write"]
+        before = _disturbance(setup, dice, may_flood=False) if dice.chance(0.2) else ["write"]
         yield [*before, *_shared_writes(setup, dice, 0.5), change, "write", "work"]
 
 
@@ -211,7 +211,7 @@ def _outages(setup, dice):
     else:
         outages = OUTAGES | SERVER_OUTAGES if setup.has_servers else OUTAGES
     migrations = dice.sample(["rename_dividing_column", "add_divided_table", "trade", "trade"], 2)
-    for migration in migrations[: dice.randint(1, 2) * setup.has_outages]:
+    for migration in migrations[: dice.choice((1, 1, 2)) * setup.has_outages]:
         yield list(_outage(setup, dice.weighted(outages), dice, [migration, "move_clients"] * setup.has_subsets))
 
 

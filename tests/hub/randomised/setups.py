@@ -13,9 +13,9 @@ INTERLEAVED_PAIRS = [(MARIADB, MARIADB), (MARIADB, POSTGRES), (MARIADB, MARIADB)
 ID_STEP = 10
 QUIET_SHARE = 4
 CHANCES = {  # a seed costs more with each feature, so most seeds have only a few
-    "invents_tables": 0.25, "is_contended": 0.2, "has_subsets": 0.15, "has_bulk": 0.02, "has_long_values": 0.15,
-    "is_busy": 0.1, "grows": 0.25, "migrates": 0.25, "reshapes": 0.2, "asks_about_drops": 0.5, "has_outages": 0.4,
-    "is_distant": 0.3, "has_incidents": 0.3, "changes_file": 0.2, "has_nodes": 0.2, "is_mesh": 0.3,
+    "invents_tables": 0.2, "is_contended": 0.2, "has_subsets": 0.15, "has_bulk": 0.01, "has_long_values": 0.15,
+    "is_busy": 0.1, "grows": 0.2, "migrates": 0.2, "reshapes": 0.15, "asks_about_drops": 0.5, "has_outages": 0.4,
+    "is_distant": 0.3, "has_incidents": 0.3, "changes_file": 0.15, "has_nodes": 0.15, "is_mesh": 0.3,
     "is_interleaved": 0.15, "uses_mysql": 0.25,
 }  # fmt: skip
 # These are all the features that the generator cannot combine.  Of two such, a seed keeps the one that it draws first.
@@ -126,4 +126,4 @@ def _kinds(dice, features):
     else:
         pair = dice.choice([each for each in SERVER_PAIRS if MARIADB in each or "uses_mysql" not in features])
         further = KINDS
-    return (*pair, dice.choice(further)) if dice.chance(0.25) else pair
+    return (*pair, dice.choice(further)) if dice.chance(0.2) else pair

@@ -14,15 +14,16 @@ from tests.hub.whole_databases.sites import numbered
 COUNTERS = "client.points,sale.size,article.stock"
 FIRST_NAME, LATER_NAME = "shop_id", "outlet"  # of the column in `client`
 SHOPS = (1, 1, 2, 2, 3)  # no branch has the last
-TABLES = {
-    "shop": "town int",
-    "article": "stock int",
-    "client": "shop_id int REFERENCES shop (id), points int, note int",
-    "sale": "client_id int NOT NULL REFERENCES client (id) {action}, size int",
-    "item": "sale_id int NOT NULL REFERENCES sale (id) {action}, article_id int REFERENCES article (id)",
-    "visit": "shop_id int REFERENCES shop (id), client_id int REFERENCES client (id)",
-    "coupon": "client_id int REFERENCES client (id)",  # a migration adds it
+TABLES = {  # the columns beside the id and the tag
+    "shop": "town",
+    "article": "stock",
+    "client": "shop_id points note",
+    "sale": "client_id size",
+    "item": "sale_id article_id",
+    "visit": "shop_id client_id",
+    "coupon": "client_id",  # a migration adds it
 }
+OWNERS = {"sale": "client_id", "item": "sale_id"}  # these references are required, and may cascade
 CLIENT = "LEFT JOIN client c ON c.id = client_id"
 QUERIES = {  # by table: its rows without ids, and the condition for those of the shop {n}
     "shop": ("tag FROM shop", "1 = 1"),
@@ -74,9 +75,13 @@ class Subsets:
             write(office, dice)
 
     def _create(self, name, dice):
-        columns = TABLES[name].format(action=dice.choice(("", "ON DELETE CASCADE")))
+        """MySQL would ignore a REFERENCES in a column's definition."""
+        names, owner, action = TABLES[name].split(), OWNERS.get(name), dice.choice(("", " ON DELETE CASCADE"))
+        lines = [f"{each} int" + " NOT NULL" * (each == owner) for each in names]
+        for each in (each for each in names if each.endswith("_id")):
+            lines.append(f"FOREIGN KEY ({each}) REFERENCES {each.removesuffix('_id')} (id)" + action * (each == owner))
         key = numbered(self._trial.source.database)
-        self._trial.migrate([f"CREATE TABLE {name} ({key}, tag varchar(20), {columns})"])
+        self._trial.migrate([f"CREATE TABLE {name} ({key}, tag varchar(20), {', '.join(lines)})"])
         self.tables.append(name)
 
     def add_coupons(self, dice):

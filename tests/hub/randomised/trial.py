@@ -86,6 +86,7 @@ class Trial:
         self._folder, self._patience = folder, patience
         self._markers, self._agreed_at, self.migrated_at = 0, 0.0, 0.0
         self._is_finished = False
+        self._compared = {}  # by site, the rows that it and the source had at the last look of a wait, and the result
         self._definitions = None  # the oracle's, until the next migration
         self._has_right_schema = set()  # the sites, until the next migration
 
@@ -209,6 +210,7 @@ class Trial:
     def wrong_databases(self):
         """Return how the rows and the schemas differ from the oracle's at this moment."""
         self._has_right_schema.clear()
+        self._compared = {}
         return [*self._wrong_rows(rows.read(self.oracle, self.schema)), *self._wrong_schemas()]
 
     def await_repair(self):
@@ -237,7 +239,7 @@ class Trial:
             transaction.run(Insert(marker, [{"tag": site.name, "count": 0} for site in writers]))
 
     def _await_nothing_wrong(self, remedy=lambda: None):
-        expected = rows.read(self.oracle, self.schema)
+        expected, self._compared = rows.read(self.oracle, self.schema), {}
         self.await_none(lambda: self._wrong(expected), remedy, details=lambda: self._wrong_rows(expected))
 
     def await_none(self, find_wrong, remedy=lambda: None, details=list, hub=None):
@@ -292,13 +294,18 @@ class Trial:
                 yield f"{site.name}: {str(error).splitlines()[0]}"
                 continue
             source = source or found
-            is_exact = site.kind == self.oracle.kind and self.setup.has_one_kind_of_writer
-            wrong = list(rows.differences(schema, expected, found, is_exact=is_exact))
-            wrong = wrong or rows.copy_differences(schema, source, found, has_same_ids=site in self.ids.equal)
-            yield from (f"{site.name}: {each}" for each in (*wrong, *self.ids.changes(site, schema, found)))
+            if self._compared.get(site, ())[:2] != (source, found):
+                self._compared[site] = source, found, self._differences(site, expected, source, found)
+            yield from (f"{site.name}: {each}" for each in self._compared[site][2])
         for site, (former_schema, had) in self.departed.items():
             wrong = rows.differences(former_schema, had, rows.read(site, former_schema), is_exact=True)
             yield from (f"{site.name}, which has left: {each}" for each in wrong)
+
+    def _differences(self, site, expected, source, found):
+        schema, is_exact = self.schema, site.kind == self.oracle.kind and self.setup.has_one_kind_of_writer
+        wrong = list(rows.differences(schema, expected, found, is_exact=is_exact))
+        wrong = wrong or rows.copy_differences(schema, source, found, has_same_ids=site in self.ids.equal)
+        return [*wrong, *self.ids.changes(site, schema, found)]
 
     def _wrong_schemas(self):
         try:

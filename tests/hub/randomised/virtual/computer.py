@@ -11,6 +11,7 @@ import pytest
 
 from crdtsync.devtools.hub_sim.virtual import EPOCH
 from tests.hub.clock import clock
+from tests.hub.randomised.virtual.catalogue import remember_definitions
 from tests.hub.randomised.virtual.connections import Connections
 
 
@@ -35,5 +36,6 @@ def virtual_computer(seed):
         patch.setattr(sqlite3, "connect", connections.connect)
         patch.setattr(secrets, "token_hex", lambda size: numbers.randbytes(size).hex())
         patch.setattr(uuid, "uuid4", lambda: uuid.UUID(bytes=numbers.randbytes(16), version=4))
+        remember_definitions(patch)
         with closing(connections):
             yield

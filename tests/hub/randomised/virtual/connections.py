@@ -10,6 +10,7 @@ from collections import defaultdict
 
 class LentConnection(sqlite3.Connection):
     spare = None  # the list to which it returns
+    is_read_only = False
 
     def close(self):
         """Leave no lock behind, and no setting that the next borrower does not make for itself."""
@@ -30,7 +31,7 @@ class Connections:
             return spare.pop()
         connection = self._connect(address, factory=LentConnection, **options)
         connection.execute("PRAGMA synchronous = OFF")
-        connection.spare = spare
+        connection.spare, connection.is_read_only = spare, address.endswith("mode=ro")
         self._all.append(connection)
         return connection
 
