@@ -78,8 +78,11 @@ class Subsets:
         """MySQL would ignore a REFERENCES in a column's definition."""
         names, owner, action = TABLES[name].split(), OWNERS.get(name), dice.choice(("", " ON DELETE CASCADE"))
         lines = [f"{each} int" + " NOT NULL" * (each == owner) for each in names]
-        for each in (each for each in names if each.endswith("_id")):
-            lines.append(f"FOREIGN KEY ({each}) REFERENCES {each.removesuffix('_id')} (id)" + action * (each == owner))
+        lines += [
+            f"FOREIGN KEY ({each}) REFERENCES {each.removesuffix('_id')} (id)" + action * (each == owner)
+            for each in names
+            if each.endswith("_id")
+        ]
         key = numbered(self._trial.source.database)
         self._trial.migrate([f"CREATE TABLE {name} ({key}, tag varchar(20), {', '.join(lines)})"])
         self.tables.append(name)

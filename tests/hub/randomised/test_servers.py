@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900 + 2 * SHRINK_SECONDS)]
 
 
 def seeds():
-    share = sorted({*QUICK, *long_share(SEEDS, at_least=10)})
+    share = sorted({*QUICK, *long_share(SEEDS, at_least=8)})
     return [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
 
 

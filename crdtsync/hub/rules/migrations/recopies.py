@@ -50,6 +50,8 @@ def needs_new_copy(
     if table.primary_key and any(each.kind is Kind.KEY_CHANGED for each in changes):
         cannot_add_key = config.systems[flow.system].type == "sqlite"
         return cannot_add_key or set(table.primary_key) != set(sql.key_columns(flow))
+    if flow.is_keyless and any(_adds_to_record_keys(config, flow, each, table) for each in changes):
+        return True
     kinds = {each.kind for each in changes if flow.is_keyless and _changes_rows(each, table)}
     if all(each.follow_drops for each in config.flows_about(flow.entity) if each.table_like):
         return bool(kinds)
@@ -66,6 +68,14 @@ def may_get_hold(config: HubConfig, store: State, flow: Flow, table: TableDefini
         None, model, TableModel(table), flow, naming_of(flow, config.namings) or Naming.of(flow)
     )
     return bool(has_lost_key) or needs_new_copy(config, store, flow, list(changes), table)
+
+
+def _adds_to_record_keys(config: HubConfig, flow: Flow, change: Change, table: TableDefinition) -> bool:
+    """The references to local ids are a part of the record keys of a table without a key; see `config/keyless.py`."""
+    parents = {key.table for key in table.foreign_keys if change.name in key.columns}
+    return change.kind is Kind.COLUMN_ADDED and any(
+        each.resource in parents and is_local(config, each.entity) for each in config.flows_of(flow.system)
+    )
 
 
 def _changes_rows(change: Change, table: TableDefinition) -> bool:
