@@ -17,6 +17,7 @@ from crdtsync.hub.schema.tables import drop_answers, keys
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow, RowKey
+from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -100,6 +101,7 @@ def drop(copies: Copies, case: Case, name: str, saved_as: str = "") -> None:
     copies.alterations.drop_table(name, saved_as, case.detail)
     copies.catalogue.forget()
     _forget_model(copies, name)
+    _forget_deliveries(copies, case.entity)
     copies.retained.remove(name)
     if not (is_saved := bool(saved_as and copies.catalogue.table(saved_as))):
         copies.retained.remove(saved_as)
@@ -107,6 +109,14 @@ def drop(copies: Copies, case: Case, name: str, saved_as: str = "") -> None:
     log.log(logging.WARNING if is_saved else logging.INFO, "%s: %s", copies.system, outcome)
     copies.cases.lapse(case, outcome)
     copies.cases.put(replace(case, conflict="", is_done=True))
+
+
+def _forget_deliveries(copies: Copies, entity: str) -> None:
+    """No later delivery would remove the dead letters of the rows that the table has refused."""
+    rows, wanted = copies.pipeline.state.rows, ("delivery", copies.system, entity)
+    letters = rows.items(state.DEAD_LETTERS)
+    ids = [id for id, letter in letters if (letter["kind"], letter["system"], letter["entity"]) == wanted]
+    rows.delete_all([state.DEAD_LETTERS + id for id in ids])
 
 
 def _forget_model(copies: Copies, name: str) -> None:
