@@ -28,14 +28,15 @@ NAMINGS = state.ROOT + "additions/names/"  # + system: a list of `Naming`
 MIGRATING = (*DATABASES, "mariadb")  # the types of the systems whose migrations the hub notices
 TRACKED = (*MIGRATING, "delta")  # of those that can have namings
 
-FindNamings = Callable[[HubConfig], Sequence[Naming]]  # those of the hub that has run a file, for a command
-
 
 class Followed(NamedTuple):
     """The migrations that a hub has followed, without which its file no longer fits the databases."""
 
     namings: Sequence[Naming] = ()
     endings: Sequence[Addition] = ()  # the entities that have ended, and their successors
+
+
+FindFollowed = Callable[[HubConfig], Followed]  # for a command, from the hub that has run a file
 
 
 def can_follow_migrations(config: HubConfig, system: str) -> bool:

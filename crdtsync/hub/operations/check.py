@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from itertools import chain
@@ -20,7 +20,7 @@ from crdtsync.hub.config.elsewhere import suits_no_node
 from crdtsync.hub.config.ids import holds_rows, is_database
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.config.reach import elsewhere, reaches
-from crdtsync.hub.config.renames import Followed
+from crdtsync.hub.config.renames import FindFollowed
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.subsets import one_way_filters
 from crdtsync.hub.connector import Connector, Problem, Unavailable
@@ -43,7 +43,6 @@ from crdtsync.hub.rules.triggers.advice import foresee
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
 
-FindFollowed = Callable[[HubConfig], Followed]
 TEST_MESSAGE = Message(
     "test", "[test] hub: notifications arrive", ["Nothing is wrong."], ["Sent by `crdtsync hub check --notify`."]
 )

@@ -84,6 +84,59 @@ def test_a_row_that_only_a_copy_has_is_new_when_that_becomes_two_way(start, name
     assert rows_of(trial, "SELECT * FROM item") == [[(name, 2)]] * 2
 
 
+REUSED_ID = fault(
+    "A restored branch uses the id of a row again, which it had entered after the backup and which has left its "
+    "subset. The hub still pairs that id with the old record, so the new row is a dead letter."
+)
+
+
+@pytest.mark.parametrize("shop", [pytest.param(2, marks=REUSED_ID), 1])
+def test_a_restored_branch_enters_a_row_after_the_answer(start, shop):
+    trial = start(
+        "CREATE TABLE client (id integer PRIMARY KEY, name text, shop_id int)",
+        "INSERT INTO client VALUES (1, 'ann', 1)",
+    )
+    document, branch = commands.read_file(trial), trial.sites[1]
+    document["systems"]["copy"]["subset"] = "shop_id = 1"
+    commands.write_file(trial, document)
+    commands.reload(trial)
+    clock.sleep(3)
+    backup = backups.dump(branch)
+    branch.run(f"INSERT INTO client (name, shop_id) VALUES ('bob', {shop})")
+    clock.sleep(5)
+    backups.restore(branch, backup, in_place=False)
+    clock.sleep(SETTLING_SECONDS)
+    for question in trial.hub.conflicts():
+        trial.hub.resolve(question, "hub")
+    clock.sleep(5)
+    branch.run("INSERT INTO client (name, shop_id) VALUES ('cy', 1)")
+    assert rows_of(trial, "SELECT name FROM client")[0] == [("ann",), ("bob",), ("cy",)]
+
+
+def test_a_table_that_was_copied_again_leaves_and_returns_under_its_own_name(start):
+    trial = start(ITEMS, "CREATE TABLE note (words text)", "INSERT INTO note VALUES ('old')")
+    trial.source.run("ALTER TABLE note ADD size int DEFAULT 1")
+    assert rows_of(trial, "SELECT * FROM note") == [[("old", 1)]] * 2
+    code, output = trial.runtime.remove(["--table", "note"])
+    assert code == 0, output
+    trial.source.run("INSERT INTO note VALUES ('new', 2)")
+    assert rows_of(trial, "SELECT * FROM note")[1] == [("old", 1)]
+    commands.edit_with_init(trial, "--tables", "note")
+    commands.reload(trial)
+    assert rows_of(trial, "SELECT * FROM note") == [[("new", 2), ("old", 1)]] * 2
+
+
+def test_a_dropped_table_leaves_no_dead_letter_behind(start):
+    trial = start(ITEMS, "CREATE TABLE note (name text PRIMARY KEY)", is_two_way=False, starts_two_way=False)
+    source, copy = trial.sites
+    copy.run("CREATE TRIGGER refusal BEFORE INSERT ON note BEGIN SELECT RAISE(ABORT, 'no notes'); END")
+    source.run("INSERT INTO note VALUES ('refused')")
+    clock.until(trial.dead_letters, SETTLING_SECONDS)
+    source.run("DROP TABLE note")
+    clock.until(lambda: not copy.run("SELECT 1 FROM sqlite_schema WHERE name = 'note'"), 60)
+    assert trial.dead_letters() == []
+
+
 @pytest.mark.parametrize("pause", [0, 10])
 def test_a_table_without_a_key_gets_a_reference_to_generated_ids(start, pause):
     trial = start(

@@ -14,7 +14,6 @@ from crdtsync.errors import CrdtsyncError
 if TYPE_CHECKING:
     from crdtsync.hub import HubConfig
     from crdtsync.hub.config.renames import Followed
-    from crdtsync.hub.spec import Naming
     from crdtsync.hub.store.inventory.decisions import Decisions
     from crdtsync.hub.store.state import State
 
@@ -69,9 +68,6 @@ class Migrations:
         if self._found is None:
             self._found = next(filter(any, _followed_nearby(config)), self.found)
         return self._found
-
-    def find_namings(self, config: HubConfig) -> Sequence[Naming]:
-        return self.find(config).namings
 
 
 def _followed_nearby(config: HubConfig) -> Iterator[Followed]:

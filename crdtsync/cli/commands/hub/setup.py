@@ -102,7 +102,7 @@ def _edit(file: Path, request: Request, node: Path | None) -> None:
     from crdtsync.hub.schema.setup.revision import edit_hub_file
 
     migrations = Migrations(node)
-    outcome = edit_hub_file(file, request, migrations.find_namings, partial(stored_decisions, node))
+    outcome = edit_hub_file(file, request, migrations.find, partial(stored_decisions, node))
     say(f"Changed {file}:" if outcome.changes else f"There is nothing to change in {file}.")
     for line in (*(f"  {change}" for change in outcome.changes), *outcome.notes):
         say(line)

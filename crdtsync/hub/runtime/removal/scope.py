@@ -101,7 +101,8 @@ class Scope:
         removed = decisions.entities(self._store) if self._store else []  # so that a request can be repeated
         found = set()
         for name in self._request.tables:
-            meant = {name} & entities or {each.entity for each in tables if each.resource == name}
+            meant = self._present_entities(name) or {name} & entities
+            meant = meant or {each.entity for each in tables if each.resource == name}
             meant = meant or {name}.intersection(removed)
             if not meant:
                 raise NotFound(f"The hub has no table or entity {name!r}.", hint=f"It has: {_listed(entities)}.")
@@ -112,6 +113,11 @@ class Scope:
             names = _listed({*self.config.systems, *self.usages})
             raise NotFound(f"The hub has no system {name!r}.", hint=f"It has: {names}.")
         return found
+
+    def _present_entities(self, name: str) -> set[str]:
+        """They come before former ones: a table that was copied again keeps the name of its earlier entity."""
+        flows = self.config.flows
+        return {name} & self.config.entities.keys() or {flow.entity for flow in flows if flow.resource == name}
 
     def _kept_flows(self) -> list[Flow]:
         """Of the file without what goes."""
@@ -129,6 +135,9 @@ class Scope:
         for name in entities:
             for flow in self.config.flows_about(name):
                 editor.note_known_tables(flow.system, [flow.resource])
+            editor.remove_entity(name)
+        replaced = {name for each in self.config.additions if each.entity in entities for name in each.replaces}
+        for name in sorted(replaced & editor.config.entities.keys()):  # or `hub init` would think that it has the table
             editor.remove_entity(name)
         for name in systems:
             editor.remove_flows_of(name)

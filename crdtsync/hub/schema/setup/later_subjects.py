@@ -19,14 +19,21 @@ from crdtsync.hub.schema.setup.entities import Subject
 from crdtsync.hub.schema.setup.layout import Layout
 from crdtsync.hub.schema.setup.names import NAME_LENGTH_MAX, Names, listed
 from crdtsync.hub.schema.setup.selection import Selection
-from crdtsync.hub.spec import Ids
+from crdtsync.hub.spec import Addition, Ids
 
 
 class LaterSubjects:
     """`old`, `followed` and `new` have the ids that the file gives them before the change."""
 
-    def __init__(self, layout: Layout, catalogue: Catalogue, selection: Selection, paired: Container[str]) -> None:
-        """`paired` are the tables whose local ids a hub has recorded in the source."""
+    def __init__(
+        self,
+        layout: Layout,
+        catalogue: Catalogue,
+        selection: Selection,
+        paired: Container[str],
+        endings: Sequence[Addition],
+    ) -> None:
+        """`paired` are the tables whose local ids a hub has recorded in the source.  `endings` are as in `Followed`."""
         self._layout, self._known = layout, KnownTables(layout.config, None, layout.source)
         config, tables = layout.config, {table.name: table for table in catalogue.tables()}
         resources = dict.fromkeys(flow.resource for flow in config.flows_of(layout.source))
@@ -53,7 +60,9 @@ class LaterSubjects:
             subject.ids = config.entities[flow.entity].ids
         # The hub's own entity for a table keeps its name through a rename.
         renamed = (each for each in config.namings if each.system == layout.source)
-        first_names = {each.resource: each.entity for each in renamed if each.entity not in config.entities}
+        # A table that was copied again has its successor's name, since the hub leaves the earlier entities out.
+        first_names = {each.table: each.entity for each in endings if each.system == layout.source and not each.ending}
+        first_names |= {each.resource: each.entity for each in renamed if each.entity not in config.entities}
         for subject in self.all[len(flows) :]:
             subject.name = names.take(first_names.get(subject.table.name, subject.name))
             subject.ids = "local" if subject.is_numbered and subject.table.name in paired else subject.ids

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from crdtsync.hub.config.editor import FileEditor
 from crdtsync.hub.config.ids import has_interleaved_ids, is_database
-from crdtsync.hub.config.renames import FindNamings, with_namings
+from crdtsync.hub.config.renames import FindFollowed, Followed, with_namings
 from crdtsync.hub.config.toml_text import TomlText
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.numbering import NumbersRows
@@ -46,12 +46,12 @@ from crdtsync.hub.schema.setup.revised_text import Revision
 from crdtsync.hub.schema.setup.selection import Selection, select
 from crdtsync.hub.schema.setup.structures import about_structures
 from crdtsync.hub.schema.setup.targets import Target, target_of
-from crdtsync.hub.spec import HubConfig, Ids, Naming
+from crdtsync.hub.spec import HubConfig, Ids
 
 IF_RENAMED = "After a rename, let the hub follow it first, and pass the hub's directory with --node."
 
 
-def edit_hub_file(path: Path, request: Request, find_namings: FindNamings, find_decisions: FindDecisions) -> Outcome:
+def edit_hub_file(path: Path, request: Request, find_followed: FindFollowed, find_decisions: FindDecisions) -> Outcome:
     """The outcome has no `changes` if the file had all this already.
 
     Raises Rejected, NotFound for a database that cannot be read, ConfigError and OSError, and has then changed nothing.
@@ -62,7 +62,7 @@ def edit_hub_file(path: Path, request: Request, find_namings: FindNamings, find_
     if (shop := shops.shop_address(request.source)) is not None:
         outcome = Outcome(add_shop(editor, shop, request), {})
     else:
-        outcome = _Steps(editor, request, find_namings(editor.config), find_decisions).run()
+        outcome = _Steps(editor, request, find_followed(editor.config), find_decisions).run()
     editor.save()
     return Outcome(outcome.notes, passwords | outcome.passwords, differences.changes(before, str(editor.toml)))
 
@@ -70,10 +70,9 @@ def edit_hub_file(path: Path, request: Request, find_namings: FindNamings, find_
 class _Steps:
     """For databases and lakes.  It changes the editor's text, and does not save it."""
 
-    def __init__(
-        self, editor: FileEditor, request: Request, namings: Sequence[Naming], find_decisions: FindDecisions
-    ) -> None:
-        self._namings, self._find_decisions = namings, find_decisions
+    def __init__(self, editor: FileEditor, request: Request, followed: Followed, find_decisions: FindDecisions) -> None:
+        namings = self._namings = followed.namings
+        self._endings, self._find_decisions = followed.endings, find_decisions
         self._editor, self._request, self._notes = editor, request, list[str]()
         self._filled: set[str] = set()  # the targets that a hub has run with
         self._tables: dict[str, Sequence[TableDefinition]] = {}  # by system, as far as they have been read
@@ -130,7 +129,7 @@ class _Steps:
         self._let_source_read(selection)
         layout = self._layout
         paired = PairTable(db, layout.source, takes_blocks=lambda: False).resources()
-        subjects = LaterSubjects(layout, catalogue, selection, paired)
+        subjects = LaterSubjects(layout, catalogue, selection, paired, self._endings)
         self._refuse_unfit(subjects, gaining)
         turned, two_way = [name for name in gaining if name in layout.targets], [*layout.two_way_targets, *gaining]
         revision = Revision(layout, selection, subjects, [], self._added, turned, two_way, self._request.insecure)
