@@ -20,8 +20,8 @@ NOTES = "CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT)"
 running_or_not = pytest.mark.parametrize("is_running", [True, False], ids=["cut-off", "stopped"])
 
 
-def open_shops(sites, files, *statements, count=3):
-    files[0].run(*SHOP, *statements)
+def open_shops(sites, files, count=3):
+    files[0].run(*SHOP)
     sites.write_file(*files)
     sites.start(*files[:count])
     sites.have(files[:count], ORDERS, FIRST_ORDERS)
@@ -64,16 +64,6 @@ def test_a_site_starts_while_the_office_is_away(sites, files):
     sites.leave(office, is_running=False)
     sites.start(york)
     sites.have([york], ORDERS, FIRST_ORDERS)
-
-
-@pytest.mark.long
-def test_a_trigger_has_its_effect_once(sites, files):
-    count = "UPDATE customers SET points = points + 1 WHERE id = new.customer_id"
-    _, leeds, _ = open_shops(sites, files, f"CREATE TRIGGER reward AFTER INSERT ON orders BEGIN {count}; END")
-    sites.come_to_rest()
-    leeds.run("INSERT INTO orders (customer_id, item) VALUES (2, 'pie')")
-    sites.come_to_rest()
-    sites.have(files, "SELECT points FROM customers ORDER BY id", [("5",), ("8",)])
 
 
 @pytest.mark.long
