@@ -25,6 +25,8 @@ from tests.lengths import long_cases
 PLANS, ORDERS, PLANS_IN_A_TEST = long_cases(300, at_least=100), 3, 5
 SEEDS = 1000  # among which the plans for a bug are sought
 TRIES = 100  # of those plans
+# Only the long test runs these.  In `make test`, the sample of tests/hub/cases has their kinds of key and their writes.
+LONG_SCENARIOS = ("renames", "shared-keys", "local-ids")
 
 
 def drawn(scenario, is_wanted=lambda plan: True):
@@ -109,7 +111,7 @@ def assert_passes(seed, orders):
     assert sum(count for name, count in verdict.counters.items() if name.startswith(FAULT)) >= FAULTS_MIN
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize("scenario", [name for name in SCENARIOS if name not in LONG_SCENARIOS])
 def test_the_hub_keeps_its_promises_in_each_scenario(scenario):
     assert_passes(next(drawn(scenario)).seed, 1)
 

@@ -11,6 +11,7 @@ ANNS_VALUES = "SELECT points, note FROM customer WHERE name = 'ann'"
 long = pytest.mark.long
 
 
+@long
 def test_a_customer_moves_with_her_sales_and_offline_edits_and_comes_back(chain, kinds):
     office, leeds, york = chain.open(kinds, action="ON DELETE CASCADE")
     chain.stop()

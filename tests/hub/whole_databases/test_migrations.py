@@ -67,7 +67,7 @@ def waits_for(site):
     return {each["waiting_for"]["condition"] for each in site.running.workers().values() if "waiting_for" in each}
 
 
-@pairs("postgres postgres", "mariadb mariadb", "mysql mysql", "postgres mysql", quick=True)
+@pairs("postgres postgres", "mariadb mariadb", "mysql mysql", "postgres mysql")
 def test_renames_follow_both_ways_while_the_hub_runs(site, kinds):
     source, target = with_notes(site, kinds)
     flows, text = set(site.running.pipeline.routes), site.file.read_text()
@@ -148,7 +148,7 @@ def drop_rules(source, body="body"):
     source.run(f"ALTER TABLE note {wider} varchar(90)")
 
 
-@pairs("postgres postgres", "mariadb mariadb", "postgres mariadb", "mariadb postgres", "postgres sqlite", quick=True)
+@pairs("postgres postgres", "mariadb mariadb", "postgres mariadb", "mariadb postgres", "postgres sqlite")
 def test_a_copy_follows_dropped_rules_and_a_wider_type_before_the_next_row(site, kinds, caplog):
     source, target = with_notes(site, kinds)
     if not isinstance(target, SQLite):  # which has them from the start
