@@ -223,7 +223,8 @@ class Numbers:
         series = self._series
         with series.lock:
             if fenced is None:
-                series.hub, self._retry_at = "", self._pipeline.clock.monotonic() + RETRY_SECONDS
+                # A database that only lacked the hub's mark is asked as soon as it has one.
+                series.hub, self._retry_at = "", self._pipeline.clock.monotonic() + (RETRY_SECONDS if hub else 0)
                 return
             series.hub, series.last, self._retry_at = hub, self._reserved, math.inf
             for writer in self._writers.values():
