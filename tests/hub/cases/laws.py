@@ -17,7 +17,8 @@ class Failure(NamedTuple):
 
     def is_only(self, column):
         """Return whether nothing is wrong but the values of this column."""
-        return re.fullmatch(rf"(\w+ '[\w ]+' has {column} \S+ for [^,]+,? ?)+", self.text) is not None
+        pattern = rf"(.* in the \w+ )?(\w+ '[\w ]+' has {column} \S+ for [^,]+(, )?)+"
+        return re.fullmatch(pattern, self.text) is not None
 
 
 def difference(expected, found):

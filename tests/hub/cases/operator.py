@@ -1,5 +1,6 @@
 """The person who answers the hub's questions.  They know the right rows, and use only what the hub's commands offer."""
 
+import re
 from typing import NamedTuple
 
 from crdtsync.hub.operations import actions, letters, views
@@ -32,7 +33,9 @@ class Operator:
                     self._rows[name] = record
 
     def pair_of(self, record):
-        """Return the number of a record's pair, or None if the hub has never had its values."""
+        """Return the number of a record's pair, or None.  A natural key shows it even if the record has no values."""
+        if named := re.match(r"\w+:k(\d+)", record):
+            return int(named[1])
         return self._rows.get(record, {}).get("pair")
 
     def pair_about(self, row):

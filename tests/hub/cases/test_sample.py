@@ -1,0 +1,14 @@
+"""A sample of the cases on SQLite, in which each choice occurs at least once."""
+
+import pytest
+
+from tests.hub.cases.covering import covering
+from tests.hub.cases.operations import pairs_of
+from tests.hub.cases.reports import check
+from tests.hub.cases.run import run_on_sqlite
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("setting", covering(1), ids=str)
+def test_each_choice_keeps_the_laws(setting):
+    check(run_on_sqlite(setting, pairs_of(setting)))
