@@ -108,7 +108,7 @@ class Installation:
             return
         for table in self._resources:
             if (table in reasons and table not in renamed) or table not in self.needed:
-                self._discard_doubtful(table)
+                self._discard_doubtful(table, is_same_table=reasons.get(table) == ALTERED.format(table))
         for recorded in recorded_tables(self._changes) if keeps_identities else ():
             name = f"{self._changes.name}:{recorded.recorded_name}:insert"
             statements[name] = with_identity(statements[name], recorded.identity)
@@ -158,8 +158,11 @@ class Installation:
         found = (self._installed.get(f"{self._changes.name}:{table}:{op}") for op in ROW_OPS)
         return any(trigger and trigger.table.lower() != table.lower() for trigger in found)
 
-    def _discard_doubtful(self, table: str) -> None:
-        """Unread changes may be those of a table that no longer had this name, such as an old copy being emptied."""
+    def _discard_doubtful(self, table: str, *, is_same_table: bool) -> None:
+        """Unread changes may be those of a table that no longer had this name, such as an old copy being emptied.
+
+        If it has only been altered, they are all true, unless they name their rows by a former key.
+        """
         has_moved, seq, more = self._has_moved(table), 0, True
         while more:
             rows, more = self._changes.page_after(seq)
@@ -167,7 +170,10 @@ class Installation:
                 seq, op, _, own, layout, *_ = row
                 if own or op not in ROW_OPS or parsed_layout(layout)[0] != table:
                     continue
-                if self._may_exist(table, event_of(row).data, has_moved) if op == "delete" else has_moved:
+                deleted = event_of(row).data if op == "delete" else {}
+                if is_same_table and deleted.keys() == set(self.needed[table].keys):
+                    continue
+                if self._may_exist(table, deleted, has_moved) if op == "delete" else has_moved:
                     self._changes.discard(seq)
 
     def _may_exist(self, table: str, deleted: dict[str, object], has_moved: bool) -> bool:
