@@ -86,3 +86,28 @@ def test_a_row_that_a_branch_has_deleted_and_inserted_again_starts_from_its_new_
     sell(shops, "office", "leeds")
     shops.agree()
     assert [shops.stock_at("office", product) for product in (0, 1)] == [48, OPENING - 2]
+
+
+@pytest.mark.parametrize("stock", [50, OPENING - 7], ids=["changed", "unchanged"])
+@pytest.mark.parametrize("heard_last", ["leeds", "york"])
+def test_a_row_that_one_branch_inserts_again_keeps_its_counter_against_anothers_deletion(chain, heard_last, stock):
+    shops = chain("leeds", "york")
+    shops.is_watched = False  # the stock changes without orders
+    for site, sold in ("office", 1), ("leeds", 2), ("york", 4):
+        shops.run(site, f"update products set stock = stock - {sold} where id = 0")
+    shops.agree()
+    shops.cluster.partition(["leeds"], ["york"])
+    shops.run("york", "delete from products where id = 0")
+    clock.sleep(1)
+    shops.run("leeds", "delete from products where id = 0", f"insert into products values (0, {stock}, 'Chai')")
+    clock.sleep(1)
+    shops.cluster.heal()
+    shops.cluster.partition([heard_last])
+    clock.sleep(5)
+    shops.cluster.heal()
+    shops.agree()
+    assert shops.stock_at("york") == stock
+    for site in shops.sites:
+        shops.run(site, "update products set stock = stock - 1 where id = 0")
+    shops.agree()
+    assert shops.stock_at("york") == stock - 3

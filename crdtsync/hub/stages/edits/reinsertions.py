@@ -88,11 +88,14 @@ class Reinsertions:
 
     def repeat_edits(self, link: Link, rules: Rules, snapshot: Snapshot, changed: list[str], time: Time) -> list[str]:
         """Make edits of the values that the insertion has not `changed`.  Returns all edited fields."""
+        # A branch repeats a counter as a change by 0, since `merge/reinserted_rows.py` may need its value.
+        left_out = ("union", "ledger") if rules.at_branch else ONLY_CHANGES_COUNT
         repeated = [
             name
             for name, value in snapshot.items()
             if name in link.known and name not in changed
-            if (policy := rules.policies.get(name)) not in ONLY_CHANGES_COUNT and counts(policy, value)
+            if (policy := rules.policies.get(name)) not in left_out and counts(policy, value)
+            if policy != "sum" or value is not None
         ]
         for name in repeated:
             link.repeat_edit(rules, name, time)

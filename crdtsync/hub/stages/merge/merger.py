@@ -24,12 +24,14 @@ from crdtsync.hub.stages.merge.lost_updates import LostUpdates
 from crdtsync.hub.stages.merge.moved_rows import MovedRows
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain, replaces_rivals_null
 from crdtsync.hub.stages.merge.publishing import Earlier, publish, withdrawal
+from crdtsync.hub.stages.merge.reinserted_rows import keep_shares, restart_totals
 from crdtsync.hub.stages.merge.remote_edits import take_remote_edits
 from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
 from crdtsync.hub.stages.merge.undated import UndatedEdits
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
+from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.state import LinkInfo
 
@@ -158,8 +160,15 @@ class Merger:
         else:
             if has_remote_edits and not record.merged.exists and record.merged.deleted_at > NEVER:
                 self._forget_old_shares(work, record, editors)
+                restart_totals(record, editors, self._branches(work, record), self._counters)
+            for deletion, shares in remote.deletions:
+                keep_shares(record, editors, deletion, shares)
             self._merge_edits(record, editors)
             self._lost_updates.note(work, record, editors, before, lacks_steps=remote.lack_steps)
+
+    def _branches(self, work: Work, record: Record) -> dict[str, Link]:
+        prefixes = work.entity(record.entity).layout.branches
+        return {link.name: record.links[link.prefix] for link in self._links if link.prefix in prefixes}
 
     def _merge_movements(self, work: Work, record: Record) -> bool:
         """Merge a record that has only got movements, without its map and links.  Returns whether that was enough.

@@ -6,7 +6,7 @@ A link shows only the last edit of each field.  For a branch's link, `Merged.tak
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
@@ -24,6 +24,8 @@ class RemoteEdits:
     are_found: bool = False
     lack_steps: bool = False  # `Cause.steps` does not say by how much they have changed the numbers
     deleted_at: Time = NEVER  # a branch deleted the row then, and has inserted it again since
+    # The branches' deletions that stand, each with the shares of the counters that the record had taken before it.
+    deletions: list[tuple[Edit, dict[str, TakenEdit]]] = field(default_factory=list)
 
 
 def take_remote_edits(work: Work, record: Record, routes: Sequence[Route]) -> RemoteEdits:
@@ -60,6 +62,9 @@ def _note_missed_events(record: Record, route: Route, taken: Mapping[str, TakenE
             has_returned = edit.value and edit.old is False and route.flow.deletes
             if has_returned and edit.after > max(earlier.time, merged.deleted_at, merged.time_of(EXISTS)):
                 found.deleted_at = max(found.deleted_at, edit.after)
+            elif not edit.value:
+                lost = (each for each in taken.keys() - link.edits.keys() if route.rules.policies.get(each) == "sum")
+                found.deletions.append((edit, {each: taken[each] for each in lost}))
         elif merged.exists:
             seen = max(earlier.time, link.written.get(name, Written()).seen)
             competes = route.rules.policies.get(name) not in ACCUMULATING
