@@ -41,9 +41,8 @@ class Removals:
         if arrival.version < link.version:
             return False
         if snapshot[EXISTS] and not (arrival.event.own and link.is_removed):
-            if _is_elsewhere(record, link):  # somebody has put the row back, whose counters have been counted
-                policies = route.rules.policies
-                link.pass_over({name: each for name, each in snapshot.items() if policies.get(name) == "sum"})
+            if _is_elsewhere(record, link):
+                link.pass_over(self._counted(record, snapshot, arrival))
             return False
         members = Members(work.state, self._flow.system)
         if not snapshot[EXISTS]:
@@ -57,6 +56,15 @@ class Removals:
         record.dirty[route.link_prefix] = route.rules
         link.note_event(arrival.origin.received)
         return True
+
+    def _counted(self, record: Record, row: Snapshot, arrival: Arrival) -> Snapshot:
+        """Return how much of the counters the record has already, in a removed row that somebody has put back.
+
+        The application's insert sets them, as after its own deletion.  Any other row may be an old copy.
+        """
+        is_entered = arrival.is_logged_edit and arrival.event.type == "insert" and not arrival.origin.attempts
+        values = row | record.merged.values if is_entered else row
+        return {name: values[name] for name in row if self._route.rules.policies.get(name) == "sum"}
 
     def _is_removal(self, work: Work, link: Link, arrival: Arrival) -> bool:
         if link.is_removed:  # the application may also finish a removal that was refused or withheld

@@ -158,7 +158,9 @@ class Creations:
         fields = rows[0].route.flow.fields
         sums = {name for name, field in fields.items() if field.merge in ACCUMULATING}
         ignored = set() if _is_generated(work, rows) else sums
-        if _differ(rows, ignored.union(_started_counters(rows))) and not _may_be_copies(rows):
+        if earlier.edit.time <= INITIAL:  # an insert may have replaced an old row that the hub had yet to read
+            ignored.update(shared_counters(earlier.route.flow))
+        if _differ(rows, ignored) and not _may_be_copies(rows):
             return True
         record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
         record.merged_changed = True
@@ -190,6 +192,7 @@ class Creations:
             return False
         if row.name in record.inserted:
             is_unseen = bool(deleters) or record.merged.deleted_at >= row.edit.time
+            is_unseen &= not any(_replaces_deleted_row(row, each) for each in deleters)
         else:
             is_unseen = bool(deleters) and all(
                 each.name in record.inserted and not _has_received(each, row.edit.time) for each in deleters
@@ -263,9 +266,17 @@ def _has_received(creator: Creator, time: float) -> bool:
     return any(written.seen >= time for written in creator.link.written.values())
 
 
+def _replaces_deleted_row(row: Creator, deleter: Creator) -> bool:
+    """Whether a row was inserted in place of the very row that another system has deleted, and so is the same one."""
+    created_at = deleter.edit.after  # of the deleted row
+    if row.edit.old is not False or row.edit.after <= created_at:
+        return False
+    return created_at <= INITIAL or _has_received(row, created_at) or _has_received(deleter, created_at)
+
+
 def _started_counters(rows: list[Creator]) -> list[str]:
-    """Return the counters that `starts.py` compares, since one of the rows is from before the hub."""
-    return shared_counters(rows[0].route.flow) if any(each.edit.time <= INITIAL for each in rows) else []
+    """Return the counters that `starts.py` compares, since the rows are from before the hub."""
+    return shared_counters(rows[0].route.flow) if all(each.edit.time <= INITIAL for each in rows) else []
 
 
 def _values(creator: Creator, without: Collection[str] = ()) -> dict[str, Any]:
