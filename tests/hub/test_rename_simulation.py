@@ -7,6 +7,7 @@ their stored positions.  In the end all tables agree, and no copy has lost or mi
 import os
 import random
 from contextlib import ExitStack, closing, suppress
+from operator import itemgetter
 from typing import ClassVar
 
 import pytest
@@ -25,6 +26,7 @@ from crdtsync.hub.stages.outbound.delivery import Delivery, FlowParts
 from crdtsync.hub.stages.outbound.dues import DueRecords
 from crdtsync.hub.stages.outbound.first_copy import FirstCopy
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from crdtsync.hub.stages.outbound.missing_rows import MissingRows
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
@@ -107,6 +109,8 @@ class Tables(Connector):
     def _write(self, table, write):
         key = write.key_data["id"]
         row = table.find(id=key)
+        if write.only_existing and not row:
+            return Result("stale")
         if write.previous and (old := table.find(id=write.previous["id"])):
             if row:
                 return Result("rejected", "The key is taken.")
@@ -122,9 +126,9 @@ class Tables(Connector):
 
 
 class World:
-    def __init__(self, node, seed, hazards=HAZARDS):
+    def __init__(self, node, seed, hazards=None):
         self.node, self.random, clock = node, random.Random(seed), Clock()
-        self.hazards = {hazard for hazard in hazards if self.random.random() < 0.5}
+        self.hazards = {each for each in HAZARDS if self.random.random() < 0.5} if hazards is None else set(hazards)
         self.tables = {name: Table(clock) for name in DIRECTIONS}
         self.clock, self.made, self.colours, self.is_calm, self.depth = clock, 0, {}, True, 0
         directions = DIRECTIONS | ({"erp": "both"} if "erp is written" in self.hazards else {})
@@ -148,10 +152,9 @@ class World:
         pipeline, table = self.pipeline, self.tables[route.flow.system]
         table.tracker = Tracker(self.config, pipeline.state, route.flow.system)  # as the hub's source of the system
         worker = worker_for(pipeline, route.flow.name, route.flow)
-        planner, dues = (
-            (TwoWay if route.two_way else OneWay)(pipeline, route),
-            DueRecords(pipeline, route, takes_windows=False, has_run=False),
-        )
+        missing = MissingRows(route.flow.system, table.has_read_until)
+        planner = TwoWay(pipeline, route, missing=missing) if route.two_way else OneWay(pipeline, route)
+        dues = DueRecords(pipeline, route, takes_windows=False, has_run=False)
         first_copy = FirstCopy(self.config, pipeline.state, route, list(pipeline.routes.values()), has_run=False)
         parts = FlowParts(pipeline, route, table, worker, first_copy, planner, dues, False, [], [])
         delivery = self.backlogs.enter_context(closing(Delivery(parts)))
@@ -315,12 +318,12 @@ def test_a_new_row_under_the_key_of_one_that_leaves_survives_a_kill_after_any_co
 
 
 @pytest.fixture
-def world(monkeypatch):
+def world(monkeypatch, request):
     """At rest, with p1, p2 and p3 under the keys 1, 2 and 3."""
     for module, name in ((moves, "ECHO_SECONDS"), (moves, "REVIEW_SECONDS")):
         monkeypatch.setattr(module, name, 0)
     with crdtsync.open(None) as node:
-        world = World(node, 0, hazards=())
+        world = World(node, 0, hazards=getattr(request, "param", ()))
         monkeypatch.setattr(Tables, "world", world)
         with world.backlogs:
             for key in (1, 2, 3):
@@ -399,6 +402,49 @@ def test_a_new_row_that_shares_a_key_for_a_moment_overrides_no_edit_of_the_earli
     old, new = ("4", "1") if leaving == "p1" else ("1", "4")
     rows = [(old, "p1", 50, None), ("2", "p2", 2, None), ("3", "p3", 3, None), (new, "p4", 4, None)]
     assert_copies_have(world, *sorted(rows))
+
+
+def perform(table, script):
+    """`1>4` changes a key, `1>` deletes a row, and `>1` inserts one."""
+    for old, _, new in (step.partition(">") for step in script.split()):
+        if not old:
+            table.insert({"id": new, "name": "new", "price": 9})
+        elif new:  # of two rows under one key, the one with the higher name has had it first
+            table.update(max((row for row in table.rows if row["id"] == old), key=itemgetter("name")), {"id": new})
+        else:
+            table.delete(table.find(id=old))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("world", [["erp is written"]], indirect=True, ids=[""])
+@pytest.mark.parametrize("reading", ["in one page", "twice", "after a delivery"])
+@pytest.mark.parametrize("order", [("branch", "till"), ("till", "branch")], ids="-".join)
+@pytest.mark.parametrize(
+    ("in_branch", "in_till", "names"),
+    [
+        ("1>", "1>4", {"2": "p2"}),
+        ("1>", "1>4 4>5", {"2": "p2"}),
+        ("1>", "1>4 >1", {"1": "new", "2": "p2"}),
+        ("1>", "1>2 2>4", {"4": "p2"}),
+        ("2> 1>2", "2>4", {"2": "p1"}),
+        ("1>4", "1> >1", {"2": "p2", "4": "new"}),
+        ("1>4 4>5", "1> >1 1> >1", {"2": "p2", "5": "new"}),
+        ("1>4", "1> >4", {"2": "p2", "4": "new"}),
+        ("1>4", "1> 2>1", {"1": "p2"}),
+    ],
+)
+def test_a_deletion_meets_a_change_of_key_whichever_is_read_first(world, in_branch, in_till, names, order, reading):
+    perform(world.tables["branch"], in_branch)
+    perform(world.tables["till"], in_till)
+    for name, other in order, order[::-1]:
+        if reading == "twice":
+            world.read_without_position(name)
+        world.read(name, 100)
+        if reading == "after a delivery":
+            world.deliver(other)
+    prices = {"p1": 1, "p2": 2, "p3": 3, "new": 9}
+    assert_copies_have(world, *sorted((key, name, prices[name], None) for key, name in (names | {"3": "p3"}).items()))
+    assert list(world.pipeline.state.rows.items(state.DEAD_LETTERS)) == []
 
 
 def test_a_transaction_stays_open_if_a_commit_fails_after_its_change_of_key(world, monkeypatch):

@@ -2,6 +2,11 @@
 
 That touches several records, so it is an atomic unit of work of its own: the page is committed up to the event, and
 goes on afterwards.
+
+A record's key and its existence change independently, so the order in which two logs are read decides nothing:
+
+- A deleted record keeps its row when that changes its key, so the deletion reaches the row there.
+- A renamed record keeps its place when its row is deleted under the old key, so it gets a row that is inserted again.
 """
 
 from __future__ import annotations
@@ -14,15 +19,23 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
-from crdtsync.hub.records.key_requests import is_provisional, provisional_key, request_rename, withdraw_request
+from crdtsync.hub.records.key_requests import (
+    is_provisional,
+    open_request,
+    provisional_key,
+    request_rename,
+    withdraw_request,
+)
 from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.unmerged import is_merged, new_edits
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits import aliases
 from crdtsync.hub.stages.edits.overlaps import note_survivor
 from crdtsync.hub.stages.merge.renaming import Renamer
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import moves
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
@@ -47,6 +60,8 @@ class KeyChanges:
     def __init__(self, route: Route, routes: Sequence[Route]) -> None:
         """`routes` are those of its entity."""
         self._route, self._entity, self._renamer = route, route.flow.entity, Renamer(route, routes)
+        writers = [each for each in routes if each.flow.outbound and each.link_prefix == route.link_prefix]
+        self._gets_deletions = route.moves_rows and not route.flow.is_keyless and any(w.flow.deletes for w in writers)
 
     def rename(self, work: Work, reading: Reading, record_key: str, key: str) -> Located | None:
         """None if the record is deleted, or the new key is that of an erased one."""
@@ -72,15 +87,95 @@ class KeyChanges:
 
     def request(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
         """Ask the office for the rename.  Until it answers, the row's events go to the record under its old key."""
-        places = Places(work, self._route)
         self._merge_first(work, arrival, record_key, key)
-        is_shared = key != record_key and places.records_at(key) == [key] and self._link(work, key).exists
-        self._note_new_location(work, arrival, record_key, key)
-        if is_shared:  # as while one statement shifts keys
-            places.put(key, replace(places.get(key), records=(key, record_key)))
+        self._move_only_row(work, arrival, record_key, key)
         request_rename(work, self._route.link_prefix, record_key, key, arrival)
         work.flush(atomic=True)
         return Located([record_key], is_renamed=True)
+
+    def follow_deleted(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located | None:
+        """Note the new key of a row whose record is deleted.  Return None if the row is not to be deleted."""
+        if not self._gets_deletions or arrival.event.own or not self._is_deleted(work, record_key):
+            return None
+        self._merge_first(work, arrival, record_key, key)
+        # A source that cannot report a rename may have made the same one, as a deletion and a creation.
+        has_successor = work.record(self._entity, key).merged.exists and not self._link(work, key).known.get(EXISTS)
+        if has_successor or not self._is_deleted(work, record_key):
+            return None
+        location = self._move_only_row(work, arrival, record_key, key)
+        self._link(work, record_key).note_missed_deletion()
+        work.record(self._entity, record_key).dirty[self._route.link_prefix] = self._route.rules
+        work.flush(atomic=True)
+        self._return_parked(work, location, arrival)
+        return Located([record_key])
+
+    def follow_doomed(self, work: Work, arrival: Arrival, old_key: str, key: str) -> bool:
+        """Do the same if another record has the deleted one's key by now.  Return whether the row is still to go."""
+        places = Places(work, self._route)
+        if not (self._route.exact and places.get(old_key).doomed) or arrival.event.own:
+            return False
+        work.flush()
+        if places.is_moving(key) or work.record(self._entity, key).merged.exists or self._link(work, key).may_exist:
+            return False
+        places.finish_move(old_key, key)
+        self.note_departure(work, old_key, arrival)
+        work.flush(atomic=True)
+        return True
+
+    def _is_deleted(self, work: Work, key: str) -> bool:
+        """Return whether a record is deleted, and no insertion of this system's is waiting to be merged."""
+        merged, link = work.record(self._entity, key).merged, self._link(work, key)
+        if merged.exists or merged.moved is not None or merged.deleted_at == NEVER or merged.open_conflict(EXISTS):
+            return False
+        name = self._route.flow.link
+        return is_merged(merged, name, link) or EXISTS not in new_edits(link, (merged.taken or {}).get(name, {}))
+
+    def _move_only_row(self, work: Work, arrival: Arrival, record_key: str, key: str) -> str:
+        """Note a row's new key, while its record and any other row there stay.  Return the key that it has left."""
+        places = Places(work, self._route)
+        is_shared = key != record_key and places.records_at(key) == [key] and self._link(work, key).exists
+        location = self._note_new_location(work, arrival, record_key, key)
+        if is_shared:  # as while one statement shifts keys
+            places.put(key, replace(places.get(key), records=(key, record_key)))
+        return location
+
+    def keep_place(self, work: Work, arrival: Arrival, key: str) -> bool:
+        """Return whether a record keeps its place, since its row is deleted before another system's rename got there.
+
+        `stages/outbound/moves.py` ends the place, once the log shows that no row has been inserted again.
+        """
+        route, places = self._route, Places(work, self._route)
+        place = places.get(key)
+        if not (place.renamed_at and route.exact and route.moves_rows) or arrival.event.own or is_parking_key(key):
+            return False
+        row = places.get(place.location)
+        is_hubs_to_move = not (row.claimed or row.carried or open_request(work, route.link_prefix, key))
+        if row.records != (key,) or not is_hubs_to_move or (row.move is not None and not row.move.to):
+            return False
+        if row.move is not None and row.move.version is None:  # it may have found no row, and then has no echo
+            work.flush()
+            places.abandon_move(place.location)
+            work.flush(atomic=True)
+        return True
+
+    def give_key_to_new_row(self, work: Work, arrival: Arrival, key: str) -> bool:
+        """End the place of a record whose row elsewhere is gone or has to go.  Return whether its key is free now."""
+        work.flush()
+        places, prefix = Places(work, self._route), self._route.link_prefix
+        record, link, place = work.record(self._entity, key), self._link(work, key), places.get(key)
+        if not place.location or place.is_taken:
+            return False
+        if link.has_lost_row:
+            places.release(key)
+            self.note_departure(work, place.location, arrival)
+        elif self._gets_deletions and self._is_deleted(work, key):
+            places.doom(key)
+            record.links[prefix], record.dirty[prefix] = moves.without_row(link), self._route.rules
+            self.note_departure(work, place.location, arrival)
+        else:
+            return False
+        work.flush(atomic=True)
+        return True
 
     def request_for_new_row(self, work: Work, arrival: Arrival, key: str) -> Located:
         """Give a new row a provisional key, since the office has yet to rename the record that has its own."""
@@ -173,6 +268,9 @@ class KeyChanges:
         """Returns the key that the row has left."""
         places = Places(work, self._route)
         location = places.system_key(record_key) or record_key
+        for other in places.get(key).records:
+            if other != record_key and self._link(work, other).has_lost_row:  # see `keep_place`
+                places.release(other)
         places.relocate(record_key, key)
         aliases.follow_row(work, self._route, arrival, location, key)
         self._advance(work, record_key, arrival)

@@ -69,6 +69,8 @@ class KeyReader:
             return Located([])  # it may be another row than the record's
         if event.deleted or event.erase:
             located = self._placed(work, known) if known else self._at(work, reading, key)
+        elif self._is_doomed_row(work, reading.arrival, key, old_key):
+            located = Located([])
         elif record_key := self._changed_row(work, reading, key, old_key, known):
             located = self._change_key(work, reading, record_key, old_key or record_key, key, is_former)
         else:
@@ -151,6 +153,8 @@ class KeyReader:
         was_refused = chosen != key and reading.old_key == chosen and places.get(key).claimed
         if was_refused and (arrival.origin.attempts or arrival.version >= self._link(work, chosen).version):
             return self._changes.rename(work, reading, chosen, key) or Located([])
+        if arrival.event.deleted and self._changes.keep_place(work, arrival, chosen):
+            return Located([chosen])
         return self._placed(work, [chosen])
 
     def _is_repeated_deletion(self, work: Work, key: str, arrival: Arrival) -> bool:
@@ -194,6 +198,8 @@ class KeyReader:
         if (request := open_request(work, self._route.link_prefix, key)) is not None:
             is_earlier_row = reading.arrival.version < request.version
             return Located([]) if is_earlier_row else self._changes.request_for_new_row(work, reading.arrival, key)
+        if self._changes.give_key_to_new_row(work, reading.arrival, key):
+            return Located([key])
         raise Invalid(
             f"{self._route.flow.system} has a row of its own under the key {key!r}, which is the new key of its row "
             f"{place.location or place.awaits!r}. Delete the new row or give it another key, and drop this letter."
@@ -227,6 +233,11 @@ class KeyReader:
         is_later = move.version is not None and arrival.version >= move.version
         if old_key == origin or is_later:
             self._changes.finish_own_move(work, arrival, origin, key)
+
+    def _is_doomed_row(self, work: Work, arrival: Arrival, key: str, old_key: str | None) -> bool:
+        if not old_key or old_key == key or self._is_repeat(work, arrival):
+            return False
+        return self._changes.follow_doomed(work, arrival, old_key, key)
 
     def _changed_row(self, work: Work, reading: Reading, key: str, old_key: str | None, known: list[str]) -> str | None:
         """The record whose row has had another key until this event, if there is one."""
@@ -266,10 +277,12 @@ class KeyReader:
         can_rename = (layout.moves_records or (layout.shares_renames and is_own_move)) and not is_local
         if is_placed and (record_key == key or arrival.event.own or not can_rename):
             return self._changes.relocate(work, arrival, record_key, key)
-        if not can_rename or (rest is not None and not rest.is_newcomer) or self._is_overtaken(work, key, arrival):
+        is_overtaken = self._is_overtaken(work, key, arrival)
+        is_plain = rest is None and not (is_local or is_overtaken)
+        if not can_rename or (rest is not None and not rest.is_newcomer) or is_overtaken:
             if not is_local:
                 self._changes.report_replacement(work, record_key, key)
-            return self._replace(work, reading, record_key, key)
+            return self._without_rename(work, reading, record_key, key, is_plain=is_plain)
         if is_own_move:  # the hub's move has met another row than it was meant for
             return self._changes.relocate(work, arrival, record_key, key)
         if rest is None and self._changes.is_outdated(work, arrival, record_key, key):
@@ -280,7 +293,7 @@ class KeyReader:
         located = self._changes.rename(work, reading, record_key, key)
         if rest is not None and (located is None or not located.is_renamed):
             self._overlaps.drop_newcomer(work, old_key)
-        return self._replace(work, reading, record_key, key) if located is None else located
+        return located or self._without_rename(work, reading, record_key, key, is_plain=is_plain)
 
     def _needs_request(self, work: Work, arrival: Arrival, record_key: str, key: str) -> bool:
         """Return whether the application's change of key is one that this node has to ask the office for."""
@@ -320,8 +333,13 @@ class KeyReader:
         bases = {link.basis(EXISTS, edit.time) for link in links if (edit := link.edits.get(EXISTS)) and edit.value}
         return record.merged.exists and bool(bases) and bases <= copied
 
-    def _replace(self, work: Work, reading: Reading, record_key: str, key: str) -> Located:
-        """Delete the record under the old key, and create one under the new."""
+    def _without_rename(self, work: Work, reading: Reading, record_key: str, key: str, *, is_plain: bool) -> Located:
+        """Delete the record under the old key, and create one under the new, unless another system has deleted it.
+
+        `is_plain` says that the row is certainly the record's, and that the hub has not met it under the new key.
+        """
+        if is_plain and (located := self._changes.follow_deleted(work, reading.arrival, record_key, key)):
+            return located
         if Places(work, self._route).is_moving(record_key):
             work.flush()
             Places(work, self._route).release(record_key)

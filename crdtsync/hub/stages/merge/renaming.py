@@ -157,6 +157,7 @@ class Renamer:
         route = self._linked.get(prefix)
         link, other = resealed(self._fields, work.link(record, prefix), target.key), work.link(target, prefix)
         has_row = link.may_exist or self._may_have_unlinked_row(work, route, record)
+        has_row |= route is not None and bool(Places(work, route).get(record.key).location)  # or it may be back soon
         has_other_row = other.may_exist or self._may_have_unlinked_row(work, route, target)
         if link == NO_LINK and other == NO_LINK and not (has_row or has_other_row):
             return

@@ -5,6 +5,7 @@ and confirmed before either key is used again.  A repeat therefore finds the old
 Shifted keys move one after another, and one row of a cycle waits under a spare key.
 
 In a system that the hub reads, a move lasts until the system's events show it, since earlier ones have the old key.
+For the same reason, the place of a row that the system has deleted lasts until the log is read to its end.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from crdtsync.hub.kit.row_locks import RowLocks, lock_behind
 from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.records.key_requests import is_provisional, open_request
 from crdtsync.hub.records.merged import is_parking_key
-from crdtsync.hub.records.places import Move, Places, Refusal
+from crdtsync.hub.records.places import Move, Place, Places, Refusal
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
@@ -67,6 +68,7 @@ class Mover:
         self._review: Iterator[str] | None = None
         self._next_review = 0.0
         self._unechoed: set[str] = set()  # the old keys of the moves that were answered
+        self._emptied: dict[str, float] = {}  # by old key, since when the row is known to be deleted
         self._attempts = Counter[str]()  # by old key
         self._parked_since: dict[str, float] = {}
         self._released: set[str] = set()  # the keys of carried rows whose deletion has waited long enough
@@ -87,7 +89,7 @@ class Mover:
 
     @property
     def awaits_echoes(self) -> bool:
-        return bool(self._unechoed)
+        return bool(self._unechoed or self._emptied)
 
     def note_carried(self, work: Work, key: str, to: str) -> None:
         """The database has moved a row along with its parent."""
@@ -112,7 +114,7 @@ class Mover:
         places = Places(Work(self._pipeline.state), self._route)
         if not places.any:
             self._agenda, self._review, self._unechoed, self._parked_since = {}, None, set(), {}
-            self._released, self._postponed, self.inherited = set(), set(), set()
+            self._released, self._postponed, self.inherited, self._emptied = set(), set(), set(), {}
             return False
         if not (keys := self._next_keys(places)):
             return False
@@ -137,6 +139,7 @@ class Mover:
         ended = [key for key, move in moves if move is None or self._will_have_no_echo(move)]
         self._unechoed.difference_update(ended)
         self.notice(ended)
+        self.notice([key for key, since in self._emptied.items() if self._source.has_read_until(since)])
         if not self._agenda and self._review is None and self._clock.monotonic() > self._next_review:
             self._review = places.all_keys()
         if not self._agenda and self._review is not None:
@@ -154,7 +157,7 @@ class Mover:
         """The write for the system's row under a key, if that can move now."""
         places = Places(work, self._route)
         places.drop_stale_reservation(key)
-        place = places.get(key)
+        place, emptied_at = places.get(key), self._emptied.pop(key, None)
         if place.location and not place.is_taken:
             self.notice([place.location])
         if not place.is_moving and place.change:
@@ -164,6 +167,9 @@ class Mover:
         if hand_over(work, self._route, key):
             self.notice([key, *place.records])
             self.inherited.add(key)
+            return None
+        if self._has_lost_row(work, place):
+            self._end_empty_place(work, key, emptied_at or self._clock.time())
             return None
         if place.refusal is not None and self._clock.time() < place.refusal.time + self._rest(key):
             return None
@@ -188,6 +194,18 @@ class Mover:
             return None
         places.start_move(key, to)
         return self._item(work, key, to)
+
+    def _has_lost_row(self, work: Work, place: Place) -> bool:
+        if not (self._route.two_way and self._route.exact) or len(place.records) != 1:
+            return False
+        return work.link(work.record(self._flow.entity, place.records[0]), self._route.link_prefix).has_lost_row
+
+    def _end_empty_place(self, work: Work, key: str, since: float) -> None:
+        """Wait for the log first, since the application may have inserted the row again."""
+        if self._source.has_read_until(since):
+            self._finish(work, key, "")
+        else:
+            self._emptied[key] = since
 
     def _awaits_office(self, work: Work, key: str) -> bool:
         """Return whether the application has changed the row's key, and the record has yet to follow."""

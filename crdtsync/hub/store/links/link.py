@@ -119,6 +119,11 @@ class Link(Struct, array_like=True):
         return self.exists or bool(self.known.get(EXISTS)) or is_unechoed or is_unanswered
 
     @property
+    def has_lost_row(self) -> bool:
+        """Whether the system's events have shown the row's deletion, and the hub has not created it since."""
+        return self.known.get(EXISTS) is False and not self.may_exist
+
+    @property
     def created_at(self) -> Time:
         """The time of the last creation or deletion of the record that the system has made or was given."""
         return max(time_of(self.edits.get(EXISTS)), self.written.get(EXISTS, Written()).time)
@@ -544,6 +549,11 @@ class Link(Struct, array_like=True):
     def take_back_creation(self) -> None:
         """Forget the hub's creation of the record, which the system has certainly not applied."""
         self.written = {}
+
+    def note_missed_deletion(self) -> None:
+        """Take it that the row is still there, because it had left the key under which the hub has deleted it."""
+        if self.pending.get(EXISTS) is False:
+            del self.pending[EXISTS]
 
     def note_refusals(self, values: Snapshot) -> None:
         """Replace the values that are not sent again, because they are in a dead letter."""

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Time, Version
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Time, Version, after_deletion
 from crdtsync.hub.store.links.link import Link
 
 
@@ -17,6 +17,11 @@ def vacated(link: Link, version: Version, time: Time) -> Link:
     """
     written = {name: replace(each, value=None, stored=None) for name, each in link.written.items()}
     return Link(version, {EXISTS: False}, {EXISTS: Edit(time, False, True, NEVER)}, written=written)
+
+
+def without_row(link: Link) -> Link:
+    """Return the link of a deleted record whose row is removed elsewhere, so that a new row can have its key."""
+    return Link(link.version, {EXISTS: False}, after_deletion(link.edits, None, {}), written=dict(link.written))
 
 
 def with_edits(link: Link, edits: Mapping[str, Edit]) -> Link:

@@ -218,11 +218,7 @@ class Catalogue(ShopScenario):
             raise Violation(f"destroyed: nobody has deleted product {number}")
         for deletion in deletions[-1:] if exists else ():
             others = [edit for edit in edits if edit.system != deletion.system]
-            renames = [edit for edit in others if edit.field == "sku" and edit.replaced]
-            seen = {deletion.replaced, *(edit.replaced for edit in edits if edit.system == deletion.system)}
-            if renames and renames[-1].value not in seen:
-                self.world.count("excused: a product was deleted under a SKU that it had left")
-            elif any(edit.time > deletion.time - SECOND for edit in others):
+            if any(edit.time > deletion.time - SECOND for edit in others):
                 self.world.count("excused: an edit brought a deleted product back")
             else:
                 raise Violation(f"returned: product {number} exists after {deletion}")
