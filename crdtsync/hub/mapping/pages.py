@@ -60,6 +60,7 @@ class Arrival(Struct, gc=False):
     trace: str = ""  # the context of its span; see `kit/trace_context.py`
     follows_move: bool = False  # the hub's change of another row's key has set it off; see `inbound/own_effects.py`
     reused_keys: tuple[ReusedKey, ...] = ()  # those of these changes whose old key may have another record now
+    changed_keys: set[tuple[Any, Any]] | None = None  # (old, new) parts of the keys that its transaction has changed
 
     @property
     def is_logged_edit(self) -> bool:

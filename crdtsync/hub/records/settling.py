@@ -192,7 +192,8 @@ def _has_ordinary_edits(link: Link) -> bool:
     if (existence := link.edits.get(EXISTS)) is not None and existence != _first_edit(True, existence.time):
         return False
     return all(
-        is_packable(name, mark) or mark.time != time_of(link.edits.get(name)) for name, mark in link.marks.items()
+        is_packable(name, mark) or mark.followed or mark.time != time_of(link.edits.get(name))
+        for name, mark in link.marks.items()
     )
 
 

@@ -10,6 +10,7 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `records`              | shows a reading's snapshot to the links of its records            |
 | `counters`             | keeps the hub's increments and deleted rows out of a counter      |
 | `reinsertions`         | reads a row that is saved by deleting and inserting it            |
+| `cascades`             | marks a reference that has only followed its parent's key         |
 | `removals`             | keeps a row that has left a subset from being deleted elsewhere   |
 | `filters`              | notes that a row has left the flow's `where`, or is back          |
 | `overlaps`             | tells apart the rows of a system that have one key for a while    |

@@ -19,7 +19,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen
-from crdtsync.hub.stages.edits import echoes, forgotten_increments, reused_keys, slow_reads
+from crdtsync.hub.stages.edits import cascades, echoes, forgotten_increments, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.filters import Filter
@@ -322,6 +322,7 @@ class RecordReader:
             recovery.mark(edited)
         if edited and has_rivals and route.exact and event.correlation == verifications.CORRELATION:
             self._mark_missed(link, [] if gap and gap.may_have_gone_back else edited)
+        cascades.mark_cascades(route, link, arrival, edited or ())
         is_certain = arrival.is_logged_edit and not (gap and (gap.has_unknown_writes or gap.may_have_gone_back))
         record.note_steps(self._flow.link, link.edits, edited or [], is_certain=is_certain)
         self._hand_to_merge(record, snapshot, arrival, edited or [], is_new_row=is_new_row)

@@ -45,7 +45,7 @@ def _find_until_flushed(readings: Sequence[Reading], readers: Mapping[str, Reade
     findings = []
     for reading in readings:
         name = reading.flow.name
-        is_usual = not (reading.is_new_row or reading.arrival.may_be_unknown_write)
+        is_usual = not (reading.is_new_row or reading.arrival.may_be_unknown_write or reading.arrival.changed_keys)
         finding = shortcut.take(reading) if is_usual and (shortcut := shortcuts.get(name)) else None
         findings.append(finding or _find(reading, readers[name], work))
         if finding is None and work.flushes != flushes:

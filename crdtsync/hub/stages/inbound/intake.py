@@ -17,6 +17,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits.cascades import ChangedKeys
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.edits.stage import find_edits, reader_for
 from crdtsync.hub.stages.inbound.arrivals import arrivals_of, date_lost_changes
@@ -73,6 +74,7 @@ class Intake:
             MoveEffects(self.routes),
             AddedNulls(config, self.routes, pipeline.routes),
         )
+        self._changed_keys = ChangedKeys(self.routes)
         self._is_quick: dict[str, bool] = {}  # by the kind of origin; see `is_quick`
 
     def is_quick(self, kind: str) -> bool:
@@ -114,8 +116,9 @@ class Intake:
             # Leaving the block merges and commits.
             with ExitStack() as spans, self._quarantine.committing(), pipeline.work() as work:
                 has_moves = origin.kind == "stream" and self._move_effects.look_at(events)
+                has_cascades = origin.kind == "stream" and self._changed_keys.look_at(events)
                 is_resuming = self.resumption.is_under_way
-                express = None if has_moves or is_resuming else self._express
+                express = None if has_moves or has_cascades or is_resuming else self._express
                 taken = express.take(work, events, origin, page_id) if express else Taken(range(len(events)))
                 rest = [events[number] for number in taken.left]
                 seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
@@ -124,6 +127,8 @@ class Intake:
                     date_lost_changes(arrivals, since)
                 if has_moves:
                     self._move_effects.mark(work, arrivals)
+                if has_cascades:
+                    self._changed_keys.mark(arrivals)
                 tracing = None if origin.baseline else pipeline.spans  # its spans end once the page is stored
                 traced = spans.enter_context(tracing.page(self._system, arrivals)) if tracing else None
                 readings = map_page(arrivals, mappings)

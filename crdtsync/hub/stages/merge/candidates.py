@@ -8,7 +8,7 @@ from typing import NamedTuple
 from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
-from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Edit, is_dated
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Edit, Time, is_dated
 from crdtsync.hub.store.links.marks import Basis, Mark
 
 
@@ -34,12 +34,27 @@ def candidates_of(merged: Merged, editors: list[Editor], name: str) -> list[Cand
     if merged.deleted_at > NEVER and name != EXISTS:
         found = [one for one in found if one.time > merged.deleted_at]
     if len(found) > 1:
-        bases = {(each.link, mark.time): mark.basis for each in editors if (mark := each.marks.get(name))}
+        marks = {(each.link, mark.time): mark for each in editors if (mark := each.marks.get(name))}
+        bases = {edit: mark.basis for edit, mark in marks.items()}
         found.sort(key=lambda one: (one.time, bases.get((one.link, one.time), Basis.REPORTED)))
         found = [one for one in found if one.time > BLANK] or found[-1:]
+        found = _without_outdated_cascades(found, marks) if marks else found
     if len(found) > 1 and name != EXISTS and _has_replaced(found[-2], found[-1]):
         found[-2:] = found[-1], found[-2]
     return found
+
+
+def _without_outdated_cascades(found: list[Candidate], marks: Mapping[tuple[str, Time], Mark]) -> list[Candidate]:
+    """Leave out a reference that has followed its parent's key, if another system had changed the reference itself."""
+    kept = found[:1]
+    for one in found[1:]:
+        rival, mark = kept[-1], marks.get((one.link, one.time))
+        if mark is not None and mark.followed is not None and (rival.link, rival.time) not in marks:
+            time, value = mark.followed
+            if is_dated(rival.time) and rival.time > time and rival.value != value:
+                continue
+        kept.append(one)
+    return kept
 
 
 def _has_replaced(edit: Candidate, other: Candidate) -> bool:

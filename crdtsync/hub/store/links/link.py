@@ -448,6 +448,12 @@ class Link(Struct, array_like=True):
         edit.time = edit.time if time is None else time
         self.marks[name] = Mark(basis, edit.time, share, setback)
 
+    def mark_cascade(self, name: str) -> None:
+        """Say that the field's last edit has only followed another row to its new key."""
+        edit, earlier = self.edits[name], self.marks.get(name)
+        followed = earlier.followed if earlier is not None and earlier.time == edit.after else None
+        self.marks[name] = Mark(Basis.REPORTED, edit.time, followed=followed or (edit.after, edit.old))
+
     def attribute_edits(self, correlation: str) -> None:
         """Name the event that has brought the last edits."""
         self.correlation = correlation

@@ -1,0 +1,61 @@
+"""Recognises a reference that has only followed its parent to a new key, as by `ON UPDATE CASCADE`.
+
+It is an edit, since a target without such a foreign key needs it.  But the row still has the same parent, so it must
+not undo another system's change of the reference, such as the `SET NULL` of the parent's deletion.  The edit gets a
+mark, which `merge/candidates.py` reads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Sequence
+from typing import Any
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event
+from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.marks import Basis
+
+
+class ChangedKeys:
+    """Collects the keys that the application changes in each transaction.  Use it for each page of a log, in order.
+
+    SQLite names no transactions, but gives all changes of a statement one time.
+    """
+
+    def __init__(self, routes: Sequence[Route]) -> None:
+        self._resources = {each.flow.resource for each in routes if each.two_way and each.exact and each.moves_rows}
+        self._parts: dict[tuple[str, float | None], set[tuple[Any, Any]]] = {}
+
+    def look_at(self, events: Sequence[Event]) -> bool:
+        """Return whether the page may have any cascades."""
+        if self._resources and events:
+            first = events[0].transaction, events[0].time
+            self._parts = {first: self._parts[first]} if first in self._parts else {}
+            for event in (each for each in events if each.previous and not each.own):
+                if event.resource in self._resources and (parts := _changed_parts(event)):
+                    self._parts.setdefault((event.transaction, event.time), set()).update(parts)
+        return bool(self._parts)
+
+    def mark(self, arrivals: Sequence[Arrival]) -> None:
+        for arrival in (each for each in arrivals if each.event.type == "update" and not each.event.own):
+            arrival.changed_keys = self._parts.get((arrival.event.transaction, arrival.event.time))
+
+
+def _changed_parts(event: Event) -> list[tuple[Any, Any]]:
+    pairs = ((old, event.data.get(name, old)) for name, old in (event.previous or {}).items())
+    return [(old, new) for old, new in pairs if old is not None and old != new and _are_hashable(old, new)]
+
+
+def _are_hashable(*values: Any) -> bool:
+    return all(isinstance(value, Hashable) for value in values)
+
+
+def mark_cascades(route: Route, link: Link, arrival: Arrival, edited: Iterable[str]) -> None:
+    """Mark those of an event's edits that have replaced a changed key by its successor."""
+    for name in edited if arrival.changed_keys else ():
+        edit = link.edits.get(name)
+        if edit is None or route.rules.policies.get(name, "lww") != "lww" or not _are_hashable(edit.old, edit.value):
+            continue
+        if (edit.old, edit.value) in (arrival.changed_keys or ()) and link.basis(name, edit.time) is Basis.REPORTED:
+            link.mark_cascade(name)
