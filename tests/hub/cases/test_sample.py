@@ -3,12 +3,15 @@
 import pytest
 
 from tests.hub.cases.covering import covering
+from tests.hub.cases.dimensions import Setting
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import check
 from tests.hub.cases.run import run_on_sqlite
 
+BOTH_SITES_COUNT = Setting(table="natural-counter", timing="unseen-21")  # the main job, which the sample might lack
+
 
 @pytest.mark.slow
-@pytest.mark.parametrize("setting", covering(1), ids=str)
+@pytest.mark.parametrize("setting", [BOTH_SITES_COUNT, *covering(1)], ids=str)
 def test_each_choice_keeps_the_laws(setting):
     check(run_on_sqlite(setting, pairs_of(setting)))
