@@ -11,7 +11,7 @@ STEPS = {OFFICE: 1, BRANCH: 2}  # keep the keys, and the amounts, of the two sit
 # These give a row that they insert another quantity.  The others give it the first one, which a hub that compares it
 # with a backup cannot tell from no change.
 RECOUNTS = {("insert", OFFICE), ("insert", BRANCH), ("reinsert", OFFICE), ("recreate", BRANCH)}
-NEW = "new"  # the label of an inserted row
+NEW, UPSERTED = "new", "upserted"  # the labels of rows with keys of their own
 
 
 class Application:
@@ -67,7 +67,8 @@ class Application:
 
     def duplicate(self):
         """Do what an upsert does if it finds no row, and the application does not choose the key."""
-        self._site.insert("items", self._fresh_row())
+        label = OLD if self._setting.key == "keyless" else UPSERTED  # a part names its item by the label
+        self._site.insert("items", self._fresh_row() | {"label": label})
 
     def replace(self):
         """Insert a row under a key that only another site has, and choose it when the hub asks."""

@@ -1,11 +1,11 @@
 """The person who answers the hub's questions.  They know the right rows, and use only what the hub's commands offer."""
 
-import re
 from typing import NamedTuple
 
 from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
+from tests.hub.cases import tables
 
 
 class Promise(NamedTuple):
@@ -33,10 +33,11 @@ class Operator:
                     self._rows[name] = record
 
     def pair_of(self, record):
-        """Return the number of a record's pair, or None.  A natural key shows it even if the record has no values."""
-        if named := re.match(r"\w+:k(\d+)", record):
-            return int(named[1])
-        return self._rows.get(record, {}).get("pair")
+        """Return the number of a record's pair, or None.  An old item's key shows it even if the record has no values."""
+        if record in self._rows:
+            return self._rows[record]["pair"]
+        entity, _, key = record.partition(":")
+        return tables.pair_with_key(key) if entity == "items" else None
 
     def pair_about(self, row):
         """Return the number of the pair that a dead letter or a conflict is about, or None."""

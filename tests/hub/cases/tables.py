@@ -3,6 +3,8 @@
 Every row names its `pair`, and has a `label` that is unique within the pair.  So rows compare without their ids.
 """
 
+import re
+
 BYSTANDER = 0  # the number of a row that no pair of operations touches
 OLD, QUANTITY = "old", 100  # the label and the quantity of the rows at the start
 OWN_REGION, OTHER_REGION = "north", "south"  # a branch with a subset has only the first
@@ -18,6 +20,14 @@ EVENTS = {"INSERT": "NEW", "UPDATE": "NEW", "DELETE": "OLD"}
 
 def first_key(setting, number):
     return f"k{number}" if setting.key == "natural" else 10 * (number + 1)
+
+
+def pair_with_key(key):
+    """Return the number of the pair whose row has this key of the hub, before or after a change of key, or None."""
+    if natural := re.match(r"k(\d+)", key):
+        return int(natural[1])
+    generated = re.fullmatch(r"(?:[a-z]+-)?(\d{2,4})", key)
+    return int(generated[1]) // 10 - 1 if generated else None
 
 
 def old_item(setting, number):
