@@ -117,6 +117,17 @@ OF_RECOVERY = [
         lambda setting, pair, failure: in_lost_log(setting, pair) and {*pair} == {"rekey", "delete"},
     ),
     Fault(
+        "cascade-after-lost-log",
+        "Just after a lost log, a child that follows its parent's new key undoes the other site's SET NULL.",
+        "local-counter,set-null,unseen-12,lost-log,before reinsert/rekey",
+        lambda setting, pair, failure: (
+            (setting.incident, setting.children) == ("lost-log", "set-null")
+            and setting.overlaps
+            and {*pair} - REINSERTIONS == {"rekey"}
+            and " has item " in failure.text
+        ),
+    ),
+    Fault(
         "lost-change-beats-reinsertion",
         "A change in a lost log undoes the other site's later re-insertion of the row, without a question.",
         "natural-plain,unseen-21,lost-log,between delete/reinsert",

@@ -33,7 +33,7 @@ class Operator:
                     self._rows[name] = record
 
     def pair_of(self, record):
-        """Return the number of a record's pair, or None.  An old item's key shows it even if the record has no values."""
+        """Return the number of a record's pair, or None.  An old item's key shows it even without values."""
         if record in self._rows:
             return self._rows[record]["pair"]
         entity, _, key = record.partition(":")
