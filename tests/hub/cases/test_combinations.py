@@ -4,7 +4,7 @@ import pytest
 
 from tests.hub.cases.covering import covering
 from tests.hub.cases.dimensions import Setting
-from tests.hub.cases.known_faults import FAULTS
+from tests.hub.cases.known_faults import FAULTS, INVISIBLE
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import check, findings_of
 from tests.hub.cases.run import run_on_sqlite
@@ -27,7 +27,7 @@ def expected_to_fail(fault):
     return pytest.param(fault, marks=mark, id=fault.name)
 
 
-@pytest.mark.parametrize("fault", map(expected_to_fail, FAULTS))
+@pytest.mark.parametrize("fault", [expected_to_fail(each) for each in [*FAULTS, *INVISIBLE]])
 def test_the_witness_of_a_known_fault(fault):
     """Once this passes, delete the entry of `known_faults.py`."""
     text, _, pair = fault.witness.partition(" ")
