@@ -57,6 +57,7 @@ always one right result, and the comparison exempts no row.
 | `journal`      | the statements, for the report of a failure                             |
 | `verdicts`     | runs a plan as a test, and prints the command that replays a failure    |
 | `kept_plans`   | the plans that have found faults on servers                             |
+| `known_faults` | the reasons of the expected failures                                    |
 | `shrinking`    | leaves steps out of a failing plan                                      |
 
 Running it
@@ -102,5 +103,5 @@ A change of the file has no weight: `plan.py` places it, so that it finds someth
 and `trial.writers` in step with the file.
 
 A kind of write is a function and a weight in `writes.py`, and a type is a line in `column_types.py`.  An addition gives
-the seeds other plans, so keep a fault that a seed has found as a test of its own.
+the seeds other plans, so keep a fault that a seed has found as a test of its own, as in `test_findings.py`.
 """

@@ -1,11 +1,12 @@
-"""What seeds have found, cut down to a few statements in virtual time.  A fault that is not fixed has to fail."""
+"""What seeds have found, in virtual time and mostly cut down to a few statements.  An open fault has to fail."""
 
 from contextlib import ExitStack
 
 import pytest
 
 from tests.hub.clock import clock
-from tests.hub.randomised import backups, commands
+from tests.hub.randomised import backups, commands, verdicts
+from tests.hub.randomised.known_faults import DELETED_KEY, EARLY_MOVE, ECHO_UNREAD, FALSE_LOSS, REUSED_ID, expected
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
@@ -14,10 +15,6 @@ pytestmark = pytest.mark.long
 
 SETTLING_SECONDS = 15
 ITEMS = "CREATE TABLE item (name text PRIMARY KEY, price int)"
-
-
-def fault(reason):
-    return pytest.mark.xfail(strict=True, raises=AssertionError, reason=reason)
 
 
 @pytest.fixture
@@ -43,13 +40,7 @@ def rows_of(trial, query):
     return [sorted(site.run(query)) for site in trial.sites]
 
 
-ECHO_UNREAD = fault(
-    "A database is restored before the hub has read the echo of a delivery. The hub repeats that delivery unasked, "
-    "so the answer that all are to follow the restored database leaves the row out."
-)
-
-
-@pytest.mark.parametrize("pause", [pytest.param(0, marks=ECHO_UNREAD), 3])
+@pytest.mark.parametrize("pause", [pytest.param(0, marks=expected(ECHO_UNREAD)), 3])
 def test_all_follow_a_restored_database_also_in_a_row_that_has_just_reached_it(start, pause):
     trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1), ('desk', 1)")
     source, copy = trial.sites
@@ -66,13 +57,7 @@ def test_all_follow_a_restored_database_also_in_a_row_that_has_just_reached_it(s
     assert rows_of(trial, "SELECT * FROM item") == [[("desk", 1), ("lamp", 1)]] * 2
 
 
-DELETED_KEY = fault(
-    "A copy that becomes two-way has a new row under the key of a record that was deleted long ago. The hub cannot "
-    "tell it from a deletion that was never delivered, and deletes and saves the row."
-)
-
-
-@pytest.mark.parametrize("name", [pytest.param("lamp", marks=DELETED_KEY), "desk"])
+@pytest.mark.parametrize("name", [pytest.param("lamp", marks=expected(DELETED_KEY)), "desk"])
 def test_a_row_that_only_a_copy_has_is_new_when_that_becomes_two_way(start, name):
     trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1)", starts_two_way=False)
     source, copy = trial.sites
@@ -84,13 +69,7 @@ def test_a_row_that_only_a_copy_has_is_new_when_that_becomes_two_way(start, name
     assert rows_of(trial, "SELECT * FROM item") == [[(name, 2)]] * 2
 
 
-REUSED_ID = fault(
-    "A restored branch uses the id of a row again, which it had entered after the backup and which has left its "
-    "subset. The hub still pairs that id with the old record, so the new row is a dead letter."
-)
-
-
-@pytest.mark.parametrize("shop", [pytest.param(2, marks=REUSED_ID), 1])
+@pytest.mark.parametrize("shop", [pytest.param(2, marks=expected(REUSED_ID)), 1])
 def test_a_restored_branch_enters_a_row_after_the_answer(start, shop):
     trial = start(
         "CREATE TABLE client (id integer PRIMARY KEY, name text, shop_id int)",
@@ -151,3 +130,31 @@ def test_a_table_without_a_key_gets_a_reference_to_generated_ids(start, pause):
     query = "SELECT words, name FROM note LEFT JOIN shelf ON id = shelf"
     assert rows_of(trial, query) == [[("new", "top"), ("old", None)]] * 2
     assert not trial.hub.conflicts()
+
+
+# These two depend on the timing of many steps, so their plans are written out up to the failure.
+TIMED_PLANS = [
+    pytest.param(
+        139,
+        Setup((SQLITE,) * 3, is_virtual=True, reshapes=True, asks_about_drops=True),
+        "create_tables_for_migrations write start_hub write write stop_hub write agree work write write agree work "
+        "back_up_hub work agree restore_hub start_hub agree answer_to_follow stop_hub write_in_source add_id_column "
+        "write_in_source add_unique_index",
+        marks=expected(FALSE_LOSS),
+        id="false loss",
+    ),
+    pytest.param(
+        158,
+        Setup((SQLITE,) * 2, is_virtual=True, is_contended=True, has_subsets=True, asks_about_drops=True),
+        "create_contended_tables create_divided_tables write start_hub write write agree work write write agree write "
+        "trade make_one_way write work agree write make_two_way write work agree",
+        marks=expected(EARLY_MOVE),
+        id="early move",
+    ),
+]
+
+
+@pytest.mark.parametrize(("seed", "setup", "events"), TIMED_PLANS)
+def test_a_plan_that_has_found_a_fault_passes(seed, setup, events, tmp_path):
+    plan = Plan.with_events(seed, setup, events.split())
+    verdicts.require_success(plan, tmp_path, "pytest tests/hub/randomised/test_findings.py -m long")

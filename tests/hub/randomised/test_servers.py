@@ -7,6 +7,7 @@ import pytest
 
 from tests.hub.randomised import verdicts
 from tests.hub.randomised.kept_plans import KEPT_PLANS
+from tests.hub.randomised.known_faults import DELETED_KEY, expected
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import ID_STEP
 from tests.hub.servers.mysql import MariaDBServer
@@ -14,6 +15,7 @@ from tests.lengths import long_share
 
 SEEDS = range(400)
 QUICK = (16,)
+FAILING = {2: DELETED_KEY}
 SHRINK_SECONDS = verdicts.shrink_seconds(0)
 FILE = "tests/hub/randomised/test_servers.py"
 
@@ -21,8 +23,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900 + 2 * SHRINK_SECONDS)]
 
 
 def seeds():
-    share = sorted({*QUICK, *long_share(SEEDS, at_least=8)})
-    return [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
+    for seed in sorted({*QUICK, *long_share(SEEDS, at_least=8)}):
+        failing = [expected(FAILING[seed], strict=False)] if seed in FAILING else []
+        yield pytest.param(seed, marks=[pytest.mark.long] * (seed not in QUICK) + failing)
 
 
 @pytest.fixture(scope="module")
@@ -46,7 +49,7 @@ def server_of(request, interleaving_server):
     return server_of
 
 
-@pytest.mark.parametrize("seed", verdicts.chosen_seeds() or seeds())
+@pytest.mark.parametrize("seed", verdicts.chosen_seeds() or list(seeds()))
 def test_every_database_ends_up_like_the_oracle(seed, server_of, tmp_path):
     plan, selection = Plan.of(seed, is_virtual=False), f"RANDOMISED_SEEDS={seed} pytest {FILE}"
     verdicts.require_success(plan, tmp_path, selection, server_of, shrink_for=SHRINK_SECONDS)

@@ -3,22 +3,26 @@
 import pytest
 
 from tests.hub.randomised import verdicts
+from tests.hub.randomised.known_faults import EARLY_MOVE, ECHO_UNREAD, FALSE_LOSS, REUSED_ID, expected
 from tests.hub.randomised.plan import Plan
 from tests.lengths import long_share
 
-SEEDS = range(2000)
-QUICK = (3, 4, 7)
+SEEDS = range(100, 2100)
+QUICK = (116, 118, 132, 135)
+FAILING = {119: REUSED_ID, 121: ECHO_UNREAD, 139: FALSE_LOSS, 158: EARLY_MOVE}
 SHRINK_SECONDS = verdicts.shrink_seconds(120)
 
 
 def seeds():
-    share = sorted({*QUICK, *long_share(SEEDS, at_least=60)})
-    return [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
+    for seed in sorted({*QUICK, *long_share(SEEDS, at_least=60)}):
+        marks = [pytest.mark.long] * (seed not in QUICK) + ([expected(FAILING[seed])] if seed in FAILING else [])
+        yield pytest.param(seed, marks=marks)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300 + 2 * SHRINK_SECONDS)
-@pytest.mark.parametrize("seed", verdicts.chosen_seeds() or seeds())
+@pytest.mark.parametrize("seed", verdicts.chosen_seeds() or list(seeds()))
 def test_every_database_ends_up_like_the_oracle(seed, tmp_path):
     selection = f"RANDOMISED_SEEDS={seed} pytest tests/hub/randomised/test_virtual_time.py"
-    verdicts.require_success(Plan.of(seed, is_virtual=True), tmp_path, selection, shrink_for=SHRINK_SECONDS)
+    seconds = 0 if seed in FAILING and not verdicts.chosen_seeds() else SHRINK_SECONDS
+    verdicts.require_success(Plan.of(seed, is_virtual=True), tmp_path, selection, shrink_for=seconds)
