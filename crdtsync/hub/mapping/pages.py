@@ -16,6 +16,7 @@ from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
 Outcome = Literal["applied", "unchanged", "duplicate", "filtered", "ignored", "quarantined", "dry_run"]
 Replaced = dict[str, dict[str, list[Any]]]  # by the key of a link's row and by field, values that writes have replaced
+FOLLOWS_RENAME = "follows-rename"  # the type of all events in a page of `rules/ids/referrers.py`
 EXTREME = (RecursionError, ArithmeticError)  # what reading a very deep value or a huge number raises
 
 

@@ -6,9 +6,10 @@ from contextlib import closing
 import pytest
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.rules.ids.referrers import RENAMED_IDS
 from crdtsync.hub.rules.ids.tables import Tables
 from crdtsync.hub.rules.ids.writing import Writer
-from tests.hub.helpers import ready, until
+from tests.hub.helpers import ready, rows, until
 from tests.hub.ids.databases import TABLES, Database, errors, hub_file, letters, until_all, until_names
 
 
@@ -193,6 +194,41 @@ def test_a_changed_id_changes_no_row_elsewhere(hub, office, other):
     office("DELETE FROM friends")
     until_all(both, friends, [])
     assert letters(running) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("adder", ["office", "other"])
+def test_a_new_row_follows_an_id_that_another_database_has_changed_meanwhile(hub, office, other, adder):
+    both = [db.create("customers", "orders") for db in (office, other)]
+    adding, changing = both if adder == "office" else both[::-1]
+    office.add("Ada", "Ben")
+    office.order("Ada", "tea")
+    office.order("Ada", "milk")
+    text = hub_file(*both, tables=("customers", "orders"))
+    running = hub(text)
+    until_all(both, Database.orders, [("Ada", "milk"), ("Ada", "tea")])
+    running.stop()
+    changing("UPDATE customers SET id = 50 WHERE id = 1")
+    changing("UPDATE orders SET customer = 2 WHERE item = 'milk'")
+    adding.order("Ada", "jam")
+    running = hub(text)
+    until_all(both, Database.orders, [("Ada", "jam"), ("Ada", "tea"), ("Ben", "milk")])
+    until(lambda: not letters(running) and not rows(running, RENAMED_IDS))
+
+
+@pytest.mark.long
+@pytest.mark.xfail(strict=True, reason="A reference within a new row's key keeps the former key until a verification.")
+def test_the_key_of_a_new_row_follows_an_id_that_another_database_has_changed_meanwhile(hub, office, till):
+    both = [db.create(*TABLES) for db in (office, till)]
+    office.add("Ada", "Ben")
+    text = hub_file(*both, tables=TABLES)
+    running = hub(text)
+    until_names(both, "Ada", "Ben")
+    running.stop()
+    office("UPDATE customers SET id = 50 WHERE id = 1")
+    till("INSERT INTO friends VALUES (1, 2)")
+    hub(text)
+    until_all(both, friends, [("Ada", "Ben")])
 
 
 @pytest.mark.long

@@ -36,6 +36,7 @@ from crdtsync.hub.rules.ids.loose import LooseReferences
 from crdtsync.hub.rules.ids.pairs import Keys, Pairs
 from crdtsync.hub.rules.ids.ranges.allotter import assigns_ids
 from crdtsync.hub.rules.ids.reading import Reader
+from crdtsync.hub.rules.ids.referrers import Referrers, RenamedId
 from crdtsync.hub.rules.ids.tables import Tables
 from crdtsync.hub.rules.ids.writing import Writer
 from crdtsync.hub.spec import Flow, HubConfig
@@ -61,6 +62,8 @@ class Translator(Connector):
         self._config, self._store, self._inner = config, store, inner
         self._tables = Tables(config, store, inner)
         self._reader = Reader(self._tables)
+        self._referrers = Referrers(store, inner, self._tables, self._reader.present)
+        self._renamed: list[RenamedId] = []  # by this transaction
         self._loose = LooseReferences(config, store, self._tables, self._pairs, inner.has_record)
         self._matchers = extension_of(config).row_matchers(config, store) if matches_rows else {}
         self._assigns_ids = matches_rows and assigns_ids(config.whole, inner.system.name)
@@ -92,6 +95,9 @@ class Translator(Connector):
     # -- reading
 
     def stream(self, position: Any) -> Iterator[Page]:
+        return self._referrers.among(self._log(position))
+
+    def _log(self, position: Any) -> Iterator[Page]:
         is_first, blocked = True, None
         for page in self._inner.stream(position):
             if is_first or page.gaps or page.blocked not in (None, blocked):  # it asks about every table
@@ -218,8 +224,10 @@ class Translator(Connector):
             with self._inner.transaction():
                 self._in_transaction = True
                 yield
+            self._referrers.note(self._renamed)
         finally:
             self._in_transaction = self._is_locked = False
+            self._renamed = []
 
     @contextmanager
     def deferring(self) -> Iterator[None]:
@@ -309,6 +317,7 @@ class Translator(Connector):
             self._is_locked = True
         writer = Writer(self._inner, self._tables, flow, table, self._loose, self._matcher(flow.entity), self._matchers)
         results = writer.write(writes, defers=self._defers)
+        self._renamed += writer.renamed
         known.clear()
         known |= writer.keys
         return results

@@ -22,6 +22,7 @@ from crdtsync.hub.rules.ids.blocks import split
 from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.rules.ids.loose import LooseReferences
 from crdtsync.hub.rules.ids.pairs import ID_MAX, Keys, Pair, Pairs
+from crdtsync.hub.rules.ids.referrers import RenamedId
 from crdtsync.hub.rules.ids.tables import Tables
 from crdtsync.hub.spec import Flow
 
@@ -62,6 +63,7 @@ class Writer:
         self._ids: dict[str, dict[str, int]] = defaultdict(dict)  # by entity and key
         self._vacant: dict[str, set[str]] = defaultdict(set)  # by entity, the keys whose id has neither row nor pair
         self.keys: dict[str, Keys] = {}  # by entity, of ids that the results are likely to have
+        self.renamed: list[RenamedId] = []
         # By place: the writes, their own keys and the parts of those, and by column the references, also as keys.
         self._writes: list[Write] = []
         self._own_keys: list[str] = []
@@ -195,7 +197,7 @@ class Writer:
         if write.deleted or any(str(old) == key for name, old in (write.previous or {}).items() if name == column):
             return Result()  # no row has such a key, as when the parent's rename has given the row its new one
         parent = f"{self._references[column]}:{key}"
-        advice = "If it was deleted, or has another id now, change the reference."
+        advice = "If it was deleted, change the reference."
         reason = f"{column} refers to {parent}, which {self._flow.system} does not have yet. {advice}"
         return Result("rejected", reason, curable=True) if write.previous is None else Result("retry", reason)
 
@@ -460,6 +462,7 @@ class Writer:
             id, since = other, known.since(other)
         else:
             return Result()
+        self.renamed.append((self._flow.entity, id))
         event = Event(self._flow.resource, {self._table.id: id}, version=since, current=True, own=True)
         return Result(event=event if self._table.is_read else None)
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading, ReusedKey
+from crdtsync.hub.mapping.pages import FOLLOWS_RENAME, Arrival, Invalid, Reading, ReusedKey
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import Work
@@ -36,16 +36,17 @@ class MoveEffects:
             continued = self._moves & {(events[0].transaction, events[0].time)}
             moves = (each for each in events if each.previous and each.own and _changes_key(each))
             self._moves = continued | {(each.transaction, each.time) for each in moves}
-        return bool(self._moves)
+        return bool(self._moves) or (bool(events) and events[0].type == FOLLOWS_RENAME)
 
     def mark(self, work: Work, arrivals: Sequence[Arrival]) -> None:
         self._reused = {move: self._reused.get(move, ()) for move in self._moves}
         for event in (each.event for each in arrivals if each.event.own and _changes_key(each.event)):
             self._reused[event.transaction, event.time] += tuple(self._reused_keys(work, event))
-        for arrival in arrivals if self._moves else ():
+        for arrival in arrivals:
             event = arrival.event
-            arrival.follows_move = not event.own and (event.transaction, event.time) in self._moves
-            if arrival.follows_move:
+            arrival.follows_move = event.type == FOLLOWS_RENAME
+            if not event.own and (event.transaction, event.time) in self._moves:
+                arrival.follows_move = True
                 arrival.reused_keys = self._reused[event.transaction, event.time]
 
     def _reused_keys(self, work: Work, move: Event) -> Iterator[ReusedKey]:
