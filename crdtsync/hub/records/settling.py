@@ -141,7 +141,7 @@ def settle(
     wanted = {name: essentials(link) for name, link in links.items()}
     editors = dict(wanted)
     for name, link in branches.items():
-        if not _has_ordinary_edits(link):
+        if not _has_ordinary_edits(link, merged):
             return None
         if link.edits or name in merged.inputs:
             editors[name] = Link(
@@ -187,12 +187,17 @@ def without_doubts(link: Link, merged: Merged, counters: Container[str]) -> Link
     return replace(link, edits=edits, marks=marks, restated={})
 
 
-def _has_ordinary_edits(link: Link) -> bool:
-    """Return whether the system has never deleted the row, and no edit rests on a doubt."""
+def _has_ordinary_edits(link: Link, merged: Merged) -> bool:
+    """Return whether the system has never deleted the row, and no edit rests on a doubt.
+
+    In a settled row the last edit wins, so it has no place for a cascade that has lost to an earlier edit.
+    """
     if (existence := link.edits.get(EXISTS)) is not None and existence != _first_edit(True, existence.time):
         return False
     return all(
-        is_packable(name, mark) or mark.followed or mark.time != time_of(link.edits.get(name))
+        is_packable(name, mark)
+        or mark.time != time_of(link.edits.get(name))
+        or (mark.followed and link.edits[name].value == merged.values.get(name))
         for name, mark in link.marks.items()
     )
 
