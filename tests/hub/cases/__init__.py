@@ -21,6 +21,7 @@ in docs/design/testing.md.
 | `operator`     | answers the hub's questions, and notes what their previews have promised |
 | `laws`         | compares                                                                 |
 | `known_faults` | the expected failures.  `server_faults` has those that need a server     |
+| `witnesses`    | requires that each of those still fails                                  |
 | `reports`      | a line for each failure                                                  |
 
     python -m tests.hub.cases local-counter,unseen-12,sites     # one setting.  The other choices get their defaults

@@ -54,7 +54,7 @@ OF_TWO_SITES = [
     Fault(
         "stock-take-twice",
         "A counter that both sites set, by inserting its row again, moves by both differences.",
-        "unseen-12 reinsert/recreate",
+        "unseen-12 reinsert/reinsert",
         lambda setting, pair, failure: setting.overlaps and {*pair} <= REINSERTIONS and failure.is_only("quantity"),
     ),
     Fault(
@@ -67,29 +67,15 @@ OF_TWO_SITES = [
 
 OF_RECOVERY = [
     Fault(
-        "restored-hub-moves-key-back",
-        "A restored hub takes back the change of key of a row that was inserted again.",
-        "shared-counter,restored-hub,after reinsert/rekey",
-        lambda setting, pair, failure: "rekey" in before_restore_of_hub(setting, pair) and " has id " in failure.text,
-    ),
-    Fault(
         "restored-hub-deletes-moved-row",
         "A restored hub deletes a row whose key has changed, with its children, and creates it again without them.",
         "shared-counter,seen-21,restored-hub-one-log,after rekey/edit",
         lambda setting, pair, failure: "rekey" in before_restore_of_hub(setting, pair),
     ),
     Fault(
-        "restored-hub-empties-counter",
-        "A restored hub empties the counter of a row that one site has deleted while the other inserted it again.",
-        "childless,unseen-12,restored-hub,after delete/reinsert",
-        lambda setting, pair, failure: (
-            "delete" in before_restore_of_hub(setting, pair) and "quantity None" in failure.text
-        ),
-    ),
-    Fault(
         "restored-hub-miscounts-new-row",
         "A restored hub gives a row that was created since its backup a wrong counter.",
-        "shared-counter,seen-21,restored-hub-one-log,after delete/upsert",
+        "shared-counter,childless,restored-hub,after delete/upsert",
         lambda setting, pair, failure: (
             failure.is_only("quantity")
             and (before_restore_of_hub(setting, pair) & {"delete", *REINSERTIONS} or {*pair} == {"insert"})
@@ -98,10 +84,11 @@ OF_RECOVERY = [
     ),
     Fault(
         "restored-hub-repeats-deletion",
-        "A restored hub deletes a row again that has been created again since.",
+        "A restored hub repeats the deletion of a row that has been created again since, and loses its new values.",
         "shared-counter,restored-hub-one-log,after nothing/recreate",
         lambda setting, pair, failure: (
-            before_restore_of_hub(setting, pair) & {"delete", "recreate"} and "is missing" in failure.text
+            before_restore_of_hub(setting, pair) & {"delete", "recreate"}
+            and ("is missing" in failure.text or (failure.law == 5 and "recreate" in pair))
         ),
     ),
     Fault(

@@ -5,11 +5,12 @@ from itertools import combinations
 import pytest
 
 from tests.hub.cases.covering import covering
-from tests.hub.cases.dimensions import CHOICES, Setting
+from tests.hub.cases.dimensions import CHOICES
 from tests.hub.cases.operations import pairs_of
-from tests.hub.cases.reports import check, findings_of
+from tests.hub.cases.reports import check
 from tests.hub.cases.server_faults import SERVER_FAULTS
 from tests.hub.cases.servers import Servers
+from tests.hub.cases.witnesses import expected_to_fail, try_witness
 from tests.lengths import LONG_PERCENT
 
 pytestmark = pytest.mark.long
@@ -45,21 +46,8 @@ def test_the_servers_keep_the_laws(setting, servers):
     check(servers.run(setting, pairs_of(setting)))
 
 
-class KnownFault(AssertionError):
-    """A witness has failed in the way that its entry describes."""
-
-
-def expected_to_fail(fault):
-    mark = pytest.mark.xfail(reason=fault.reason, raises=KnownFault, strict=True)
-    return pytest.param(fault, marks=mark, id=fault.name)
-
-
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("fault", list(map(expected_to_fail, SERVER_FAULTS)))
+@pytest.mark.parametrize("fault", expected_to_fail(SERVER_FAULTS))
 def test_the_witness_of_a_fault_on_a_server(fault, servers):
     """Once this passes, delete the entry of `server_faults.py`."""
-    text, _, pair = fault.witness.partition(" ")
-    setting = Setting.parse(text)
-    for finding in findings_of(servers.run(setting, pairs_of(setting))):
-        if str(finding.pair) == pair and finding.fault is fault:
-            raise KnownFault(finding)
+    try_witness(fault, servers.run)
