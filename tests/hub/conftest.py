@@ -15,7 +15,7 @@ from tests.hub.servers.mysql import mariadb_server, mariadb_url, mysql_server, m
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
-FOLDERS_OF_SEEDS = ("careless", "cases", "randomised")  # their tests take long enough to be worth servers on every worker
+FOLDERS_OF_SEEDS = ("careless", "cases", "randomised")  # their tests are long enough for servers on every worker
 
 
 @pytest.hookimpl(tryfirst=True)
