@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.hub.clock import clock
-from tests.hub.randomised import backups, commands, verdicts
+from tests.hub.randomised import backups, catalogues, commands, verdicts
 from tests.hub.randomised.known_faults import DELETED_KEY, EARLY_MOVE, ECHO_UNREAD, FALSE_LOSS, REUSED_ID, expected
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import SQLITE, Setup
@@ -130,6 +130,30 @@ def test_a_table_without_a_key_gets_a_reference_to_generated_ids(start, pause):
     query = "SELECT words, name FROM note LEFT JOIN shelf ON id = shelf"
     assert rows_of(trial, query) == [[("new", "top"), ("old", None)]] * 2
     assert not trial.hub.conflicts()
+
+
+@pytest.mark.parametrize("writer", [0, 1])
+@pytest.mark.parametrize("freeing", ["UPDATE item SET name = 'desk'", "DELETE FROM item"])
+def test_a_new_row_under_a_freed_key_keeps_its_null_in_spite_of_a_default(start, freeing, writer):
+    trial = start(
+        "CREATE TABLE item (name text PRIMARY KEY, price int DEFAULT 5)", "INSERT INTO item VALUES ('lamp', 1)"
+    )
+    trial.source.run(freeing)
+    clock.sleep(3)
+    trial.sites[writer].run("INSERT INTO item VALUES ('lamp', NULL)")
+    assert rows_of(trial, "SELECT price FROM item WHERE name = 'lamp'") == [[(None,)]] * 2
+
+
+def test_the_removal_of_the_hub_leaves_nothing_in_a_copy_that_was_two_way(start):
+    trial = start("CREATE TABLE shelf (id integer PRIMARY KEY, name text)", "INSERT INTO shelf VALUES (1, 'top')")
+    copy = trial.sites[1]
+    commands.edit_with_init(trial, "--to", "copy", "--one-way")
+    commands.reload(trial)
+    commands.follow_advice(trial)
+    assert "crdtsync_copy_reused" in catalogues.traces(copy)
+    code, output = trial.runtime.remove([])
+    assert code == 0, output
+    assert not catalogues.traces(copy)
 
 
 # These two depend on the timing of many steps, so their plans are written out up to the failure.

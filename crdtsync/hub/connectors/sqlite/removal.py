@@ -52,7 +52,10 @@ def objects(db: Transaction, system: str, use: Use) -> Iterator[HubObject]:
             yield from [HubObject(GUARD, name, table, is_shared=True)] if use.written else []
             yield from [HubObject(STAMP, name, table, stays=STAMP_STAYS)] if name.startswith("crdtsync_") else []
     further = [write_stamps(system).name, guards.TABLE] if use.written or not has_guards else []
-    candidates = [*change_log(system), *reuse_log(system)] if use.read else []
+    candidates = change_log(system) if use.read else []
+    # The reuse log outlasts the reading.  If triggers fill it although this hub does not read, it is another hub's.
+    if use.read or not any(name.startswith(f"crdtsync_{system}_{REUSED}:") for name, _, _ in triggers):
+        candidates += reuse_log(system)
     yield from (each for each in (*candidates, *own_tables(system, *further)) if db.entry(each.name))
 
 

@@ -33,14 +33,18 @@ from crdtsync.hub.stages.edits.removals import Removals
 from crdtsync.hub.stages.edits.restores import Restores
 from crdtsync.hub.stages.edits.settled import SettledEdits
 from crdtsync.hub.store.links.edit import (
+    BLANK,
     EXISTS,
     INITIAL,
     NEVER,
+    REPLACING,
     TICK,
     UNKNOWN,
     Rules,
     Snapshot,
     is_dated,
+    just_after,
+    time_of,
 )
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
@@ -308,6 +312,8 @@ class RecordReader:
             self._defaults.backdate(work, record, link, arrival, edited, is_baseline=baseline)
         if edited and has_returned:
             self._date_after_deletion(record, link, edited)
+        if edited and EXISTS in edited and route.exact and not event.own:
+            self._date_nulls_of_new_row(record, link, edited)
         if forgotten:
             edited = list({*(edited or ()), *forgotten})
         is_new_row = EXISTS in (edited or ()) and event.type == "insert" and not event.own
@@ -403,6 +409,17 @@ class RecordReader:
         for name in (link.edits.keys() & names) - self._fields.ledgers:
             if link.edits[name].time == INITIAL:
                 link.date_edit(name, record.merged.deleted_at + TICK)
+
+    def _date_nulls_of_new_row(self, record: Record, link: Link, names: list[str]) -> None:
+        """Keep an earlier deletion under the row's key from voiding its nulls, so that no default replaces them.
+
+        They have no time if the link has not seen that deletion, as when the former record has moved to another key.
+        """
+        deleted_at, policies = record.merged.deleted_at, self._route.rules.policies
+        if link.exists and NEVER < deleted_at < time_of(link.edits.get(EXISTS)):
+            for name in link.edits.keys() & names:
+                if link.edits[name].time == BLANK and policies.get(name, "lww") in REPLACING:
+                    link.date_edit(name, just_after(deleted_at))
 
     def _assume_before_baseline(
         self, work: Work, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival
