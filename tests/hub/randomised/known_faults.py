@@ -11,16 +11,17 @@ REUSED_ID = (
     "subset. The hub still pairs that id with the old record, so the new row is a dead letter."
 )
 DELETED_KEY = (
-    "A copy that becomes two-way has a new row under the key of a record that was deleted long ago. The hub cannot "
-    "tell it from a deletion that was never delivered, and deletes and saves the row."
+    "A copy that becomes two-way has a new row under the key of a record that was deleted long ago. With shared "
+    "keys, the hub examines only recent deletions. It takes the row for the old record's, and deletes and saves it."
 )
 FALSE_LOSS = (
     "A table without a key is copied again after a restore of the hub. A dead letter says that edits of the copies "
     "were left out, although the source had got them all."
 )
 EARLY_MOVE = (
-    "A row leaves a branch's subset while the hub reads the branch, which has just become two-way. The hub takes the "
-    "removal for a change of its file, and asks about it."
+    "An edit takes a row out of a branch's subset while its flow repeats the first copy, since it has just become "
+    "two-way. The gate puts such a removal down to the changed file unless rows of a copied table leave with it, so "
+    "the hub asks about it."
 )
 
 
