@@ -350,6 +350,26 @@ def test_a_two_way_flow_is_handed_the_records_that_it_has_to_write():
             assert due() == [[], []]
 
 
+def test_a_deletion_is_due_although_a_settled_record_of_its_batch_is_handed_over():
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse(TWO_WAY))
+        with closing(Backlog(pipeline, pipeline.routes["b.item"], Signal())) as backlog:
+
+            def written():
+                keys = [key for due in iter(partial(next_due, backlog), None) for key in due.keys]
+                return sorted(deliver(pipeline, "b", keys))
+
+            assert written() == []
+            apply(pipeline, "a", 1, "JK")
+            assert written() == ["J", "K"]
+            apply(pipeline, "b", 1, "JK", own=True)
+            assert written() == []
+            edit = Event("", {"id": "J", "x": 2}, time=1002, version=2)
+            deletion = Event("", {"id": "K"}, deleted=True, time=1002, version=2)
+            Intake(pipeline, "a").apply([edit, deletion], Origin("stream", 2000))
+            assert written() == ["J", "K"]
+
+
 @pytest.mark.parametrize("handed_max", [0, 3, 100])
 def test_a_two_way_flow_that_stops_midway_is_due_the_rest_again(monkeypatch, handed_max):
     monkeypatch.setattr("crdtsync.hub.stages.outbound.backlog.HANDED_MAX", handed_max)

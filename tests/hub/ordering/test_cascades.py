@@ -6,7 +6,8 @@ from contextlib import closing
 import psycopg2
 import pytest
 
-from crdtsync.hub.operations import actions
+from crdtsync.hub.operations import actions, views
+from crdtsync.hub.operations.letters import replay
 from tests.hub.helpers import until
 from tests.hub.ordering.support import await_equal, contents, hub_file, letters
 from tests.hub.whole_databases.databases import status_of
@@ -48,6 +49,21 @@ def test_a_deletion_waits_for_a_move_that_is_refused(source, target, hub):
     await_equal(source, target, TABLES)
     until(lambda: not letters(running))
     assert contents(source, ["comments"]) == [[(1, 3, None), (2, 2, 1)]]
+
+
+def test_a_deletion_waits_for_a_move_that_was_refused_in_an_earlier_turn(source, target, hub):
+    running = started(source, target, hub, "CHECK (slug != 'bad')", two_way=True)
+    source.run("UPDATE posts SET blog = 2, slug = 'bad' WHERE id = 1")
+    until(lambda: letters(running) == [("posts", "1")])
+    source.run("DELETE FROM blogs WHERE id = 1")
+    until(lambda: letters(running) == [("blogs", "1"), ("posts", "1")])
+    assert target.rows("SELECT blog FROM posts WHERE id = 1") == [(1,)]
+    source.run("UPDATE posts SET slug = 'good' WHERE id = 1")
+    until(lambda: target.rows("SELECT slug FROM posts WHERE id = 1") == [("good",)])
+    replay(running.pipeline.state, [letter["id"] for letter in views.dead_letters(running.pipeline.state)])
+    await_equal(source, target, TABLES)
+    until(lambda: not letters(running))
+    assert contents(source, ["comments"]) == [[(1, 1, None), (2, 2, 1)]]
 
 
 @pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])

@@ -120,3 +120,24 @@ def test_a_user_of_the_copy_can_replace_such_a_null_with_the_default(database, c
     assert is_in_step(running)
     target.run("UPDATE item SET colour = 'red'")
     has(source, COLOURS, [("a", "red")])
+
+
+def test_an_edit_of_another_column_does_not_make_a_default_beat_a_value(database, connect, monkeypatch):
+    early, late = database("sqlite", "main"), database("sqlite")
+    early.run("CREATE TABLE item (sku text PRIMARY KEY, name text)", "INSERT INTO item VALUES ('a', 'old')")
+    late.run("CREATE TABLE item (sku text PRIMARY KEY, name text)", "INSERT INTO item VALUES ('b', 'old')")
+    connect(early, late, options=TWO_WAYS)
+    has(late, "SELECT count(*) FROM item", [(2,)])
+    become_equal(early, late)
+    early.run("ALTER TABLE item ADD colour text DEFAULT 'red'")
+    clock.sleep(10)
+    early.run("UPDATE item SET colour = 'blue'")
+    clock.sleep(2)
+    with monkeypatch.context() as unscanned:
+        unscanned.setattr(Verifier, "_is_ready", lambda *_: False)
+        late.run("ALTER TABLE item ADD colour text DEFAULT 'red'")
+        clock.sleep(10)  # until the triggers know the column
+        late.run("UPDATE item SET name = 'new'")
+        clock.sleep(2)
+    for each in (early, late):
+        has(each, "SELECT * FROM item ORDER BY sku", [("a", "new", "blue"), ("b", "new", "blue")])
