@@ -16,6 +16,7 @@ from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
 Outcome = Literal["applied", "unchanged", "duplicate", "filtered", "ignored", "quarantined", "dry_run"]
 Replaced = dict[str, dict[str, list[Any]]]  # by the key of a link's row and by field, values that writes have replaced
+ChangedKey = tuple[str, Any, Any]  # a table, and the old and the new value of one column of a row's key
 FOLLOWS_RENAME = "follows-rename"  # the type of all events in a page of `rules/ids/referrers.py`
 EXTREME = (RecursionError, ArithmeticError)  # what reading a very deep value or a huge number raises
 
@@ -61,7 +62,7 @@ class Arrival(Struct, gc=False):
     trace: str = ""  # the context of its span; see `kit/trace_context.py`
     follows_move: bool = False  # the hub's change of another row's key has set it off; see `inbound/own_effects.py`
     reused_keys: tuple[ReusedKey, ...] = ()  # those of these changes whose old key may have another record now
-    changed_keys: set[tuple[Any, Any]] | None = None  # (old, new) parts of the keys that its transaction has changed
+    changed_keys: set[ChangedKey] | None = None  # the keys that its transaction has changed
 
     @property
     def is_logged_edit(self) -> bool:

@@ -65,3 +65,19 @@ def test_a_branch_first_hears_that_the_office_has_given_up_the_cascade(shops):
     shops.cluster.heal()
     until(lambda: any(each["kind"] == "deletions" for each in shops.conflicts()), 60)
     assert count_lines(shops, "office") == 6
+
+
+def test_an_edit_that_only_looks_like_a_cascade_still_wins(chain):
+    """One transaction changes a product's id from 1 to 7, and an order's number of lines likewise."""
+    shops = chain("leeds")
+    shops.is_watched = False
+    order = shops.check_out("office", [0])
+    shops.agree()
+    shops.cluster.partition(["leeds"])
+    shops.run("office", "update orders set lines = 5")
+    clock.sleep(1)
+    shops.run("leeds", "update products set id = 7 where id = 1", "update orders set lines = 7")
+    clock.sleep(1)
+    shops.cluster.heal()
+    shops.agree()
+    assert shops.run("office", "select id, lines from orders") == [(order, 7)]

@@ -7,12 +7,16 @@ mark, which `merge/candidates.py` reads.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Container, Hashable, Iterator, Sequence
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.mapping.pages import Arrival, ChangedKey
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.models import model_in
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 
@@ -25,7 +29,7 @@ class ChangedKeys:
 
     def __init__(self, routes: Sequence[Route]) -> None:
         self._resources = {each.flow.resource for each in routes if each.two_way and each.exact and each.moves_rows}
-        self._parts: dict[tuple[str, float | None], set[tuple[Any, Any]]] = {}
+        self._parts: dict[tuple[str, float | None], set[ChangedKey]] = {}
 
     def look_at(self, events: Sequence[Event]) -> bool:
         """Return whether the page may have any cascades."""
@@ -42,20 +46,36 @@ class ChangedKeys:
             arrival.changed_keys = self._parts.get((arrival.event.transaction, arrival.event.time))
 
 
-def _changed_parts(event: Event) -> list[tuple[Any, Any]]:
+def _changed_parts(event: Event) -> list[ChangedKey]:
     pairs = ((old, event.data.get(name, old)) for name, old in (event.previous or {}).items())
-    return [(old, new) for old, new in pairs if old is not None and old != new and _are_hashable(old, new)]
+    changed = ((old, new) for old, new in pairs if old is not None and old != new and _are_hashable(old, new))
+    return [(_plain_name(event.resource), old, new) for old, new in changed]
+
+
+def _plain_name(table: str) -> str:
+    """The file may name a table with its schema, or in capitals."""
+    return table.rpartition(".")[2].lower()
 
 
 def _are_hashable(*values: Any) -> bool:
     return all(isinstance(value, Hashable) for value in values)
 
 
-def mark_cascades(route: Route, link: Link, arrival: Arrival, edited: Iterable[str]) -> None:
-    """Mark those of an event's edits that have replaced a changed key by its successor."""
-    for name in edited if arrival.changed_keys else ():
-        edit = link.edits.get(name)
+def mark_cascades(work: Work, route: Route, link: Link, arrival: Arrival, edited: Container[str]) -> None:
+    """Mark those of an event's edits that have replaced a parent's changed key by its successor."""
+    if not (changed := arrival.changed_keys):
+        return
+    for name, parent in _references(work, route.flow):
+        edit = link.edits.get(name) if name in edited else None
         if edit is None or route.rules.policies.get(name, "lww") != "lww" or not _are_hashable(edit.old, edit.value):
             continue
-        if (edit.old, edit.value) in (arrival.changed_keys or ()) and link.basis(name, edit.time) is Basis.REPORTED:
+        if (parent, edit.old, edit.value) in changed and link.basis(name, edit.time) is Basis.REPORTED:
             link.mark_cascade(name)
+
+
+def _references(work: Work, flow: Flow) -> Iterator[tuple[str, str]]:
+    """Yield each field that a foreign key of the flow's table covers, with the table that it refers to."""
+    if (model := model_in(work.cached, flow.system, flow.resource)) is None:
+        return
+    for key in model.table.foreign_keys:
+        yield from ((name, _plain_name(key.table)) for name in sql.fields_from(flow, key.columns))

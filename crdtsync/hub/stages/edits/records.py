@@ -328,7 +328,7 @@ class RecordReader:
             recovery.mark(edited)
         if edited and has_rivals and route.exact and event.correlation == verifications.CORRELATION:
             self._mark_missed(link, [] if gap and gap.may_have_gone_back else edited)
-        cascades.mark_cascades(route, link, arrival, edited or ())
+        cascades.mark_cascades(work, route, link, arrival, edited or ())
         is_certain = arrival.is_logged_edit and not (gap and (gap.has_unknown_writes or gap.may_have_gone_back))
         record.note_steps(self._flow.link, link.edits, edited or [], is_certain=is_certain)
         self._hand_to_merge(record, snapshot, arrival, edited or [], is_new_row=is_new_row)
