@@ -6,6 +6,7 @@ from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from tests.hub.cases import tables
+from tests.hub.cases.dimensions import RECOVERIES
 
 
 class Promise(NamedTuple):
@@ -78,7 +79,9 @@ class Operator:
 
     def _ordinary(self, question):
         sides = [side["system"] for side in question["sides"]]
-        if question["kind"] != "creation":
+        pair = next((each for each in self._run.pairs if each.number == self.pair_about(question)), None)
+        may_clash = pair is not None and (pair.first == "leave" or pair.first == pair.second == "insert")
+        if question["kind"] != "creation" or not (may_clash or self._run.setting.incident in RECOVERIES):
             self.other_questions.append(question)
         return {"side": self._run.setting.second if self._run.setting.second in sides else sides[0]}
 

@@ -1,5 +1,6 @@
 """One run of a hub: the first copy, the two rounds of operations, the incident, and the judgement."""
 
+import re
 import tempfile
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -24,6 +25,7 @@ PAUSE_SECONDS = 1.0  # between two operations, so that their order is clear
 AGREEMENT_SECONDS = 5.0  # at most between the two transactions of an operation
 SETTLE_SECONDS_MAX = 300.0
 RECORDS_MAX = 1000  # whose rules are checked in one commit.  Each row is another case, so a sample would not do
+ABOUT_ROWS = re.compile("dead letter|differ|conflict", re.IGNORECASE)  # complaints that a failed pair explains
 MEMORY = Path("/dev/shm")
 
 
@@ -202,8 +204,10 @@ class Run:
             self._note(laws.unlogged_edits(self, rows, self._logged))
         self._note(laws.unfinished_work(self.operator, store))
         self._note((number, 4, text) for number, text in self.operator.broken_promises())
-        is_explained = any(each.law == 1 for failures in self.failures.values() for each in failures)
-        if not is_explained and (complaints := self._complaints()):
+        complaints = self._complaints()
+        if any(each.law == 1 for failures in self.failures.values() for each in failures):
+            complaints = [text for text in complaints if not ABOUT_ROWS.search(text)]
+        if complaints:
             self._note([(None, 1, f"the status says: {complaints[0]}")])
         differing = laws.differing(rows)
         agreed = [pair.number for pair in self.pairs if pair.number not in differing]
