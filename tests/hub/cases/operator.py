@@ -91,6 +91,8 @@ class Operator:
 
         record, sides = f"{question['entity']}:{question['key']}", question["sides"]
         best = min(sides, key=lambda side: len(wrong(side)))
+        if (question["kind"], self._run.setting.incident) == ("restore", "restored-database"):
+            best = next(side for side in sides if side["system"] == "hub")  # a preview lists only the first rows
         self.asked |= {self.pair_of(each["record"]) for side in sides for each in side.get("results", ())}
         if question["policy"] == "sum" and wrong(best) and (row := self._true_row(record, truth)):
             self.promises.append(Promise(record, question["field"], row[question["field"]]))
