@@ -1,4 +1,4 @@
-"""The faults that seeds have found and the hub still has.  `test_findings.py` has a test of each."""
+"""The faults that seeds have found and the hub still has.  `test_findings.py`, or a seed, has a test of each."""
 
 import pytest
 
@@ -22,6 +22,10 @@ EARLY_MOVE = (
     "An edit takes a row out of a branch's subset while its flow repeats the first copy, since it has just become "
     "two-way. The gate puts such a removal down to the changed file unless rows of a copied table leave with it, so "
     "the hub asks about it."
+)
+EDITS_DURING_COPY = (
+    "A table without a key gets a reference to local ids, and is copied again. A two-way copy's edits in those "
+    "seconds become dead letters, and stay only in its saved table."
 )
 
 

@@ -149,7 +149,7 @@ class BatchChecker:
         record = _Stored(part.entity, key, layout, rows, before, part.updates.get(f"{part.entity}:{key}", {}))
         # In a cluster, another node's row may have arrived since the unit has read the record.
         are_own = layout.alone or all(self._written.get(name) == hash(row) for name in rows if (row := before[name]))
-        is_replaced = part.is_renamed or records.takes_notices or work.joined or _moves_rows(work)
+        is_replaced = part.is_renamed or records.takes_notices or work.joined or _moves_rows(work, part.entity)
         record.deletes_map, record.is_step = part.delete, are_own and not is_replaced
         record.is_derived = key in records.derived
         if expanded is not None and expanded.links.keys() >= layout.links.keys():
@@ -195,9 +195,10 @@ def _spread(items: list[T]) -> list[T]:
     return [items[number * (len(items) - 1) // (RECORDS_MAX - 1)] for number in range(RECORDS_MAX)]
 
 
-def _moves_rows(work: Work) -> bool:
-    """Return whether a unit may give a key the link of another row, whose version says nothing of the former's."""
-    return bool(work.moved_links) or any(key.startswith(state.PLACES) for key in work.late)
+def _moves_rows(work: Work, entity: str) -> bool:
+    """Return whether a unit may give a key the link or the record of another, which says nothing of the former's."""
+    signs = state.PLACES, state.merged_prefix(entity)  # a note of a changed key, or a record that leaves its key
+    return bool(work.moved_links) or any(key.startswith(signs) for key in work.late)
 
 
 def _links_by_prefix(record: _Stored, rows: PackedRows, merged: Merged, settled: dict[str, Link]) -> dict[str, Link]:
