@@ -11,6 +11,7 @@ MARIADB_TRIGGERS = """
     FROM information_schema.triggers WHERE trigger_schema = database()"""
 MARIADB_GUARD = re.compile(r"BEGIN\s+IF @crdtsync_writing IS NULL THEN\s+(.*?);?\s+END IF;\s+END", re.S)
 SQLITE_GUARD = re.compile(r"WHEN NOT EXISTS \(SELECT 1 FROM crdtsync_writing\)")
+QUOTED_WORD = re.compile(r'"(\w+)"')  # SQLite keeps the quotes of a rename in the table's text, which changes no name
 TRACES = {
     POSTGRES: """
         SELECT name FROM (
@@ -119,5 +120,6 @@ def _sqlite(site):
     found = set()
     own = "name NOT LIKE 'crdtsync%' AND name NOT LIKE 'sqlite%' AND tbl_name NOT LIKE 'crdtsync%'"
     for name, text in site.run(f"SELECT name, sql FROM sqlite_schema WHERE {own}"):
-        found.add(f"{name}: {' '.join(SQLITE_GUARD.sub('', text).split())}")
+        unquoted = QUOTED_WORD.sub(r"\1", SQLITE_GUARD.sub("", text))
+        found.add(f"{name}: {' '.join(unquoted.split())}")
     return found
