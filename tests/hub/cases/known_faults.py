@@ -108,7 +108,8 @@ OF_RECOVERY = [
         "Just after a lost log, a child that follows its parent's new key undoes the other site's SET NULL.",
         "local-counter,set-null,unseen-12,lost-log,before reinsert/rekey",
         lambda setting, pair, failure: (
-            (setting.incident, setting.children) == ("lost-log", "set-null")
+            setting.incident in ("lost-log", "restored-hub-one-log")
+            and setting.children == "set-null"
             and setting.overlaps
             and {*pair} - REINSERTIONS == {"rekey"}
             and " has item " in failure.text
