@@ -2,11 +2,14 @@
 
 from itertools import product
 
+from crdtsync.hub.connectors.mysql.database import Ignoring
 from tests.hub.cases import tables
 from tests.hub.cases.dimensions import BRANCH, OFFICE, Pair
 from tests.hub.cases.sites import Addition
 from tests.hub.cases.tables import OLD, OTHER_REGION
+from tests.hub.whole_databases.databases import DEADLOCK
 
+DEADLOCKS_MAX = 5
 STEPS = {OFFICE: 1, BRANCH: 2}  # keep the keys, and the amounts, of the two sites apart
 # These give a row that they insert another quantity.  The others give it the first one, which a hub that compares it
 # with a backup cannot tell from no change.
@@ -27,6 +30,13 @@ class Application:
         self._key = tables.first_key(self._setting, number)  # the latest that this site has seen
 
     def perform(self, transaction):
+        """InnoDB locks every row that a search passes, so an application has to repeat the victim of a deadlock."""
+        for _ in range(DEADLOCKS_MAX):
+            with Ignoring(DEADLOCK):
+                return self._attempt(transaction)
+        return self._attempt(transaction)
+
+    def _attempt(self, transaction):
         with self._site.transaction():
             self._row = next(iter(self._site.items(self._where)), None)
             self._key = (self._row or {}).get("id", self._key)

@@ -25,7 +25,8 @@ PAUSE_SECONDS = 1.0  # between two operations, so that their order is clear
 AGREEMENT_SECONDS = 5.0  # at most between the two transactions of an operation
 SETTLE_SECONDS_MAX = 300.0
 RECORDS_MAX = 1000  # whose rules are checked in one commit.  Each row is another case, so a sample would not do
-ABOUT_ROWS = re.compile("dead letter|differ|conflict", re.IGNORECASE)  # complaints that a failed pair explains
+ABOUT_ROWS = re.compile("letter|differ|conflict", re.IGNORECASE)  # complaints that a failed pair explains
+LAST_PASS = "Records that differ"  # begins what the status repeats until the next verification
 MEMORY = Path("/dev/shm")
 
 
@@ -207,6 +208,9 @@ class Run:
         complaints = self._complaints()
         if any(each.law == 1 for failures in self.failures.values() for each in failures):
             complaints = [text for text in complaints if not ABOUT_ROWS.search(text)]
+        elif any(LAST_PASS in text for text in complaints):
+            self.hubs.verify()
+            complaints = self._complaints()
         if complaints:
             self._note([(None, 1, f"the status says: {complaints[0]}")])
         differing = laws.differing(rows)
