@@ -51,7 +51,7 @@ SECTIONS = {
         "discard": "Remove elements from an OR-Set, atomically.",
         "enable": "Switch a flag on.",
         "disable": "Switch a flag off.",
-        "delete": "Delete a key.",
+        "delete": "Delete a key, or all keys with a prefix.",
         "expire": "Set or remove the expiry time of a key.",
         "ttl": "Print the seconds until a key expires.",
         "keys": "List keys.",

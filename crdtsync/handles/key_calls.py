@@ -1,10 +1,10 @@
-"""Calls on keys of any type: reading without a handle, expiry, and updating many records."""
+"""Calls on keys of any type: reading without a handle, expiry, updating many records, and deleting many keys."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Mapping
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import Any, NamedTuple
 
 from crdtsync.datatypes.expiry import EXPIRE
@@ -15,6 +15,7 @@ from crdtsync.handles.base import Backend, R, expiry_operations
 from crdtsync.handles.batch_size import fitting, size_of
 from crdtsync.handles.batches import Operation
 from crdtsync.handles.records import FAST, record_operations
+from crdtsync.handles.removal import KEYS_AT_ONCE, PrefixRemoval
 from crdtsync.kernels import batch_records, fast_key
 from crdtsync.rows import keys as row_keys
 from crdtsync.rows import values
@@ -69,6 +70,27 @@ class KeyCalls:
         except BatchTooLarge as error:
             (updates or updates_of(backend, records, ttl, nested)).advise(error, backend.batch_bytes_max)
             raise
+
+    def delete_prefix(self, prefix: str, *, everything: bool = False) -> int:
+        """Delete every key that starts with `prefix`, as `delete` does, and return their number.
+
+        The keys are listed and deleted in small batches, so the call is not atomic, and a key that is written meanwhile
+        may remain. Inside a batch, all deletions join it. Raises the errors of a write, and InvalidKey, also for an
+        empty prefix unless `everything` is set.
+        """
+        bucket = self._bulk
+        with self._checked(PrefixRemoval, prefix, everything) as removal:
+            keys = bucket.keys(prefix)
+            while operations := removal.operations(list(islice(keys, KEYS_AT_ONCE))):
+                try:
+                    with bucket.batch():
+                        for operation in operations:
+                            bucket.write(*operation)
+                except BatchTooLarge:
+                    for operation in operations:  # a single deletion is split further if necessary
+                        bucket.write(*operation)
+                removal.deleted += len(operations)
+        return removal.deleted
 
     def expire(self, key: str, seconds: Duration | None) -> bool | None:
         """Make everything under a key expire after `seconds`; None removes the deadline.

@@ -1,16 +1,19 @@
-"""Splits a removal that is too large for one batch into steps."""
+"""Splits large removals into steps: that of an object which is too large for one batch, and that of many keys."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from crdtsync.datatypes.removal import DELETE_STEP, removed_by
-from crdtsync.errors import BatchTooLarge, CrdtsyncError
+from crdtsync.datatypes.registry import everything_under
+from crdtsync.datatypes.removal import DELETE, DELETE_STEP, removed_by
+from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey
 from crdtsync.handles.base import Backend
 from crdtsync.handles.batches import Operation
 from crdtsync.rows import values
-from crdtsync.rows.keys import Place
+from crdtsync.rows.keys import Place, check_prefix
+
+KEYS_AT_ONCE = 256  # keys that `delete_prefix` deletes in one batch, during which other writers wait
 
 
 @contextmanager
@@ -32,3 +35,26 @@ def remove_in_steps(backend: Backend, error: BatchTooLarge, operation: Operation
         cursor = None
         while (cursor := backend.call(DELETE_STEP, place, values.encode(cursor))) is not None:
             pass
+
+
+class PrefixRemoval:
+    """One call of `delete_prefix`. It counts the deleted keys, and tells an error inside its `with` block of them."""
+
+    def __init__(self, prefix: str, everything: bool) -> None:
+        """Raises InvalidKey for an invalid prefix, and for an empty one without `everything`."""
+        if not check_prefix(prefix) and not everything:
+            hint = "Pass everything=True to delete all keys of the bucket."
+            raise InvalidKey("The prefix is empty, so it matches every key.", hint=hint)
+        self.deleted = 0
+
+    @staticmethod
+    def operations(keys: list[str]) -> list[Operation]:
+        """Return the operations that delete these keys."""
+        return [(DELETE, everything_under(key), None) for key in keys]
+
+    def __enter__(self) -> PrefixRemoval:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if isinstance(error, CrdtsyncError) and self.deleted:
+            error.changed = f"At least {self.deleted:,} of the keys were deleted; repeat the call to delete the rest."

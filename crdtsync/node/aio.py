@@ -190,6 +190,10 @@ class AioNode:
         """Async variant of Node.set_many."""
         await self._write(self._node.bucket(bucket).set_many, keys, values, type=type)
 
+    async def delete_prefix(self, prefix: str, *, everything: bool = False, bucket: str = DEFAULT_BUCKET) -> int:
+        """Async variant of Node.delete_prefix."""
+        return await self._write(self._node.bucket(bucket).delete_prefix, prefix, everything=everything)
+
     async def _write(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a write in a worker thread, or inline if this task has an open batch, which only records it."""
         batch = CURRENT.get()

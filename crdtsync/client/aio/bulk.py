@@ -20,6 +20,7 @@ from crdtsync.handles import Item
 from crdtsync.handles.batches import Operation
 from crdtsync.handles.bulk import ROWS, Backend, BulkCalls, column_of, operations_of, page_of
 from crdtsync.handles.key_calls import Records, expiry_of, places_of, updates_of
+from crdtsync.handles.removal import KEYS_AT_ONCE, PrefixRemoval
 from crdtsync.rows import keys
 from crdtsync.rows.times import Duration
 from crdtsync.rows.txn import Verb
@@ -71,6 +72,14 @@ def awaited(call: Callable[Concatenate[Any, P], None]) -> AsyncWrite[P]:
     return wrapper
 
 
+async def _take(names: AsyncIterator[str], count: int) -> list[str]:
+    """Return the next `count` names, or fewer at the end."""
+    taken: list[str] = []
+    while len(taken) < count and (name := await anext(names, None)) is not None:
+        taken.append(name)
+    return taken
+
+
 class AsyncBulkCalls:
     """Calls on many objects at once, shared by the client and its buckets."""
 
@@ -109,6 +118,20 @@ class AsyncBulkCalls:
         """Return whether anything is stored under a key."""
         bucket = self._bulk
         return await bucket.rpc(rpcs.exists, bucket._checked(everything_under, key))
+
+    async def delete_prefix(self, prefix: str, *, everything: bool = False) -> int:
+        """Delete every key that starts with `prefix`, and return their number. See Client.delete_prefix."""
+        bucket = self._bulk
+        with bucket._checked(PrefixRemoval, prefix, everything) as removal:
+            listed = bucket.keys(prefix)
+            while operations := removal.operations(await _take(listed, KEYS_AT_ONCE)):
+                try:
+                    await bucket.write_all(operations)
+                except BatchTooLarge:
+                    for operation in operations:  # a single deletion is split further if necessary
+                        await bucket.write(operation)
+                removal.deleted += len(operations)
+        return removal.deleted
 
     async def expire(self, key: str, seconds: Duration | None) -> bool | None:
         """As Client.expire."""
