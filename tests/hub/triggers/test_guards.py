@@ -5,6 +5,7 @@ import pytest
 from crdtsync.hub.config import parse
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors.mysql import guards as mysql_guards
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.mysql.replacement import Replacer
 from crdtsync.hub.connectors.postgres import guards as postgres_guards
 from crdtsync.hub.connectors.sql.tokens import tokens
@@ -230,6 +231,40 @@ def test_mysql_lists_a_trigger_while_it_is_replaced_and_has_a_new_version_after(
     assert [each.id.name for each in catalogue.schema_objects() if each.id.kind == "trigger"] == ["lower_stock"]
     triggers.recover()
     assert catalogue.schema_version() != before
+
+
+@long
+@pytest.mark.parametrize("kind", ["mariadb", "mysql"])
+@pytest.mark.parametrize("listed", ["lower_stock", mysql_guards.SPARE_PREFIX])
+def test_mysql_reads_a_trigger_that_is_replaced_between_its_listing_and_its_text(database, triggers_of, kind, listed):
+    """Another system's trigger would seem to have lost its twin."""
+    (shop,) = shops(database, kind)
+    lower_stock(shop)
+    reading, replacing, drop, list_triggers = triggers_of(shop), triggers_of(shop), Replacer._drop, Reader.triggers
+
+    def drop_and_die(replacer, name):
+        drop(replacer, name)
+        raise Killed
+
+    def leave_only_the_spare():
+        with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):
+            patch.setattr(Replacer, "_drop", drop_and_die)
+            set_all(replacing, is_wanted=True)
+
+    steps = [leave_only_the_spare, replacing.recover]
+    if listed != "lower_stock":
+        steps.pop(0)()
+
+    def list_and_go_on(reader, database):
+        patch.undo()
+        (entry,) = list_triggers(reader, database)
+        assert entry.name.startswith(listed)
+        steps[0]()
+        return [entry]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Reader, "triggers", list_and_go_on)
+        assert list(read(reading)) == ["lower_stock"]
 
 
 @long

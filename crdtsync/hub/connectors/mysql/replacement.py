@@ -15,22 +15,23 @@ from dataclasses import dataclass, replace
 import pymysql
 from xxhash import xxh3_64_hexdigest
 
-from crdtsync.hub.connectors.mysql import guards, services
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.mysql import guards, queries, services
 from crdtsync.hub.connectors.mysql.batches import CLIENT_ERRORS
 from crdtsync.hub.connectors.mysql.database import (
     DENIED,
     LOCK_TIMEOUT,
-    Ignoring,
     error_number,
     error_text,
     quote,
     text_literal,
 )
-from crdtsync.hub.connectors.mysql.reader import Reader
+from crdtsync.hub.connectors.mysql.reader import Reader, TriggerEntry
 from crdtsync.hub.connectors.sql.tokens import tokens
 from crdtsync.hub.kit.triggers import GuardRefused
 
 LOCK_SECONDS = 2  # the application's statements queue behind the hub while it waits for a table
+LISTINGS_MAX = 10  # of the triggers in one reading, while another session replaces them
 NO_DEFINER_PRIVILEGE, NO_SUCH_TRIGGER, UNTRUSTED_CREATOR = 1227, 1360, 1419  # error numbers
 SPARE = (
     "BEGIN IF NOT EXISTS (SELECT 1 FROM information_schema.triggers WHERE event_object_schema = DATABASE() "
@@ -118,16 +119,43 @@ class Replacer:
         return self._stored(lambda name: name.startswith(guards.SPARE_PREFIX))
 
     def _stored(self, is_wanted: Callable[[str], bool] = bool) -> list[Definition]:
-        """The text is from SHOW CREATE, since information_schema loses the escapes of strings."""
-        found, reader = [], self._reader
+        """Return the triggers with the wanted names.  Raises Unavailable while they keep changing.
+
+        The list and the texts are separate reads.  A listed trigger that has gone meanwhile may have been replaced by
+        its spare, or the spare by it, so the list is read again.
+        """
+        reader, earlier = self._reader, None
         with reader.one_look():
-            entries = [each for each in reader.triggers(self._database) if is_wanted(each.name)]
-            reader.expect(reader.showing("TRIGGER", (self._database, each.name)) for each in entries)
-            for name, table, timing, event, definer, _ in entries:
-                with Ignoring(NO_SUCH_TRIGGER, *DENIED):
-                    sql_mode, text, charset, collation = reader.show_create("TRIGGER", (self._database, name))[1:5]
-                    found.append(Definition(name, table, timing, event, definer, sql_mode, text, collation, charset))
-        return found
+            for _ in range(LISTINGS_MAX):
+                entries = [each for each in reader.triggers(self._database) if is_wanted(each.name)]
+                found, gone = self._shown(entries)
+                if not gone or entries == earlier:
+                    return found
+                earlier = entries
+                reader.ask_again([queries.triggers(self._database), *map(self._showing, gone)])
+        raise Unavailable(f"The triggers of {self._database} are being changed. The hub reads them again later.")
+
+    def _shown(self, entries: list[TriggerEntry]) -> tuple[list[Definition], list[str]]:
+        """Return the definitions that the user may read, and the names of the triggers that no longer exist.
+
+        The text is from SHOW CREATE, since information_schema loses the escapes of strings.
+        """
+        found, gone, reader = [], [], self._reader
+        reader.expect(self._showing(each.name) for each in entries)
+        for name, table, timing, event, definer, _ in entries:
+            try:
+                sql_mode, text, charset, collation = reader.show_create("TRIGGER", (self._database, name))[1:5]
+            except pymysql.MySQLError as error:
+                if error_number(error) == NO_SUCH_TRIGGER:
+                    gone.append(name)
+                elif error_number(error) not in DENIED:
+                    raise
+            else:
+                found.append(Definition(name, table, timing, event, definer, sql_mode, text, collation, charset))
+        return found, gone
+
+    def _showing(self, name: str) -> str:
+        return self._reader.showing("TRIGGER", (self._database, name))
 
     def _replace(self, wanted: Definition) -> None:
         """Creating the spare needs all that the trigger needs, so a refusal comes before anything is dropped."""

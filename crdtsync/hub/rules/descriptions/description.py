@@ -163,7 +163,9 @@ class Description:
 
         return self._ask("file-mode", int, read, 0o600)
 
-    def triggers(self) -> TriggerList:
+    def triggers(self) -> TriggerList | None:
+        """Return None until the database's node has described them, and while a new list has arrived only in part."""
+
         def read() -> TriggerList:
             connector, flows = self._connected(), self._config.whole.flows_of(self.system)
             if not (isinstance(connector, NumbersRows) and connector.can("triggers")):
@@ -172,7 +174,7 @@ class Description:
             found = source.read(list(dict.fromkeys(flow.resource for flow in flows)))
             return TriggerList([replace(each, address=None) for each in found], source.lacking_privilege())
 
-        return self._ask("triggers", TriggerList, read, TriggerList([], ""))
+        return self._ask("triggers", TriggerList, read, None)
 
     # -- the rows.  Another node examines them when their table changes, or gets a further copy
 

@@ -65,6 +65,7 @@ class Origin:
     def __init__(self, config: HubConfig, store: State | None, name: str) -> None:
         self._config, self.name, self.description = config, name, Description(config, store, name)
         self.reading, self.failure = Reading(config.flows_of(name)), ""
+        self._is_described = False  # as of the reading, since a description can arrive before the verdicts
 
     @property
     def has_news(self) -> bool:
@@ -76,12 +77,17 @@ class Origin:
         try:
             version = self.description.triggers_version()
             if has_changed := version != self.reading.version or in_any_case:
-                self.reading.triggers, self.reading.lacking_privilege = self.description.triggers()
+                self._read_triggers()
             self.reading.version, self.failure = version, ""
         except Unavailable as error:
             self.close()
             has_changed, self.failure = False, str(error)
         return has_changed
+
+    def _read_triggers(self) -> None:
+        if (found := self.description.triggers()) is not None:
+            self.reading.triggers, self.reading.lacking_privilege = found
+            self._is_described = self.description.is_known
 
     def retry(self) -> bool:
         """After a failure.  Returns whether it answers again."""
@@ -95,8 +101,7 @@ class Origin:
 
     def side(self, coming: Sequence[Trigger]) -> Side:
         """`coming`: triggers that the hub copies to it with their tables, unless it has those."""
-        is_hidden = bool(self.reading.lacking_privilege) or self.reading.version is UNREAD
-        is_hidden |= not self.description.is_known
+        is_hidden = bool(self.reading.lacking_privilege) or not self._is_described
         describe = cache(self._table)
         copies = [each for each in coming if describe(each.table) is None]
         models = {flow.table_like for flow in self.reading.flows} - {""}
