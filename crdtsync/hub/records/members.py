@@ -15,6 +15,7 @@ SUBSETS = state.ROOT + "subsets/"  # + digest of a system/, and one of these:
 RULES = "r/"  # + entity: its `TableRule`
 MEMBERS = "m/"  # + entity/key: true for a member
 DUE = "d/"  # + digest of a flow/id: the keys of rows that have come or gone, until the flow has delivered them
+MOVED_OUT = "o/"  # + digest of a flow/key: true if an edit has taken the row out, until the flow has caught up
 
 
 class TableRule(Struct, array_like=True):
@@ -86,6 +87,23 @@ class Members:
 
     def due_prefix(self, flow: str) -> str:
         return f"{self._prefix}{DUE}{state.digest(flow)[:8]}/"
+
+    def _moved_out_of(self, flow: str) -> str:
+        return f"{self._prefix}{MOVED_OUT}{state.digest(flow)[:8]}/"
+
+    def note_causes(self, flow: str, moves: Mapping[str, bool]) -> None:
+        """Store whether an edit has taken each of these rows out, by the keys of rows that have moved either way."""
+        prefix, others = self._moved_out_of(flow), [key for key, by_edit in moves.items() if not by_edit]
+        self._rows.put_packed({prefix + key: codec.pack(True) for key, by_edit in moves.items() if by_edit})
+        earlier = zip(others, self._rows.packed(prefix, others), strict=True)
+        self._rows.delete_all(prefix + key for key, row in earlier if row is not None)
+
+    def is_moved_out(self, flow: str, key: str) -> bool:
+        """Return whether an edit has taken the row out."""
+        return self._rows.get(self._moved_out_of(flow) + key) is not None
+
+    def forget_causes(self, flow: str) -> None:
+        self._rows.delete_all(list(self._store.bucket.keys(self._moved_out_of(flow))))
 
 
 def drop_leftovers(config: HubConfig, store: State) -> None:

@@ -18,11 +18,6 @@ FALSE_LOSS = (
     "A table without a key is copied again after a restore of the hub. A dead letter says that edits of the copies "
     "were left out, although the source had got them all."
 )
-EARLY_MOVE = (
-    "An edit takes a row out of a branch's subset while its flow repeats the first copy, since it has just become "
-    "two-way. The gate puts such a removal down to the changed file unless rows of a copied table leave with it, so "
-    "the hub asks about it."
-)
 EDITS_DURING_COPY = (
     "A table without a key gets a reference to local ids, and is copied again. A two-way copy's edits in those "
     "seconds become dead letters, and stay only in its saved table."

@@ -6,7 +6,7 @@ import pytest
 
 from tests.hub.clock import clock
 from tests.hub.randomised import backups, catalogues, commands, verdicts
-from tests.hub.randomised.known_faults import DELETED_KEY, EARLY_MOVE, ECHO_UNREAD, FALSE_LOSS, REUSED_ID, expected
+from tests.hub.randomised.known_faults import DELETED_KEY, ECHO_UNREAD, FALSE_LOSS, REUSED_ID, expected
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
@@ -172,7 +172,6 @@ TIMED_PLANS = [
         Setup((SQLITE,) * 2, is_virtual=True, is_contended=True, has_subsets=True, asks_about_drops=True),
         "create_contended_tables create_divided_tables write start_hub write write agree work write write agree write "
         "trade make_one_way write work agree write make_two_way write work agree",
-        marks=expected(EARLY_MOVE),
         id="early move",
     ),
 ]

@@ -75,11 +75,11 @@ class Chain(Sites):
             self.replace(f"[systems.{name}]\n", f'[systems.{name}]\nsubset = "branch_id = {number}"\n')
         return self.databases
 
-    def open(self, *arguments, **options):
-        """Like `prepare`, and wait for the end of the first copy."""
+    def open(self, *arguments, also=(), **options):
+        """Like `prepare`, and wait for the end of the first copy.  The first branch `also` gets these rows."""
         _, leeds, york = self.prepare(*arguments, **options)
         self.start()
-        holds(leeds, ANN)
+        holds(leeds, ANN, *also)
         holds(york, BOB)
         self.await_rest()
         return self.databases

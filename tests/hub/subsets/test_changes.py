@@ -89,6 +89,40 @@ def test_a_row_leaves_with_its_parent_during_the_first_copy_of_its_table(chain, 
 
 
 @long
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_edits_take_many_rows_out_unasked_while_the_first_copy_is_repeated(chain, monkeypatch, is_stopped):
+    many, note = [f"v{number}" for number in range(20)], FirstCopy.note
+    visits = (f"INSERT INTO visit (name, branch_id) VALUES ('{name}', 1)" for name in many)
+    office, leeds, _ = chain.open(["sqlite"] * 3, *visits, also=many)
+    with monkeypatch.context() as patch:
+        patch.setattr(FirstCopy, "note", lambda copy, until: copy._route.flow.entity == "visit" or note(copy, until))
+        chain.replace("branch_id = 1", "branch_id in (1, 3)")
+        chain.start()
+        clock.sleep(3)
+        if is_stopped:
+            chain.stop()
+        office.run("UPDATE visit SET branch_id = 2")
+        if is_stopped:
+            chain.start()
+        holds(leeds, ANN)
+    assert chain.is_in_step() and not chain.questions()
+
+
+@long
+def test_it_asks_before_it_removes_many_rows_that_a_backfill_has_found_outside_the_subset(chain):
+    office, leeds, _ = chain.open(two_way=False)
+    many = [f"c{number}" for number in range(20)]
+    chain.stop()
+    leeds.run(*(f"INSERT INTO customer VALUES ({id}, '{name}', 3, 0, '')" for id, name in enumerate(many, 100)))
+    chain.replace('direction = "out"', 'direction = "both"')
+    chain.replace('direction = "in"', 'direction = "both"')
+    chain.start()
+    holds(office, ANN, BOB, *many)
+    until(chain.questions, 60)
+    holds(leeds, ANN, *many)
+
+
+@long
 def test_a_new_column_divides_its_table_only_once_it_is_filled(chain):
     tills = "CREATE TABLE till (name varchar(9) PRIMARY KEY, cash int)", "INSERT INTO till VALUES ('t1', 0), ('t2', 0)"
     office, leeds, _ = chain.open(

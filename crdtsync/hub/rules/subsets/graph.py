@@ -23,6 +23,7 @@ SCHEMA = """
         matches INT DEFAULT 0, is_local INT DEFAULT 0, is_whole INT DEFAULT 0,
         is_own INT DEFAULT 0, is_member INT DEFAULT 0,
         stored INT DEFAULT 0,  -- `is_member` as the store has it, or -1 if that says nothing
+        by_edit INT,  -- whether an edit has taken it out.  NULL for a member
         UNIQUE (entity, key));
     CREATE INDEX unstored ON node (id) WHERE is_member != stored;
     CREATE TABLE address (parent INT, name TEXT, PRIMARY KEY (parent, name)) WITHOUT ROWID;
@@ -58,6 +59,7 @@ def _spreading(flag: str, cause: str, onward: str, backward: str) -> list[str]:
 IS_ORPHAN = "NOT EXISTS (SELECT 1 FROM followed AS up WHERE up.start = node.id)"
 OWNERSHIP = _spreading("is_own", f"matches OR (is_local AND {IS_ORPHAN})", "following", "followed")
 MEMBERSHIP = _spreading("is_member", "is_own OR is_whole", "needed", "needing")
+NOTE_CAUSE = "UPDATE node SET by_edit = CASE WHEN NOT is_member THEN coalesce(by_edit, ?) END WHERE id IN doubt"
 
 
 class Node(NamedTuple):
@@ -77,6 +79,7 @@ class Move(NamedTuple):
     key: str
     is_member: bool
     exists: bool
+    by_edit: bool  # an edit has taken it out, rather than another condition or a backfill
 
 
 class Graph:
@@ -92,10 +95,13 @@ class Graph:
         rows = ((entity, key, 1 if is_certain else -1) for key in keys)
         self._db.executemany("INSERT OR REPLACE INTO node (entity, key, stored) VALUES (?, ?, ?)", rows)
 
-    def update(self, entity: str, nodes: Mapping[str, Node | None], entered: Iterable[str] = ()) -> None:
+    def update(
+        self, entity: str, nodes: Mapping[str, Node | None], entered: Iterable[str] = (), *, is_edit: bool = True
+    ) -> None:
         """Take the present state of some rows, by key.  None stands for one that does not exist.
 
         The rows that were `entered` in the subset's system begin there, so a new one that is no member has to leave.
+        The rows that this takes out remember whether it `is_edit`, for their moves.
         """
         query = "SELECT 1 FROM node WHERE entity = ? AND key = ? AND digest IS NOT NULL"
         new_here = [(entity, key) for key in entered if not self._db.execute(query, (entity, key)).fetchone()]
@@ -110,6 +116,7 @@ class Graph:
         self._db.executemany("INSERT OR IGNORE INTO doubt VALUES (?)", left_parents)
         for statement in MEMBERSHIP:
             self._db.execute(statement)
+        self._db.execute(NOTE_CAUSE, (is_edit,))
         self._db.executemany("UPDATE node SET stored = -1 WHERE entity = ? AND key = ? AND NOT is_member", new_here)
         self._db.execute("DELETE FROM node WHERE id IN doubt AND digest IS NULL AND NOT stored")
         self._db.execute("DELETE FROM doubt")
@@ -155,7 +162,8 @@ class Graph:
 
     def moves(self, most: int) -> list[Move]:
         """Return some of those that the store lacks.  They come again until `note_moves` has got them."""
-        query = "SELECT entity, key, is_member, digest IS NOT NULL FROM node WHERE is_member != stored LIMIT ?"
+        columns = "entity, key, is_member, digest IS NOT NULL, by_edit IS 1"
+        query = f"SELECT {columns} FROM node WHERE is_member != stored LIMIT ?"
         return list(map(Move._make, self._db.execute(query, (most,))))
 
     def note_moves(self, moves: Sequence[Move]) -> None:

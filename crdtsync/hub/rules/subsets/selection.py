@@ -14,13 +14,14 @@ from crdtsync.hub.config.subsets import condition_of
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.json_null import parsed
 from crdtsync.hub.mapping.mapper import NULL_PART
-from crdtsync.hub.records.members import Members
-from crdtsync.hub.records.stored import read_creator, read_published
+from crdtsync.hub.records.members import Members, TableRule
+from crdtsync.hub.records.stored import read_creator, read_merged, read_published
 from crdtsync.hub.rules.privacy.joins import Join, Row, Texts, key_fields, row_of, texts
 from crdtsync.hub.rules.subsets.graph import Graph, Move, Node
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Tables, origins
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import INITIAL
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.cursors import Cursor, PageMissing
 from crdtsync.hub.store.state import State
@@ -29,6 +30,12 @@ KEYS_AT_ONCE = 500
 IGNORING_CASE = ("mysql", "mariadb")  # their usual collations let 'ab' refer to 'AB '
 
 NoteMoves = Callable[[str, list[Move]], None]  # takes an entity and moves of its rows, before the members change
+
+
+def _is_edited(row: bytes | None) -> bool:
+    """Return whether a record has anything that a backfill has not just found."""
+    merged = read_merged(row)
+    return not merged.exists or any(each.time > INITIAL for each in merged.winners.values())
 
 
 class Selection:
@@ -48,10 +55,14 @@ class Selection:
 
     def shape_of(self, tables: Tables) -> Shape:
         """Return how the condition applies to these tables.  Raises Unusable."""
-        rules = ((entity, self.members.rule(entity)) for entity in self._config.entities)
-        before = {entity: rule for entity, rule in rules if rule and rule.condition == self._condition}
+        before = self._rules_under_condition()
         is_filled, self._unfilled = partial(self._is_filled, self._unfilled), {}
         return Shaper(self._config, self._store, tables, self._condition).shape(before, is_filled)
+
+    def _rules_under_condition(self) -> dict[str, TableRule]:
+        """Return the stored rules by entity, unless they stem from another condition."""
+        rules = ((entity, self.members.rule(entity)) for entity in self._config.entities)
+        return {entity: rule for entity, rule in rules if rule and rule.condition == self._condition}
 
     def _is_filled(self, earlier: Mapping[Texts, str], entity: str, fields: Sequence[str]) -> bool:
         """The search begins at the key at which the `earlier` one has stopped."""
@@ -84,8 +95,11 @@ class Selection:
     # -- the graph
 
     def build(self, shape: Shape, note: NoteMoves) -> Iterator[None]:
-        """Compute and store the members from all records.  It yields after each bounded step."""
-        self.graph, self.shape = Graph(), shape
+        """Compute and store the members from all records.  It yields after each bounded step.
+
+        Under the same condition, the members can only have changed through edits that the last graph has not followed.
+        """
+        self.graph, self.shape, is_edit = Graph(), shape, bool(self._rules_under_condition())
         self._cursors = [Cursor.at_end(self._log, entity, self._store.clock.time()) for entity in shape.joins]
         for entity in shape.joins:
             was_whole = shape.rules[entity].is_divided and not self.members.is_divided(entity)
@@ -95,7 +109,7 @@ class Selection:
             prefix = state.merged_prefix(entity)
             for keys in chunks((each.removeprefix(prefix) for each in self._store.bucket.keys(prefix)), KEYS_AT_ONCE):
                 self.graph.note_stored(entity, keys if was_whole else (), is_certain=False)
-                self._read(entity, keys)
+                self._read(entity, self._rows(entity, keys), is_edit=is_edit)
                 yield
         while self.store_moves(note):
             yield
@@ -110,7 +124,9 @@ class Selection:
             for unread in cursor.pages(self._log, ends):
                 if most <= 0:
                     return False
-                self._read(cursor.entity, [each.key for each in unread.page.changed_records()], are_changes=True)
+                rows = self._rows(cursor.entity, [each.key for each in unread.page.changed_records()])
+                for is_edit, some in grouped(rows.items(), lambda each: _is_edited(each[1])).items():
+                    self._read(cursor.entity, dict(some), is_edit=is_edit, are_changes=True)
                 cursor.advance(unread)
                 most -= unread.page.count
         return True
@@ -125,13 +141,15 @@ class Selection:
         self.graph.note_moves(moves)
         return bool(moves)
 
-    def _read(self, entity: str, keys: list[str], *, are_changes: bool = False) -> None:
+    def _rows(self, entity: str, keys: list[str]) -> dict[str, bytes | None]:
+        return dict(zip(keys, self._store.rows.packed(state.merged_prefix(entity), keys), strict=True))
+
+    def _read(self, entity: str, rows: dict[str, bytes | None], *, is_edit: bool, are_changes: bool = False) -> None:
         """A build cannot tell which rows are new, but it follows a start, after which the flows read all changes."""
         referring = [join for joins in self.shape.joins.values() for join in joins if join.parent == entity]
-        rows = dict(zip(keys, self._store.rows.packed(state.merged_prefix(entity), keys), strict=True))
         nodes = {key: self._node(entity, key, packed, referring) for key, packed in rows.items()}
         entered = (key for key, row in rows.items() if row and nodes[key] and read_creator(row) == self._system)
-        self.graph.update(entity, nodes, entered if are_changes else ())
+        self.graph.update(entity, nodes, entered if are_changes else (), is_edit=is_edit)
 
     def _row(self, entity: str, key: str, packed: bytes | None) -> Row | None:
         """A withdrawn record has values, and stays in a two-way system."""

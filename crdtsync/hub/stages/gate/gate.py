@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections import defaultdict
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -22,6 +22,7 @@ from crdtsync.hub.mapping.pages import Invalid, Item, PackedItem
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.records.claims import FOREIGN, UNSURVEYED, Claim, Claims, Survey
 from crdtsync.hub.records.generated_keys import reads_all_rows
+from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.stored import read_merged, read_version
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.rules.privacy.screen import Level, Screen
@@ -69,18 +70,14 @@ class Gate:
     """Of one flow.  Only the task that writes it uses it."""
 
     def __init__(
-        self,
-        pipeline: Pipeline,
-        witnesses: Witnesses,
-        route: Route,
-        is_copied: Callable[[], bool] = lambda: True,
-        moved_out: Container[str] = (),
+        self, pipeline: Pipeline, witnesses: Witnesses, route: Route, is_copied: Callable[[], bool] = lambda: True
     ) -> None:
         """`is_copied`: whether the flow, as it is now, has delivered all records.
 
-        Until then, a removal is put down to a changed file, unless its key is among those that an edit has `moved_out`.
+        Until then, a removal is put down to a changed file, unless the subset has stored that an edit has caused it.
         """
-        self._screen, self._is_copied, self._moved_out = Screen.of(pipeline.state, route), is_copied, moved_out
+        self._screen, self._members = Screen.of(pipeline.state, route), Members.of(pipeline.state, route.flow)
+        self._is_copied = is_copied
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         self._claims, self._keeper = Claims(pipeline.state, route.flow), Keeper(pipeline, route)
         self._witnesses, self._started = witnesses, pipeline.clock.time()
@@ -194,7 +191,7 @@ class Gate:
         """`usual` is that of a one-way flow's writes in general: not `event` while it delivers all records again."""
         write = item.write
         if self._is_removal(write):
-            return "event" if self._is_copied() or write.key in self._moved_out else "changed file"
+            return "event" if self._is_copied() or self._is_moved_out(write) else "changed file"
         if write.correlation.startswith(undo_log.ID_PREFIX):
             return "undo"
         if self._route.two_way:
@@ -207,6 +204,9 @@ class Gate:
 
     def _is_removal(self, write: Write) -> bool:
         return write.deleted and self._screen is not None and self._screen.present_verdict(write.key).hides
+
+    def _is_moved_out(self, write: Write) -> bool:
+        return self._members is not None and self._members.is_moved_out(self._flow.name, write.key)
 
     def _exists(self, key: str) -> bool:
         (row,) = self._store.rows.packed(state.merged_prefix(self._flow.entity), [key])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import islice
@@ -99,7 +99,6 @@ class FlowParts:
     checks: list[Check]  # it writes nothing while one of these gives a reason
     chores: list[Callable[[], Steps[bool]]]  # they run before each of its turns, and return whether they have more
     numbers: Numbers | None = None  # of a two-way flow into a system with an exact log
-    moved_out: Container[str] = ()  # its part of `Subset.moved_out`
 
 
 class Delivery:
@@ -123,7 +122,7 @@ class Delivery:
         self.plans_at_once |= flow.has_subset and not route.two_way  # it has no window to rewind to
         self._parts, self._pipeline, self.planner = parts, pipeline, parts.planner
         self._numbers = parts.numbers
-        gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done, parts.moved_out)
+        gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
         self.writer = Writer(route, gate, self.failures, self.worker, parts.source)
         self.replication = Replication(pipeline, route, self.worker)
         self._mover: Mover | None = None

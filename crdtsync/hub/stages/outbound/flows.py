@@ -140,7 +140,6 @@ class OutboundFlows:
         if self._subset is not None:
             parts.checks.append(partial(self._subset.reason_to_wait, worker))
             parts.chores.append(partial(self._subset.go_on_building, worker))
-            parts.moved_out = self._subset.moved_out.get(flow.name, ())
         return parts
 
     def _two_way(self, pipeline: Pipeline, route: Route, source: Source, missing: MissingRows | None) -> TwoWay:

@@ -2,6 +2,7 @@
 
 - The members change only as a turn begins, and all rows that have moved are due in that turn.  So an order comes and
   goes with its lines.  Their keys are stored before the members change, so a kill loses none.
+- Each departure is stored with its cause, so that the gate asks only about those that no edit has caused.
 - A turn that removes rows first waits until the system's log is read, since the last edits may keep a row there or give
   it another child.  The next turn waits too, so that a row returns only after the echo of its removal.
 - An edit can still come between that read and the removal.  The log brings it afterwards, and it counts.  If it is a
@@ -11,7 +12,6 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
@@ -57,8 +57,7 @@ class Subset:
         # By flow, the stored lists of due keys, and how many of them the turn has taken.
         self._lists = {flow.name: list(store.bucket.keys(self._due_prefix(flow))) for flow in flows}
         self._taken: dict[str, int] = {}
-        # By flow, the keys that an edit has taken out during its first copy, together with rows of a copied table.
-        self.moved_out: dict[str, set[str]] = {flow.name: set() for flow in flows}
+        self._with_causes = set(self._lists)  # the flows for which causes of moves may be stored
         self._clear: set[str] = set()  # the flows whose turn may remove rows
         self._needs_log = True
         self._awaited: float | None = None  # the moment up to which the log has to be read
@@ -174,14 +173,15 @@ class Subset:
     def add_moves(self, dues: Mapping[str, Due], copying: set[str]) -> bool:
         """Make the rows due that have moved.  Returns whether there are any, apart from those of first copies.
 
-        The flows that are `copying` may always remove rows, since the gate judges those as a whole.
+        The flows that are `copying` may always remove rows, since a changed file needs no departure to remove one.
         """
         is_current = self._follow(math.inf)
         if is_current and (self._awaited is not None or self._selection.graph.has_departures()):
             self._clear |= dues.keys()
         self._clear, self._awaited = self._clear | copying, None
-        if is_current:
-            self._store_moves(dues, dues.keys() - copying)
+        note = partial(self._note_moves, {name: set(due.keys) for name, due in dues.items()})
+        while is_current and self._selection.store_moves(note):
+            pass
         for name, due in dues.items():
             lists = self._lists[name][: COPIED_LISTS_MAX if name in copying else None]
             self._taken[name] = len(lists)
@@ -191,32 +191,12 @@ class Subset:
                 due.is_all, due.has_more = False, True
         return any(self._taken[name] for name in dues.keys() - copying)
 
-    def _store_moves(self, dues: Mapping[str, Due], copied: set[str]) -> None:
-        """Store the moves that edits have caused, and update `moved_out`.
-
-        The gate withholds a first copy's other removals until its end.  A withheld child would keep its parent from
-        leaving a `copied` table, and so undo every turn, including the one that ends the first copy.
-        """
-        due_keys = {name: set(due.keys) for name, due in dues.items()}
-        left: dict[str, list[str]] = defaultdict(list)
-
-        def note(entity: str, moves: list[Move]) -> None:
-            self._note_moves(due_keys, entity, moves)
-            for flow in self._flows.get(entity, ()):
-                left[flow.name] += (each.key for each in moves if not each.is_member)
-
-        while self._selection.store_moves(note):
-            pass
-        if any(map(left.get, copied)):
-            for name in left.keys() - copied:
-                self.moved_out[name].update(left[name])
-        for name in self.moved_out.keys() & copied:
-            self.moved_out[name].clear()
-
     def _note_moves(self, due: Mapping[str, set[str]], entity: str, moves: list[Move]) -> None:
         """A new member that is `due` in a flow anyway needs no list."""
         for flow in self._flows.get(entity, ()):
             known = due.get(flow.name, ())
+            self._selection.members.note_causes(flow.name, {each.key: each.by_edit for each in moves})
+            self._with_causes.update(flow.name for each in moves if each.by_edit)
             self._add_list(flow, [each.key for each in moves if not (each.is_member and each.key in known)])
 
     def _add_list(self, flow: Flow, keys: list[str]) -> None:
@@ -230,8 +210,8 @@ class Subset:
         with self._pipeline.lock:
             self._needs_log |= bool(self._clear)
 
-    def end_turn(self, dues: Mapping[str, Due]) -> None:
-        """All that the turn has taken is delivered."""
+    def end_turn(self, dues: Mapping[str, Due], copying: set[str]) -> None:
+        """All that the turn has taken is delivered.  A flow that is `copying` needs the causes for its retries."""
         with self._pipeline.lock:
             if not self._clear.isdisjoint(dues):
                 self._clear, self._attempts = self._clear - dues.keys(), 0
@@ -240,6 +220,9 @@ class Subset:
                 self._store.rows.delete_all(lists[:taken])
                 del lists[:taken]
                 due.is_all &= not lists
+                if due.is_all and name in self._with_causes and name not in copying:
+                    self._selection.members.forget_causes(name)
+                    self._with_causes.remove(name)
 
     # -- removals
 

@@ -39,6 +39,10 @@ CATALOGUE_SECONDS = 60.0  # after which a write has the catalogue read again
 DOUBTED_SECONDS = 2.0  # the same for a write that is refused
 
 
+def _copying(dues: Dues) -> set[str]:
+    return {each.flow.name for each in dues if not each.first_copy.is_done}
+
+
 def _by_flow(dues: Dues) -> dict[str, Due]:
     return {each.flow.name: due for each, due in dues.items()}
 
@@ -136,8 +140,7 @@ class Grouping(Batches):
         is_between = self._take_changes(dues, is_time=takes_changes)
         self._is_time, self._is_between = takes_changes, is_between
         if self._subset is not None:
-            copying = {each.flow.name for each in dues if not each.first_copy.is_done}
-            self._moves_members = is_between and self._subset.add_moves(_by_flow(dues), copying)
+            self._moves_members = is_between and self._subset.add_moves(_by_flow(dues), _copying(dues))
         if self._has_places:
             self._places.begin_turn(dues)
         if self._overtaking is not None:
@@ -308,7 +311,7 @@ class Grouping(Batches):
             self._overtaking.end_turn()
         self._places.end_turn(dues)
         if self._subset is not None:
-            self._subset.end_turn(_by_flow(dues))
+            self._subset.end_turn(_by_flow(dues), _copying(dues))
         store = self._pipeline.state
         if advanced := {each: due.share.cursor for each, due in dues.items() if due.share and due.share.pages}:
             with store.bucket.batch():
