@@ -27,6 +27,7 @@ from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.migrations.helper_tables import is_helper
+from crdtsync.hub.rules.migrations.holds import load_holds
 from crdtsync.hub.schema.new_tables.placing import IsQuiet, Placer, dependents, flow_keys, with_target
 from crdtsync.hub.schema.setup import entities, interleaving, references, text
 from crdtsync.hub.schema.setup.entities import Subject
@@ -35,6 +36,7 @@ from crdtsync.hub.schema.setup.targets import Target
 from crdtsync.hub.spec import Addition, Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import conditions
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -259,9 +261,14 @@ class LaterTables:
             log.info("%s", note)
 
     def _completions(self, subjects: list[Subject]) -> Iterator[Addition]:
-        """For the entities that lack a reference to local ids, or the type of a column."""
+        """Yield the additions for the entities that lack a reference to local ids, or the type of a column.
+
+        An entity that awaits a new copy stays as it is, since it still reads the copies' old tables.
+        """
         local = {name for name, each in self._config.entities.items() if each.ids == "local"}
-        for subject in subjects:
+        held = load_holds(self._store, self._system).held if self._store else {}
+        ending = {name for name, hold in held.items() if hold.condition == conditions.NEW_COPY.name}
+        for subject in (each for each in subjects if each.name not in ending):
             flow, entity = self.flows[subject.table.name], self._config.entities[subject.name]
             if not (flow.inbound and flow.all_columns) or flow.transform or entity.is_partitioned:
                 continue
