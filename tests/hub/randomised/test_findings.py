@@ -6,7 +6,7 @@ import pytest
 
 from tests.hub.clock import clock
 from tests.hub.randomised import backups, catalogues, commands, verdicts
-from tests.hub.randomised.known_faults import DELETED_KEY, ECHO_UNREAD, FALSE_LOSS, REUSED_ID, expected
+from tests.hub.randomised.known_faults import ECHO_UNREAD, FALSE_LOSS, REUSED_ID, expected
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
@@ -57,16 +57,48 @@ def test_all_follow_a_restored_database_also_in_a_row_that_has_just_reached_it(s
     assert rows_of(trial, "SELECT * FROM item") == [[("desk", 1), ("lamp", 1)]] * 2
 
 
-@pytest.mark.parametrize("name", [pytest.param("lamp", marks=expected(DELETED_KEY)), "desk"])
-def test_a_row_that_only_a_copy_has_is_new_when_that_becomes_two_way(start, name):
+def make_two_way(trial):
+    commands.edit_with_init(trial, "--to", "copy", "--two-way")
+    commands.reload(trial)
+
+
+@pytest.mark.parametrize("asks_about_clashes", [True, False])
+@pytest.mark.parametrize("name", ["lamp", "desk"])
+def test_a_row_that_only_a_copy_has_is_new_when_that_becomes_two_way(start, name, asks_about_clashes):
     trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1)", starts_two_way=False)
     source, copy = trial.sites
     source.run("DELETE FROM item")
     clock.sleep(3)
     copy.run(f"INSERT INTO item VALUES ('{name}', 2)")
     commands.edit_with_init(trial, "--to", "copy", "--two-way")
+    if not asks_about_clashes:
+        document = commands.read_file(trial)
+        del document["entities"]["item"]["key_clash"]
+        commands.write_file(trial, document)
     commands.reload(trial)
     assert rows_of(trial, "SELECT * FROM item") == [[(name, 2)]] * 2
+
+
+def test_a_row_whose_deletion_a_copy_has_refused_is_not_new_when_that_becomes_two_way(start):
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1)", starts_two_way=False)
+    source, copy = trial.sites
+    for event in "UPDATE", "DELETE":
+        copy.run(f"CREATE TRIGGER no_{event} BEFORE {event} ON item BEGIN SELECT RAISE(ABORT, 'no'); END")
+    for statement in "UPDATE item SET price = 2", "DELETE FROM item":
+        source.run(statement)
+        clock.sleep(3)
+    make_two_way(trial)
+    assert rows_of(trial, "SELECT * FROM item") == [[], [("lamp", 1)]]
+
+
+def test_a_deleted_row_that_a_copy_has_got_back_is_not_new_when_that_becomes_two_way(start):
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1)", starts_two_way=False)
+    source, copy = trial.sites
+    source.run("DELETE FROM item")
+    clock.sleep(3)
+    copy.run("INSERT INTO item VALUES ('lamp', 1)")
+    make_two_way(trial)
+    assert rows_of(trial, "SELECT * FROM item") == [[], []]
 
 
 @pytest.mark.parametrize("shop", [pytest.param(2, marks=expected(REUSED_ID)), 1])
@@ -130,6 +162,17 @@ def test_a_table_without_a_key_gets_a_reference_to_generated_ids(start, pause):
     query = "SELECT words, name FROM note LEFT JOIN shelf ON id = shelf"
     assert rows_of(trial, query) == [[("new", "top"), ("old", None)]] * 2
     assert not trial.hub.conflicts()
+
+
+def test_a_copy_keeps_its_edits_while_its_table_without_a_key_gets_a_reference_to_generated_ids(start):
+    trial = start("CREATE TABLE shelf (id integer PRIMARY KEY, name text)", "CREATE TABLE note (size int)")
+    source, copy = trial.sites
+    source.run("ALTER TABLE note ADD shelf integer REFERENCES shelf (id)")
+    for size in range(20):
+        copy.run(f"INSERT INTO note (size) VALUES ({size})")
+        clock.sleep(0.5)
+    assert rows_of(trial, "SELECT size FROM note") == [[(size,) for size in range(20)]] * 2
+    assert trial.dead_letters() == []
 
 
 @pytest.mark.parametrize("writer", [0, 1])

@@ -7,7 +7,6 @@ import pytest
 
 from tests.hub.randomised import verdicts
 from tests.hub.randomised.kept_plans import KEPT_PLANS
-from tests.hub.randomised.known_faults import DELETED_KEY, expected
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import ID_STEP
 from tests.hub.servers.mysql import MariaDBServer
@@ -15,7 +14,6 @@ from tests.lengths import long_share
 
 SEEDS = range(400)
 QUICK = (16,)
-FAILING = {2: DELETED_KEY}
 SHRINK_SECONDS = verdicts.shrink_seconds(0)
 FILE = "tests/hub/randomised/test_servers.py"
 
@@ -24,8 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900 + 2 * SHRINK_SECONDS)]
 
 def seeds():
     for seed in sorted({*QUICK, *long_share(SEEDS, at_least=8)}):
-        failing = [expected(FAILING[seed], strict=False)] if seed in FAILING else []
-        yield pytest.param(seed, marks=[pytest.mark.long] * (seed not in QUICK) + failing)
+        yield pytest.param(seed, marks=[pytest.mark.long] * (seed not in QUICK))
 
 
 @pytest.fixture(scope="module")

@@ -21,10 +21,12 @@ from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.mapping.pages import Invalid, Reading
 from crdtsync.hub.mapping.sameness import is_stored_form, same
+from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.rules.ids.former_copies import History, is_alike
+from crdtsync.hub.rules.ids.former_copies import History, Row, is_alike
+from crdtsync.hub.rules.ids.restores import likeness
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
@@ -33,7 +35,7 @@ from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs import dead_letters, verifications
 
 MISSED = "The hub file has left it out for some time, and its changes from that time are in no log."
 
@@ -147,8 +149,7 @@ class _CopiedRows:
         differing = [record.key for record, _, values in found if self._is_in_doubt(record, values)]
         histories = History.of(work.state, self._flow.entity, self._copy, differing + [each.key for each in deleted])
         for record in deleted:
-            if self._is_another_row(by_record[record.key], histories[record.key]):
-                record.inserted.add(self._flow.link)  # `merge/creations.py` keeps the deletion away from it
+            self._link_deleted(record, by_record[record.key].arrival.event.data, histories[record.key])
         for record, reading, values in found:
             self._link(record, reading, values, histories.get(record.key) or History(self._copy))
 
@@ -178,15 +179,33 @@ class _CopiedRows:
         return record.merged.exists and record.merged.version < self._copy.delivered_until and not is_filtered
 
     def _may_be_new_to_copy(self, record: Record) -> bool:
-        """For a record that does not exist: whether its creation may have been due as well as its deletion."""
-        is_recent = record.merged.deleted_at > NEVER and record.merged.version >= self._copy.delivered_until
-        return is_recent and not self._flow.has_local_ids
+        """Return whether the row under the key of a record that does not exist may be the copy's own.
 
-    def _is_another_row(self, reading: Reading, history: History) -> bool:
-        """Whether the copy has made this row itself, under the key of a deleted record."""
-        states, row = history.possible_values, reading.arrival.event.data
-        is_unlike = history.may_be_undelivered and not is_alike(self._config, self._flow, states, row)
+        With local ids, `former_copies.py` has decided that already.
+        """
+        return record.merged.deleted_at > NEVER and not self._flow.has_local_ids
+
+    def _link_deleted(self, record: Record, row: Row, history: History) -> None:
+        """Keep a record's deletion away from a row that the copy has made itself."""
+        merged = record.merged
+        if merged.version >= self._copy.delivered_until:
+            if self._is_another_row(row, history):
+                record.inserted.add(self._flow.link)  # see `merge/creations.py`
+        elif not self._may_have_outlived_deletion(record.key, row, history):
+            record.links[self._route.link_prefix].assume_form(EXISTS, False, False, merged.deleted_at)
+
+    def _is_another_row(self, row: Row, history: History) -> bool:
+        """Return whether the copy has made this row itself, under the key of a record whose deletion may be due."""
+        is_unlike = history.may_be_undelivered and not is_alike(self._config, self._flow, history.possible_values, row)
         return is_unlike or history.was_never_seen
+
+    def _may_have_outlived_deletion(self, key: str, row: Row, history: History) -> bool:
+        """Return whether a deletion that the flow has passed was left out, refused or withheld, or was undone since."""
+        store, last = self._work.state, history.last_values
+        is_refused = store.rows.get(state.DEAD_LETTERS + dead_letters.delivery_id(self._flow, key)) is not None
+        is_withheld = any(claim.is_own for claim in Claims(store, self._flow).of([key]).values())
+        is_unchanged = bool(last) and all(likeness(self._config, self._flow, [last], row).values())
+        return not self._copy.deletes or is_refused or is_withheld or is_unchanged or self._flow.is_keyless
 
     def _is_in_doubt(self, record: Record, values: Snapshot) -> bool:
         """Whether the row may differ only because a change has not been delivered."""
