@@ -66,6 +66,7 @@ class Questions:
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
         self._rekeyed = []  # the tables that have got another key since then
+        self._had_rows = []  # (table, tags) at the last agreement, and at each change of key since then
         self._has_saved_whole = False  # before then; see `_is_saved_whole`
         self._always = set()  # (site, topic)
         self._numbers = dict(IS_COUNTER) if trial.setup.is_contended else {}  # that the hub may still ask about
@@ -92,6 +93,10 @@ class Questions:
 
     def note_new_key(self, table):
         self._rekeyed.append(table)
+        self._had_rows.append((table, self._tags(table)))
+
+    def _tags(self, table):
+        return set(self._trial.application.rows.get(table.name, ()))
 
     def note_replaced(self, table):
         """The hub cannot tell a rename in such a table from a drop and an addition."""
@@ -115,8 +120,8 @@ class Questions:
     # -- for an agreement
 
     def note_agreement(self):
-        self._has_saved_whole |= any(map(self._is_saved_whole, self._expected))
-        self._rekeyed = []
+        self._has_saved_whole |= self._may_save_whole()
+        self._rekeyed, self._had_rows = [], [(table, self._tags(table)) for table in self._trial.schema.values()]
         self._expected, self._replaced, self._unexplained = [], [], []
         self._copied = {(table.name, name) for table in self._trial.schema.values() for name in table.columns}
 
@@ -140,10 +145,16 @@ class Questions:
         is_copied_again = not question.table.rules or any(each is question.table for each in self._rekeyed)
         return question.column is not None and is_copied_again
 
+    def _may_save_whole(self):
+        """The old table is also saved if it has more rows than its source, which the migration may have lost."""
+        rekeyed = ((table, tags) for table, tags in self._had_rows if any(each is table for each in self._rekeyed))
+        has_lost_rows = any(tags - self._tags(table) for table, tags in rekeyed)
+        return has_lost_rows or any(map(self._is_saved_whole, self._expected))
+
     def discard_saved(self):
         """Discard the tables that the hub lists as saved, if it has had a reason to save any without a question."""
         is_unasked = self._trial.setup.reshapes or not self._trial.setup.asks_about_drops
-        if is_unasked or self._has_saved_whole or any(map(self._is_saved_whole, self._expected)):
+        if is_unasked or self._has_saved_whole or self._may_save_whole():
             hub = self._trial.hub
             names = {row["table"] for row in json.loads(hub.command("discard").out)}
             if saved := sorted(filter(SAVED.search, names)):

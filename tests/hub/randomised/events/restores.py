@@ -75,12 +75,15 @@ def restore_database(trial, dice):
 
 
 def _work_before_the_answer(trial, dice, restored):
-    """The restored site sells again once the hub has noticed.  Its other statements would meet outdated rows."""
+    """The restored site sells again once the hub has noticed.  Its other statements would meet outdated rows.
+
+    A one-way copy sells nothing, and the hub repairs it without a question.
+    """
     everyone, trial.writers = trial.writers, [each for each in trial.writers if each is not restored]
     if dice.chance(0.7):
         work(trial, dice)
     trial.writers = everyone
-    if "accounts" in trial.schema and dice.chance(0.6):
+    if restored in everyone and "accounts" in trial.schema and dice.chance(0.6):
         trial.start_hub()
         trial.await_none(lambda: [] if trial.hub.conflicts() else ["the hub does not ask about the restore"])
         for _ in range(12):
