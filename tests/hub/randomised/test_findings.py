@@ -6,7 +6,14 @@ import pytest
 
 from tests.hub.clock import clock
 from tests.hub.randomised import backups, catalogues, commands, verdicts
-from tests.hub.randomised.known_faults import ECHO_UNREAD, FALSE_LOSS, REUSED_ID, expected
+from tests.hub.randomised.known_faults import (
+    ECHO_UNREAD,
+    FALSE_COUNTER,
+    FALSE_LOSS,
+    REPLACED_BEFORE_GAP,
+    REUSED_ID,
+    expected,
+)
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
@@ -124,6 +131,20 @@ def test_a_restored_branch_enters_a_row_after_the_answer(start, shop):
     assert rows_of(trial, "SELECT name FROM client")[0] == [("ann",), ("bob",), ("cy",)]
 
 
+@pytest.mark.parametrize("pause", [pytest.param(0, marks=expected(REPLACED_BEFORE_GAP)), 3])
+def test_a_row_that_was_replaced_just_before_its_table_was_built_again_needs_no_question(start, pause):
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', NULL)")
+    source, copy = trial.sites
+    copy.run("REPLACE INTO item VALUES ('lamp', NULL)")
+    clock.sleep(3)
+    source.run("REPLACE INTO item VALUES ('lamp', 2)")
+    clock.sleep(pause)
+    source.run(ITEMS.replace("item", "new"))
+    for statement in "INSERT INTO new SELECT * FROM item", "DROP TABLE item", "ALTER TABLE new RENAME TO item":
+        source.run(statement)
+    assert rows_of(trial, "SELECT * FROM item") == [[("lamp", 2)]] * 2
+
+
 def test_a_table_that_was_copied_again_leaves_and_returns_under_its_own_name(start):
     trial = start(ITEMS, "CREATE TABLE note (words text)", "INSERT INTO note VALUES ('old')")
     trial.source.run("ALTER TABLE note ADD size int DEFAULT 1")
@@ -199,7 +220,7 @@ def test_the_removal_of_the_hub_leaves_nothing_in_a_copy_that_was_two_way(start)
     assert not catalogues.traces(copy)
 
 
-# These two depend on the timing of many steps, so their plans are written out up to the failure.
+# These depend on the timing of many steps, so their plans are written out up to the failure.
 TIMED_PLANS = [
     pytest.param(
         139,
@@ -216,6 +237,13 @@ TIMED_PLANS = [
         "create_contended_tables create_divided_tables write start_hub write write agree work write write agree write "
         "trade make_one_way write work agree write make_two_way write work agree",
         id="early move",
+    ),
+    pytest.param(
+        7017,
+        Setup((SQLITE,) * 2, is_virtual=True, has_incidents=True, has_nodes=True),
+        "agree back_up_hub agree restore_hub",
+        marks=expected(FALSE_COUNTER),
+        id="false counter",
     ),
 ]
 
