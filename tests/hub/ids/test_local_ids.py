@@ -217,18 +217,19 @@ def test_a_new_row_follows_an_id_that_another_database_has_changed_meanwhile(hub
 
 
 @pytest.mark.long
-@pytest.mark.xfail(strict=True, reason="A reference within a new row's key keeps the former key until a verification.")
-def test_the_key_of_a_new_row_follows_an_id_that_another_database_has_changed_meanwhile(hub, office, till):
-    both = [db.create(*TABLES) for db in (office, till)]
+@pytest.mark.parametrize("ids", ["local", "shared"])
+def test_the_key_of_a_new_row_follows_an_id_that_another_database_has_changed_meanwhile(hub, office, other, ids):
+    both = [db.create(*TABLES) for db in (office, other)]
     office.add("Ada", "Ben")
-    text = hub_file(*both, tables=TABLES)
+    text = hub_file(*both, tables=TABLES).replace('"local"', f'"{ids}"').replace("backoff", "verify_every = 0\nbackoff")
     running = hub(text)
     until_names(both, "Ada", "Ben")
     running.stop()
     office("UPDATE customers SET id = 50 WHERE id = 1")
-    till("INSERT INTO friends VALUES (1, 2)")
-    hub(text)
+    other("INSERT INTO friends VALUES (1, 2)")
+    running = hub(text)
     until_all(both, friends, [("Ada", "Ben")])
+    until(lambda: not letters(running))
 
 
 @pytest.mark.long

@@ -449,7 +449,8 @@ class Writer:
         """The row keeps its id, and is paired with the new key."""
         assert write.previous is not None
         ids, key = self._ids[self._flow.entity], str(write.key_data[self._table.id])
-        id, other = ids.get(str(write.previous[self._table.id])), ids.get(key)
+        former = str(write.previous[self._table.id])
+        id, other = ids.get(former), ids.get(key)
         candidates = [each for each in (id, other) if each is not None]
         rows, known = pairs.with_rows(candidates), pairs.keys(candidates)
         if id in rows and other in rows:
@@ -462,7 +463,7 @@ class Writer:
             id, since = other, known.since(other)
         else:
             return Result()
-        self.renamed.append((self._flow.entity, id))
+        self.renamed.append(RenamedId(self._flow.entity, id, former))
         event = Event(self._flow.resource, {self._table.id: id}, version=since, current=True, own=True)
         return Result(event=event if self._table.is_read else None)
 

@@ -3,6 +3,9 @@
 If a table's key holds its parent's key, `ON UPDATE CASCADE` *carries* its rows to new keys.  A write that such a row
 still awaits would go to the old key and miss it, so a deleted row would stay.  Each of these rows therefore gets a move
 of its own before the parent's is sent.  Their flow then takes them from where they are; see `records/places.py`.
+
+A row that the renaming system has never got is an exception, since no change of that system will give its record the
+new key.  It gets no move, so the cascade in its own database renames the record.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import joined_key, split_key
 from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.records.places import Move, Places, may_have_row
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
@@ -85,10 +89,15 @@ class CarriedRows:
         if not (record.merged.exists or record.merged.erased or self._route.flow.deletes):
             return False
         if self._route.two_way:
-            return work.link(record, self._route.link_prefix).may_exist
+            return work.link(record, self._route.link_prefix).may_exist and not self._follows_its_row(work, record)
         if record.merged.exists and not is_in_transaction:  # its source may show the cascade only later, as a deletion
             return True
         return may_have_row(work, self._route, record)
+
+    def _follows_its_row(self, work: Work, record: Record) -> bool:
+        """Return whether a system that could have renamed the parent lacks the row of a live record."""
+        others = set(work.entity(record.entity).layout.links) - {self._route.link_prefix}
+        return record.merged.exists and not all(work.link(record, prefix).exists for prefix in others)
 
     def _confirm(self, work: Work, key: str, to: str) -> None:
         places = Places(work, self._route)
