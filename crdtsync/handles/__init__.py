@@ -3,7 +3,8 @@
 A handle turns method calls into operations on a `Backend` (`base`), which is a local or a remote bucket. `counters`,
 `sets`, `registers`, `ranked`, `ledger`, `bounded`, `scores` and `maps` hold the handles. `batches` groups writes
 atomically, `bulk` and `key_calls` work on keys without handles, and `results` and `feed` define what listings and
-consumers return.
+consumers return. `records` writes the fields of `Map.update`. `saving` is the work of `Map.edit` and `Map.replace`,
+with `conversion`, `declarations`, `merging`, `save_plan` and `field_changes` as its parts.
 
 A handle holds only its backend and key, so it is cheap to create; keep the ones on hot paths. Reads have no side
 effects. Objects are not created explicitly: an object is empty until it is written, and again once its contents are

@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Protocol, TypeVar
+from contextlib import contextmanager
+from typing import Any, Protocol, TypeVar, cast
 
 from crdtsync.datatypes import map as map_type
 from crdtsync.datatypes.record import single
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.base import Handle, R, expiry_operations
 from crdtsync.handles.bounded import BoundedCounter
+from crdtsync.handles.bulk import write_each
+from crdtsync.handles.conversion import load
 from crdtsync.handles.counters import GCounter, PNCounter
 from crdtsync.handles.ledger import Ledger
 from crdtsync.handles.ranked import FWWRegister, MaxRegister, MinRegister, RankedRegister
 from crdtsync.handles.records import FAST, field_operations, record_operations
 from crdtsync.handles.registers import Flag, LWWRegister, MVRegister
+from crdtsync.handles.saving import Draft, Lookup, Saving, advance, replacing
 from crdtsync.handles.scores import DecimalCounter, SortedSet
 from crdtsync.handles.sets import GSet, ORSet
 from crdtsync.kernels import fast_field, fast_handle, fast_item, fast_value
 from crdtsync.rows.keys import Place, check_field
-from crdtsync.rows.structs import convert
 from crdtsync.rows.times import Duration
 
 H = TypeVar("H", bound=Handle)
@@ -149,6 +152,43 @@ class Map(Handle, TypedAccessors):
         operations = self._checked(record_operations, self._backend, self._place, record)
         self._backend.write_all(operations + self._checked(expiry_operations, self._place, ttl))
 
+    def replace(self, record: Any, *, ttl: Duration | None = None) -> None:
+        """Make the map equal to a mapping, dataclass, msgspec Struct or pydantic model, as one batch.
+
+        Fields that the record lacks are removed, at every depth. A counter or a set keeps its type, and changes by the
+        difference to its present value. `ttl` is as in `update`.
+
+        Raises the errors of `update`, and InvalidValue if `to` would not return an equal object; nothing is changed
+        then.
+        """
+        self._save(replacing(self._backend, self._place, record, ttl))
+
+    @contextmanager
+    def edit(self, kind: type[R], *, ttl: Duration | None = None) -> Iterator[R]:
+        """Read the map as `to` does, for a `with` block, and write what the block has changed as one batch.
+
+        Other fields are not written, so concurrent changes of them survive, as do fields that `kind` does not know. The
+        change of a counter becomes an increment, and that of a set additions and removals. Nothing is written if the
+        block raises. `ttl` is as in `update`, and also applies if nothing has changed.
+
+        A map that does not exist starts from the defaults of `kind`. Raises KeyError if those are not enough, or if the
+        map is deleted or expires during the block. Also raises the errors of `to` and `replace`.
+        """
+        draft = self._draft(self.value, kind, ttl)
+        yield draft.record
+        self._save(draft.saving(ttl))
+
+    def _draft(self, stored: dict[str, Any], kind: type[R], ttl: Duration | None) -> Draft[R]:
+        self._checked(expiry_operations, self._place, ttl)  # an invalid `ttl` is refused before the block runs
+        return self._checked(Draft, self._backend, self._place, stored, kind)
+
+    def _save(self, saving: Saving) -> None:
+        backend, answer = self._backend, None
+        while not isinstance(step := advance(backend.refused, saving, answer), list):
+            answer = backend.lookup(step.places) if isinstance(step, Lookup) else backend.view(step.place, step.name)
+        if step:
+            write_each(cast(Any, backend), step)  # a batch, unlike `write_all`, waits for a bounded counter's rights
+
     @FAST.set_item
     def __setitem__(self, field: str, value: Any) -> None:
         """Set one field as `update` does, except that a mapping replaces the nested map instead of merging with it."""
@@ -184,7 +224,7 @@ class Map(Handle, TypedAccessors):
     def _convert(self, value: dict[str, Any], kind: type[R]) -> R:
         if not value:
             raise KeyError(" / ".join((self.key, *self.path)))
-        record: R = self._checked(convert, value, kind, repr(self))
+        record: R = self._checked(load, value, kind, repr(self))
         return record
 
     def keys(self) -> list[str]:

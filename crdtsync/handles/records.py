@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.registry import RECORDS
 from crdtsync.errors import CrdtsyncError, InvalidKey, InvalidValue
+from crdtsync.handles.conversion import dump_exactly, is_object, shown
 from crdtsync.kernels import FastRecords
 from crdtsync.rows import values
 from crdtsync.rows.keys import MAP, Place
@@ -35,14 +36,37 @@ def record_operations(backend: Backend, place: Place, record: Any, nested: bool 
 
     `nested` is as in `update_many`.
     """
+    if type(record) is not dict and is_object(record):
+        return _converting(record, place, (), lambda form: _record_operations(backend, place, form, nested))
+    return _record_operations(backend, place, record, nested)
+
+
+def _converting(record: Any, place: Place, path: tuple[Any, ...], write: Callable[[Any], list[Any]]) -> list[Operation]:
+    """Write an object as it is, or, if the store has no type for one of its values, in its converted form.
+
+    The converted form of a storable value is the same, but takes several times as long to make and check.
+    """
+    try:
+        return write(record)
+    except (InvalidKey, InvalidValue, TypeError):
+        pass
+    return write(dump_exactly(record, f"{place.name!r}{shown((*place.fields, *path))}"))
+
+
+def not_a_record(place: Place, record: Any) -> InvalidValue:
+    """Return the error for a value that has no fields."""
+    return InvalidValue(
+        f"The record for {place.name!r} is of type {type(record).__name__}.",
+        hint="Give a mapping, a dataclass, a msgspec Struct or a pydantic model.",
+    )
+
+
+def _record_operations(backend: Backend, place: Place, record: Any, nested: bool) -> list[Operation]:
     fields = fields_of(record)
     if fields is None:
-        raise InvalidValue(
-            f"The record for {place.name!r} is of type {type(record).__name__}.",
-            hint="Give a mapping, a dataclass, a msgspec Struct or a pydantic model.",
-        )
+        raise not_a_record(place, record)
     if not nested:
-        return [_assignment(backend, place, name, value) for name, value in fields.items()]
+        return [assignment(backend, place, name, value) for name, value in fields.items()]
     operations = FAST.operations(backend, place, fields)
     if operations is not None:
         return operations
@@ -51,11 +75,18 @@ def record_operations(backend: Backend, place: Place, record: Any, nested: bool 
 
 def field_operations(backend: Backend, place: Place, name: Any, value: Any, replace: bool) -> Iterator[Operation]:
     """Yield the operations that write one field. With `replace`, nested maps lose the fields that `value` lacks."""
+    if is_object(value):
+        yield from _converting(value, place, (name,), lambda form: list(_field(backend, place, name, form, replace)))
+    else:
+        yield from _field(backend, place, name, value, replace)
+
+
+def _field(backend: Backend, place: Place, name: Any, value: Any, replace: bool) -> Iterator[Operation]:
     fields = fields_of(value)
     if fields is None or (replace and not fields):
-        yield _assignment(backend, place, name, value if fields is None else {})
+        yield assignment(backend, place, name, value if fields is None else {})
         return
-    inner = _inside(backend, place, name, MAP)
+    inner = place_inside(backend, place, name, MAP)
     if not fields:
         yield RECORDS.ensure, inner, None
     for field, item in fields.items():
@@ -64,13 +95,15 @@ def field_operations(backend: Backend, place: Place, name: Any, value: Any, repl
         yield RECORDS.retain, inner, _names(fields)
 
 
-def _assignment(backend: Backend, place: Place, name: Any, value: Any) -> Operation:
-    register = _inside(backend, place, name, lwwregister.CODE)
+def assignment(backend: Backend, place: Place, name: Any, value: Any) -> Operation:
+    """Return the operation that stores a value in a field as one register."""
+    register = place_inside(backend, place, name, lwwregister.CODE)
     payload = values.encode(value, backend.depth_max, backend.value_bytes_max, path=register.fields)
     return RECORDS.assign, register, payload
 
 
-def _inside(backend: Backend, place: Place, name: Any, code: bytes) -> Place:
+def place_inside(backend: Backend, place: Place, name: Any, code: bytes) -> Place:
+    """Return the place of an object in a field. Raises InvalidKey, which gives the field's path."""
     try:
         return place.inside(_plain(name), code, backend.depth_max, backend.key_bytes_max)
     except InvalidKey as error:

@@ -1,4 +1,4 @@
-"""Dataclasses, msgspec Structs and pydantic models as mappings of their fields, and back.
+"""Dataclasses, msgspec Structs and pydantic models as mappings of their fields.
 
 pydantic is optional: a model is recognised by its methods, without importing the library.
 """
@@ -6,15 +6,10 @@ pydantic is optional: a model is recognised by its methods, without importing th
 from __future__ import annotations
 
 import dataclasses
-import inspect
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
-
-from crdtsync.errors import InvalidValue
-
-T = TypeVar("T")
 
 
 def fields_of(record: Any) -> Mapping[Any, Any] | None:
@@ -33,19 +28,3 @@ def fields_of(record: Any) -> Mapping[Any, Any] | None:
         dumped = record.model_dump(round_trip=True)
         return dumped if isinstance(dumped, Mapping) else None
     return None
-
-
-def convert(fields: dict[str, Any], kind: type[T], where: str) -> T:
-    """Build an instance of `kind` from stored fields. Raises InvalidValue, which names the record as `where`."""
-    try:
-        validate = getattr(kind, "model_validate", None)
-        if validate is None:
-            return msgspec.convert(fields, kind)
-        by_name = {"by_name": True} if "by_name" in inspect.signature(validate).parameters else {}  # pydantic 2.11
-        model: T = validate(fields, strict=False, **by_name)
-    except (msgspec.ValidationError, ValueError) as error:
-        raise InvalidValue(
-            f"{where} is not a valid {getattr(kind, '__name__', kind)}: {error}.",
-            hint="Give missing fields a default in the class, or read the plain value.",
-        ) from error
-    return model

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
 from typing import Any, Generic
 
 from crdtsync.client.aio.backend import AsyncBackend
@@ -38,6 +39,7 @@ from crdtsync.handles import (
 )
 from crdtsync.handles.base import SLICE, R, T
 from crdtsync.handles.bounded import BoundedCounter
+from crdtsync.handles.saving import Lookup, Saving, advance, replacing
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.times import Duration
@@ -301,6 +303,29 @@ class AsyncMap(AsyncHandle, AsyncObjects):
     async def to(self, kind: type[R]) -> R:
         record: R = self._blocking(RecordingBackend(self._bucket))._convert(await self.value(), kind)
         return record
+
+    @documented_as(Map.replace)
+    async def replace(self, record: Any, *, ttl: Duration | None = None) -> None:
+        limits = self._blocking(RecordingBackend(self._bucket))._backend
+        await self._save(replacing(limits, self._place, record, ttl))
+
+    @asynccontextmanager
+    async def edit(self, kind: type[R], *, ttl: Duration | None = None) -> AsyncIterator[R]:
+        """Variant of Map.edit for `async with`."""
+        draft = self._blocking(RecordingBackend(self._bucket))._draft(await self.value(), kind, ttl)
+        yield draft.record
+        await self._save(draft.saving(ttl))
+
+    async def _save(self, saving: Saving) -> None:
+        bucket = self._bucket
+        answer: Any = None
+        while not isinstance(step := advance(bucket.refused, saving, answer), list):
+            if isinstance(step, Lookup):
+                answer = await bucket.rpc(rpcs.values, step.places)
+            else:
+                answer = await bucket.rpc(rpcs.view, step.place, step.name)
+        if step:
+            await bucket.write_all(step)
 
     @documented_as(Map.keys)
     async def keys(self) -> list[str]:
