@@ -163,7 +163,10 @@ class Description:
 
         return self._ask("file-mode", int, read, 0o600)
 
-    def triggers(self) -> TriggerList | None:
+    def triggers(self) -> TriggerList:
+        return self.triggers_if_known() or TriggerList([], "")
+
+    def triggers_if_known(self) -> TriggerList | None:
         """Return None until the database's node has described them, and while a new list has arrived only in part."""
 
         def read() -> TriggerList:

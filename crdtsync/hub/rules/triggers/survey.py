@@ -85,7 +85,7 @@ class Origin:
         return has_changed
 
     def _read_triggers(self) -> None:
-        if (found := self.description.triggers()) is not None:
+        if (found := self.description.triggers_if_known()) is not None:
             self.reading.triggers, self.reading.lacking_privilege = found
             self._is_described = self.description.is_known
 
