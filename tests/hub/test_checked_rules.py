@@ -23,7 +23,6 @@ from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, NEVER, Edit
 from crdtsync.hub.store.links.intent import Intent
-from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.snapshots import History, Moment
 from crdtsync.hub.store.logs.change_log import Change
 from tests.hub.helpers import flow, system
@@ -225,7 +224,7 @@ def test_without_the_variable_nothing_is_checked(broken_rules):
 
 @pytest.mark.slow
 def test_a_broken_rule_fails_a_run_of_the_simulator(monkeypatch):
-    monkeypatch.setattr(Link, "broken_rules", lambda *_: ["none is kept"])
+    monkeypatch.setattr("crdtsync.hub.store.links.invariants.broken_rules", lambda *_: ["none is kept"])
     assert "breaks a rule: none is kept" in runner.run(runner.draw(0)).problem
 
 

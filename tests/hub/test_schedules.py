@@ -5,7 +5,7 @@ import pytest
 import crdtsync
 from crdtsync.hub.stages.merge import merger, service_edits
 from crdtsync.hub.stages.outbound import items
-from crdtsync.hub.store.links import snapshots
+from crdtsync.hub.store.links import observation, own_writes, snapshots
 from crdtsync.hub.store.links.edit import EXISTS, IGNORED, NEVER, Rules
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.links.link import Link
@@ -184,13 +184,13 @@ def test_an_update_that_inserts_a_deleted_row_makes_no_edits(schedules):
 def test_an_echo_stays_one_however_many_writes_follow(busy):
     """With whole seconds, a history has more writes than versions."""
     rules, link = Rules({"stock": IGNORED}, history=True), Link()
-    link.observe(rules, {EXISTS: True, "price": 1, busy: 0}, 1, 1)
+    observation.observe(link, rules, {EXISTS: True, "price": 1, busy: 0}, 1, 1)
     edits = link.edits
     for number in range(1, 100):
         values, second = {"price": 2} if number == 1 else {busy: number}, 2 + number // 10
         intent = Intent("", values, dict.fromkeys(values, 1.5), {n: link.known[n] for n in values}, link.version)
-        link.sending(rules, intent)
-        link.answered(rules, intent, link.known | values, second, second, applied=True)
+        own_writes.note_sending(link, rules, intent)
+        own_writes.note_answer(link, rules, intent, link.known | values, second, second, applied=True)
         assert link.edits == edits
 
 
@@ -199,20 +199,24 @@ def test_an_edit_that_has_overtaken_a_write_is_later_than_the_written_value(know
     """Both were made in one second, and the shop dates the edit at its start."""
     rules, link = Rules({}, history=True), Link()
     if known:
-        link.observe(rules, {EXISTS: True, **known}, 90, 90)
+        observation.observe(link, rules, {EXISTS: True, **known}, 90, 90)
     values = {"size": "M"} if known else {EXISTS: True, "size": "M"}
-    link.sending(rules, intent := Intent("", values, dict.fromkeys(values, 100.3), known, link.version))
-    link.answered(rules, intent, {EXISTS: True, "size": "L"}, 100, 100, applied=False, overtaken=True)
+    own_writes.note_sending(
+        link, rules, intent := Intent("", values, dict.fromkeys(values, 100.3), known, link.version)
+    )
+    own_writes.note_answer(link, rules, intent, {EXISTS: True, "size": "L"}, 100, 100, applied=False, overtaken=True)
     assert link.edits["size"].value == "L" and link.edits["size"].time > 100.3
 
 
 def test_a_return_to_a_written_value_is_an_edit_although_it_was_replaced_within_its_second():
     rules, link = Rules({}, history=True), Link()
-    link.observe(rules, {EXISTS: True, "size": "S"}, 90, 90)
-    link.sending(rules, intent := Intent("", {"size": "M"}, {"size": 100.3}, {"size": "S"}, link.version))
-    link.answered(rules, intent, {EXISTS: True, "size": "M"}, 100, 100, applied=True)
-    link.observe(rules, {EXISTS: True, "size": "L"}, 100, 100, current=True)
-    assert link.observe(rules, {EXISTS: True, "size": "M"}, 130, 130, current=True) == ["size"]
+    observation.observe(link, rules, {EXISTS: True, "size": "S"}, 90, 90)
+    own_writes.note_sending(
+        link, rules, intent := Intent("", {"size": "M"}, {"size": 100.3}, {"size": "S"}, link.version)
+    )
+    own_writes.note_answer(link, rules, intent, {EXISTS: True, "size": "M"}, 100, 100, applied=True)
+    observation.observe(link, rules, {EXISTS: True, "size": "L"}, 100, 100, current=True)
+    assert observation.observe(link, rules, {EXISTS: True, "size": "M"}, 130, 130, current=True) == ["size"]
     assert (link.edits["size"].value, link.edits["size"].time) == ("M", 130)
 
 
@@ -220,12 +224,14 @@ def test_a_return_to_a_written_value_is_an_edit_although_it_was_replaced_within_
 def test_a_record_that_was_deleted_in_the_second_of_a_write_returns_with_the_written_value(known):
     rules, link = Rules({}, history=True), Link()
     if known:
-        link.observe(rules, {EXISTS: True, **known}, 90, 90)
+        observation.observe(link, rules, {EXISTS: True, **known}, 90, 90)
     values = {"size": "M"} if known else {EXISTS: True, "size": "M"}
-    link.sending(rules, intent := Intent("", values, dict.fromkeys(values, 100.3), known, link.version))
-    link.answered(rules, intent, {EXISTS: True, "size": "M"}, 100, 100, applied=True)
-    link.observe(rules, {EXISTS: False}, 100, 100, current=True)
-    link.observe(rules, {EXISTS: True, "size": "M"}, 130, 130, current=True)
+    own_writes.note_sending(
+        link, rules, intent := Intent("", values, dict.fromkeys(values, 100.3), known, link.version)
+    )
+    own_writes.note_answer(link, rules, intent, {EXISTS: True, "size": "M"}, 100, 100, applied=True)
+    observation.observe(link, rules, {EXISTS: False}, 100, 100, current=True)
+    observation.observe(link, rules, {EXISTS: True, "size": "M"}, 130, 130, current=True)
     assert {name: edit.value for name, edit in link.edits.items() if edit.time >= 130} == {EXISTS: True, "size": "M"}
 
 

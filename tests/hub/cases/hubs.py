@@ -1,4 +1,4 @@
-"""The nodes of a setting with their hubs, in this process.  `threaded_hubs` has those for the machine's clock."""
+"""Runs the nodes of a setting with their hubs, in this process.  `threaded_hubs` does so on the machine's clock."""
 
 import tomllib
 from collections import Counter
@@ -21,13 +21,13 @@ STANDBYS = ("standby", "witness")  # a takeover needs a majority of three nodes
 
 
 class Waits(NamedTuple):
-    """For how many seconds a run lets the hubs work."""
+    """Says for how many seconds a run lets the hubs work before each of its steps."""
 
-    look: float  # between two looks at the databases
-    head_start: float  # of the log that the hub reads first
-    calm: float  # for which nothing may change before databases that agree count as settled
-    answer: float  # likewise, before the operator answers
-    patience: float  # likewise, before databases that differ are given up.  A dead letter is tried every 10 s
+    look: float  # The run compares the databases at this interval.
+    head_start: float  # The hub reads one log for so long before it gets the other.
+    calm: float  # Databases that agree count as settled once nothing has changed for so long.
+    answer: float  # The operator answers once nothing has changed for so long.
+    patience: float  # Databases that differ are given up after so long a calm.  A dead letter is tried every 10 s.
 
 
 def hub_file(setting, folder, sites):
@@ -67,7 +67,7 @@ def nodes_of(setting):
 
 
 class Hubs:
-    """A context manager.  `on_delivery(system)` is called just after the hub has committed a write to a database.
+    """Runs the hubs while it is entered.  It calls `on_delivery(system)` just after a hub's commit to a database.
 
     A subclass has a clock: its `WAITS`, `now()`, and `work(seconds)`, which lets the hubs work for so long.
     """

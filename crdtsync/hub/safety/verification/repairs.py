@@ -18,7 +18,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.restores import EARLIER_VALUES_MAX
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links import gaps
+from crdtsync.hub.store.links import corrections, gaps, observation, pending_writes
 from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Snapshot, Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.verifications import CORRELATION
@@ -142,8 +142,8 @@ class Repairs:
                         level, known = values[name], link.known.get(name)
                         if level in (None, known, link.present(name)) or hash((row.key, name, level)) in earlier:
                             continue
-                        link.take_found_level(name, level, work.clock.time())
-                        link.attribute_edits(CORRELATION)
+                        corrections.take_found_level(link, name, level, work.clock.time())
+                        corrections.attribute_edits(link, CORRELATION)
                         record.dirty[route.link_prefix] = route.rules
                         record.touch([name])
                         has_any = True
@@ -201,8 +201,8 @@ class Repairs:
         route = self._side.route
         for record in work.records(route.flow.entity, keys):
             link = work.link(record, route.link_prefix)
-            link.take_echo(EXISTS, True)  # that of the creation may be lost too
-            link.observe(route.rules, {EXISTS: False}, link.version, work.clock.time(), own=True)
+            pending_writes.take_echo(link, EXISTS, True)  # that of the creation may be lost too
+            observation.observe(link, route.rules, {EXISTS: False}, link.version, work.clock.time(), own=True)
             record.dirty[route.link_prefix] = route.rules
 
     def _rewind(self, mismatches: list[Mismatch]) -> None:
@@ -223,5 +223,5 @@ class Repairs:
                         versions: dict[str, Version] = dict.fromkeys(link.known, link.version) | link.versions
                         later = [name for name in link.known if versions[name] > event.version]
                         values |= {name: link.present(name) for name in later}  # the log has shown these since
-                    link.rewind(route.rules, values or {})
+                    observation.rewind(link, route.rules, values or {})
                     record.dirty[route.link_prefix] = route.rules

@@ -28,6 +28,7 @@ from crdtsync.hub.records.work import Layout, Work
 from crdtsync.hub.stages.commit.rows import PackedRows, Part, Updates, field_names
 from crdtsync.hub.stages.merge.doubted_counts import HELD
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import invariants as link_invariants
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.change_log import Change, PackedChange
 from crdtsync.hub.store.state import State
@@ -185,7 +186,9 @@ class BatchChecker:
         earlier = _links_by_prefix(record, record.before, before, earlier) if record.is_step else {}
         for prefix, link in _links_by_prefix(record, record.rows, merged, links if is_settled else {}).items():
             subject = f"The link of {name} to {layout.links[prefix].name if prefix in layout.links else prefix}"
-            self._tell(subject, link.broken_rules(layout.counters | layout.special, earlier.get(prefix)))
+            self._tell(
+                subject, link_invariants.broken_rules(link, layout.counters | layout.special, earlier.get(prefix))
+            )
 
 
 def _spread(items: list[T]) -> list[T]:

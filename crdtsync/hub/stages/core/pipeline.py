@@ -48,6 +48,7 @@ from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.rename_notices import RenameNotices
 from crdtsync.hub.stages.merge.switches import Switch
+from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.logs.boundaries import Boundaries
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.copies import Head
@@ -202,4 +203,4 @@ class Pipeline:
         for prefix in record.dirty:
             link = record.links[prefix]
             waiting = link.traces if self.spans and link.unmerged not in record.merged.inputs.values() else []
-            link.await_merge(self.clock.unique_id(), [*waiting, *record.cause.traces][-HISTORY_MAX:])
+            corrections.await_merge(link, self.clock.unique_id(), [*waiting, *record.cause.traces][-HISTORY_MAX:])

@@ -17,6 +17,7 @@ from crdtsync.hub.mapping.pages import Arrival, ChangedKey
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 
@@ -70,7 +71,7 @@ def mark_cascades(work: Work, route: Route, link: Link, arrival: Arrival, edited
         if edit is None or route.rules.policies.get(name, "lww") != "lww" or not _are_hashable(edit.old, edit.value):
             continue
         if (parent, edit.old, edit.value) in changed and link.basis(name, edit.time) is Basis.REPORTED:
-            link.mark_cascade(name)
+            corrections.mark_cascade(link, name)
 
 
 def _references(work: Work, flow: Flow) -> Iterator[tuple[str, str]]:

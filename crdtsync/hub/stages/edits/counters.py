@@ -16,7 +16,7 @@ from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records import returning
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.store.links import counters
+from crdtsync.hub.store.links import corrections, counters, observation, pending_writes
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
@@ -48,7 +48,7 @@ class Counters:
     def mark_copied(self, link: Link, edited: Sequence[str]) -> None:
         """Note the totals in the echo of a forgotten insert.  They count, since the original may never be read."""
         for name in self._names.intersection(edited) if EXISTS in edited and link.exists else ():
-            link.mark(name, Basis.ECHOED, share=link.known[name])
+            corrections.mark(link, name, Basis.ECHOED, share=link.known[name])
 
     def _discount_copied(self, work: Work, record: Record, link: Link, row: Snapshot) -> None:
         """Let a logged insert or change of key add only what the echo of the row's copy has not added already."""
@@ -72,8 +72,10 @@ class Counters:
             if arrival.event.own:
                 known = {name: link.known[name] for name in shown}
                 values = {name: moved(had, link.skipped.get(name, had), shown[name]) for name, had in known.items()}
-                with link.still_awaiting(values):
-                    link.observe(route.rules, values | {EXISTS: True}, arrival.version, arrival.time, own=True)
+                with pending_writes.still_awaiting(link, values):
+                    observation.observe(
+                        link, route.rules, values | {EXISTS: True}, arrival.version, arrival.time, own=True
+                    )
             counters.skip_event(link, shown)
             record.dirty[route.link_prefix] = route.rules
 
@@ -95,17 +97,18 @@ class Counters:
         kept = returning.take_note(work, self._route, record) if arrival.version >= link.version else {}
         for name, value in kept.items():
             if snapshot.get(name) == value and record.merged.values.get(name) is not None:
-                link.take_echo(name, value)
+                pending_writes.take_echo(link, name, value)
 
     def _forget_deleted_rows(self, work: Work, record: Record, link: Link) -> None:
         """A record that is created again starts from nothing, also in a database that never got the deletion."""
         merged = record.merged
-        link.drop_edits(name for name in self._names & link.edits.keys() if link.edits[name].time <= merged.deleted_at)
+        void = (name for name in self._names & link.edits.keys() if link.edits[name].time <= merged.deleted_at)
+        corrections.drop_edits(link, void)
         writes_all_links = work.entity(record.entity).layout.renames
         for other in self._others if writes_all_links and not (merged.exists or self._route.flow.dry_run) else ():
             old_row = work.link(record, other.link_prefix)
             if old_row.created_at <= merged.deleted_at and not self._names.isdisjoint(old_row.edits):
-                old_row.drop_edits(self._names)
+                corrections.drop_edits(old_row, self._names)
                 record.dirty[other.link_prefix] = other.rules
 
     def date_edits(self, record: Record, link: Link, edited: list[str]) -> None:
@@ -113,4 +116,4 @@ class Counters:
         merged = record.merged
         for name in () if self._route.rules.history else self._names.intersection(edited):
             if max(INITIAL, merged.deleted_at) < link.edits[name].time <= merged.time_of(name):
-                link.date_edit(name, merged.time_of(name) + TICK)
+                corrections.date_edit(link, name, merged.time_of(name) + TICK)

@@ -33,6 +33,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store.links import assumptions, corrections
 from crdtsync.hub.store.links.edit import (
     BLANK,
     EXISTS,
@@ -71,7 +72,7 @@ class Defaults:
             is_lost = link.known.get(name) is None and record.merged.values.get(name) is not None
             is_replaceable = self._route.rules.policies.get(name, "lww") == "lww"
             if is_lost and is_replaceable and is_filled_in(work, flow, name, row.get(name)):
-                link.assume(name, row.get(name))
+                assumptions.assume(link, name, row.get(name))
 
     def filled_before_echo(self, record: Record, link: Link, echo: Mapping[str, Any]) -> set[str]:
         """Return the new fields of a known row that an echo shows first, and for which the record has no value.
@@ -141,7 +142,7 @@ class Defaults:
                 _mark_in_copy(record, link, name, column, value)
             elif may_be_unlogged and self._replaces_default(work, record, name, value):
                 after = record.merged.time_of(name)
-                link.date_edit(name, max(edit.time, just_after(after)), after=after)
+                corrections.date_edit(link, name, max(edit.time, just_after(after)), after=after)
             elif is_filled or _is_constant_default(column, value):
                 _mark_as_first_value(record, link, name)
 
@@ -231,9 +232,10 @@ def _may_be_default(column: Column, value: Any, created: Time, now: Time) -> boo
 
 def _mark_in_copy(record: Record, link: Link, name: str, column: Column, value: Any) -> None:
     if value is None:
-        link.mark(name, Basis.NO_DEFAULT, BLANK)  # a third database without a default must not clear another's
+        # A third database without a default must not clear another's.
+        corrections.mark(link, name, Basis.NO_DEFAULT, BLANK)
     elif column.nullable and record.merged.deleted_at == NEVER:
-        link.mark(name, Basis.DEFAULT, BLANK)
+        corrections.mark(link, name, Basis.DEFAULT, BLANK)
     else:
         _mark_as_first_value(record, link, name)
 
@@ -251,4 +253,4 @@ def _mark_before_migration(work: Work, record: Record, link: Link, name: str, co
 def _mark_as_first_value(record: Record, link: Link, name: str) -> None:
     """It follows the nulls, and any deletion of the record, which voids earlier edits."""
     deleted_at = record.merged.deleted_at
-    link.mark(name, Basis.DEFAULT, INITIAL if deleted_at == NEVER else just_after(deleted_at))
+    corrections.mark(link, name, Basis.DEFAULT, INITIAL if deleted_at == NEVER else just_after(deleted_at))

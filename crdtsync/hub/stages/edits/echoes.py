@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.store.links import assumptions, corrections, pending_writes
 from crdtsync.hub.store.links.edit import (
     EXISTS,
     INITIAL,
@@ -34,7 +35,7 @@ def claim_amounts(echo: Snapshot, link: Link, record: Record, names: list[str]) 
     """
     for name in echo.keys() & names - link.written.keys():
         if link.known.get(name, UNKNOWN) != echo[name] and (name in link.known or name in record.merged.values):
-            link.assume_written(name, Written())
+            assumptions.assume_written(link, name, Written())
 
 
 def note_echoed_edits(record: Record, prefix: str, before: dict[str, Edit]) -> None:
@@ -61,8 +62,8 @@ def take_forgotten_writes(route: Route, record: Record, echo: Snapshot, version:
     ]
     for name in names:
         after = max(link.last_certain(name), record.merged.deleted_at)
-        link.take_echo(name, echo[name])
-        link.take_edit(name, Edit(just_after(after), echo[name], None, after))
+        pending_writes.take_echo(link, name, echo[name])
+        corrections.take_edit(link, name, Edit(just_after(after), echo[name], None, after))
     backdate(route, link, names)
     return names
 
@@ -79,7 +80,7 @@ def take_false_cascades(route: Route, record: Record, snapshot: Snapshot, arriva
             column = route.flow.map.get(name) or route.flow.column_for(name)
             keys = (each for each in arrival.reused_keys if each.value == arrival.event.data.get(column))
             if any(each.system == winner.system and each.since <= winner.time for each in keys):
-                link.pass_over({name: snapshot[name]})
+                assumptions.pass_over(link, {name: snapshot[name]})
 
 
 def backdate(route: Route, link: Link, names: Iterable[str]) -> None:
@@ -89,4 +90,4 @@ def backdate(route: Route, link: Link, names: Iterable[str]) -> None:
         if edit.time > INITIAL and (policy != "fww" or edit.value == link.known.get(name)):
             is_first = edit.after == NEVER and policy == "lww" and name != EXISTS
             first = first_time(edit.value, edit.time, baseline=True)
-            link.mark(name, Basis.ECHOED, first if is_first else just_after(edit.after))
+            corrections.mark(link, name, Basis.ECHOED, first if is_first else just_after(edit.after))

@@ -11,6 +11,7 @@ from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.pages import Arrival, Reading
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store.links import observation
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs import verifications
 
@@ -43,7 +44,7 @@ class Filter:
             return False
         is_news = link.outside is None
         if is_news or arrival.version > link.outside:
-            link.note_filter(arrival.version, matches=False)
+            observation.note_filter(link, arrival.version, matches=False)
             record.dirty[self._route.link_prefix] = self._route.rules
         if is_news:
             self._merge(record, arrival)
@@ -54,7 +55,7 @@ class Filter:
         link = work.link(record, self._route.link_prefix)
         if link.outside is None or arrival.version < link.outside:
             return False
-        link.note_filter(arrival.version, matches=True)
+        observation.note_filter(link, arrival.version, matches=True)
         record.dirty[self._route.link_prefix] = self._route.rules
         self._merge(record, arrival)
         return True

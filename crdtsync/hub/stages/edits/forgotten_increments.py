@@ -14,6 +14,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.edit import NEVER, UNKNOWN, Snapshot, moved, next_edit, number_in
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
@@ -93,8 +94,8 @@ def _doubt(work: Work, route: Route, record: Record, name: str, since: float) ->
     if is_found or record.merged.open_conflict(name) or link.known.get(name) is None:
         return
     value = link.known[name]
-    link.take_edit(name, next_edit("sum", link.edits.get(name), value, value, work.clock.time(), NEVER))
-    link.mark(name, Basis.FOUND, share=link.edits[name].value)
+    corrections.take_edit(link, name, next_edit("sum", link.edits.get(name), value, value, work.clock.time(), NEVER))
+    corrections.mark(link, name, Basis.FOUND, share=link.edits[name].value)
     record.dirty[route.link_prefix] = route.rules
     record.touch([name])
 

@@ -35,7 +35,7 @@ from crdtsync.hub.stages.edits import aliases
 from crdtsync.hub.stages.edits.overlaps import note_survivor
 from crdtsync.hub.stages.merge.renaming import Renamer
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links import moves
+from crdtsync.hub.store.links import moves, observation, pending_writes
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
@@ -103,7 +103,7 @@ class KeyChanges:
         if has_successor or not self._is_deleted(work, record_key):
             return None
         location = self._move_only_row(work, arrival, record_key, key)
-        self._link(work, record_key).note_missed_deletion()
+        pending_writes.note_missed_deletion(self._link(work, record_key))
         work.record(self._entity, record_key).dirty[self._route.link_prefix] = self._route.rules
         work.flush(atomic=True)
         self._return_parked(work, location, arrival)
@@ -203,7 +203,8 @@ class KeyChanges:
         """Commit the page so far, services' edits of both keys, and the deletion of a row that was overwritten."""
         holder, link = work.record(self._entity, key), self._link(work, key)
         if arrival.event.replaces and link.exists and Places(work, self._route).system_key(key) == key:
-            holder.touch(link.observe(self._route.rules, {EXISTS: False}, arrival.version, arrival.time) or ())
+            edited = observation.observe(link, self._route.rules, {EXISTS: False}, arrival.version, arrival.time)
+            holder.touch(edited or ())
             holder.caused_by(arrival, self._route.flow.system)
             holder.dirty[self._route.link_prefix] = self._route.rules
         holder.touch(())
@@ -331,13 +332,13 @@ class KeyChanges:
         """
         link = self._link(work, key)
         if link.version == arrival.version and link.synced < arrival.origin.received:
-            link.note_event(arrival.origin.received)
+            observation.note_event(link, arrival.origin.received)
             work.record(self._entity, key).dirty[self._route.link_prefix] = self._route.rules
 
     def _advance(self, work: Work, key: str, arrival: Arrival) -> None:
         link = self._link(work, key)
         if not self._route.rules.history and link.version < arrival.version:
-            link.advance_to(arrival.version)
+            observation.advance_to(link, arrival.version)
             work.record(self._entity, key).dirty[self._route.link_prefix] = self._route.rules
 
     def complete(self, work: Work, arrival: Arrival, *keys: str) -> None:

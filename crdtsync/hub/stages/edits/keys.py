@@ -20,6 +20,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits import aliases
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.overlaps import Overlaps, has_survived, is_news, likeliest
+from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
@@ -208,7 +209,7 @@ class KeyReader:
     def _leave_behind(self, work: Work, old_key: str) -> None:
         """The system will delete its row under the old key, which must not delete a new record there."""
         if not (link := self._link(work, old_key)).known:
-            link.pass_over({EXISTS: False})
+            assumptions.pass_over(link, {EXISTS: False})
             work.record(self._entity, old_key).dirty[self._route.link_prefix] = self._route.rules
 
     def _let_go(self, work: Work, key: str, arrival: Arrival) -> Located:

@@ -21,6 +21,7 @@ from crdtsync.hub.records.joining import AMOUNTS, OPENINGS, Joining, Opening, ro
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.defaults import is_filled_in
+from crdtsync.hub.store.links import assumptions, corrections
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, NEVER, UNKNOWN, Edit, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
 
@@ -52,7 +53,7 @@ class Openings:
         """A system whose first value of an added sum is the total only shows it, and does not add to it."""
         for name in self._added:
             if name not in link.known and snapshot.get(name, UNKNOWN) == record.merged.values.get(name):
-                link.assume(name, snapshot[name])
+                assumptions.assume(link, name, snapshot[name])
 
     def take(self, work: Work, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival) -> None:
         """Note the openings and the changes of the shared counters.  Call it before the link observes the snapshot."""
@@ -85,7 +86,7 @@ class Openings:
             else:
                 is_explained = has_returned
             if is_explained:
-                link.assume(name, opening if has_total else None)
+                assumptions.assume(link, name, opening if has_total else None)
                 self._touch(record, name)
 
     def _is_old_row(self, work: Work, record: Record, link: Link, arrival: Arrival) -> bool:
@@ -103,9 +104,9 @@ class Openings:
             is_first = merged.values.get(name) is None or merged.time_of(name) <= BLANK
             if is_first and (merged.deleted_at > NEVER or link.history or name in link.edits):
                 continue  # nothing is there to compare it with, and the link dates it as any other first value
-            link.assume(name, value)
+            assumptions.assume(link, name, value)
             if is_first:
-                link.take_edit(name, Edit(INITIAL, value, None, NEVER))
+                corrections.take_edit(link, name, Edit(INITIAL, value, None, NEVER))
             record.rows[key] = row_of(work.state, record, key) | {name: list(Opening(value, is_first))}
             self._touch(record, name)
 
@@ -113,8 +114,8 @@ class Openings:
         """An update that comes before the backfill shows a row that is as old as those which the backfill finds."""
         is_early = self._route.exact and arrival.event.type == "update" and self._flow.name in arrival.origin.filling
         if is_early and not (arrival.event.previous or link.may_exist or EXISTS in link.edits):
-            link.assume(EXISTS, True)
-            link.take_edit(EXISTS, Edit(INITIAL, True, None, NEVER))
+            assumptions.assume(link, EXISTS, True)
+            corrections.take_edit(link, EXISTS, Edit(INITIAL, True, None, NEVER))
             self._touch(record, EXISTS)
 
     def _touch(self, record: Record, name: str) -> None:

@@ -14,6 +14,7 @@ from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import assumptions, corrections
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.link import Link
 
@@ -128,8 +129,8 @@ class Overlaps:
             edit = link.edits.get(name)
             is_newcomers = edit is not None and edit.value == link.known.get(name) != value == edit.old
             if edit is not None and is_newcomers and policies.get(name) not in (*ACCUMULATING, "ledger"):
-                link.pass_over({name: value})
-                link.take_edit(name, Edit(edit.after, value, value, edit.after))
+                assumptions.pass_over(link, {name: value})
+                corrections.take_edit(link, name, Edit(edit.after, value, value, edit.after))
                 record.touch([name])
                 record.dirty[self._route.link_prefix] = self._route.rules
 

@@ -32,6 +32,7 @@ from crdtsync.hub.stages.edits.reinsertions import Reinsertions
 from crdtsync.hub.stages.edits.removals import Removals
 from crdtsync.hub.stages.edits.restores import Restores
 from crdtsync.hub.stages.edits.settled import SettledEdits
+from crdtsync.hub.store.links import assumptions, corrections, pending_writes
 from crdtsync.hub.store.links.edit import (
     BLANK,
     EXISTS,
@@ -48,6 +49,7 @@ from crdtsync.hub.store.links.edit import (
 )
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
+from crdtsync.hub.store.links.observation import note_event, observe
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.logs.lost_time import lost_since
 from crdtsync.hub.store.pii import masked
@@ -183,7 +185,7 @@ class RecordReader:
         link = work.link(record, route.link_prefix)
         if link.known or not (flow.where or flow.transform or link.has_refused_creation):
             return False
-        link.observe(route.rules, {EXISTS: False}, arrival.version, arrival.time, own=True)
+        observe(link, route.rules, {EXISTS: False}, arrival.version, arrival.time, own=True)
         record.dirty[route.link_prefix] = route.rules
         return True
 
@@ -253,14 +255,14 @@ class RecordReader:
             if not own and not self._route.rules.history:
                 # The echo of the hub's next write will show these values, and must not pass them off as its own.
                 for name in (differing - self._fields.ledgers) & link.written.keys():
-                    link.assume_written(name, None)
+                    assumptions.assume_written(link, name, None)
                     record.dirty[self._route.link_prefix] = self._route.rules
             raise
 
     def _observe(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
         """Returns whether the snapshot has edits.
 
-        First the link gets all that is no edit, such as echoes and first values.  Then `Link.observe` finds the edits
+        First the link gets all that is no edit, such as echoes and first values.  Then `observe` finds the edits
         as the remaining differences, and last they are dated and marked.
         """
         if self._removals is not None and self._removals.take(work, record, snapshot, arrival):
@@ -291,14 +293,14 @@ class RecordReader:
         self._openings.take(work, record, link, first_values, arrival)
         filled = self._defaults.filled_before_echo(record, link, snapshot) if event.own else set()
         if event.own:
-            with link.still_awaiting(snapshot) if gap else nullcontext():
+            with pending_writes.still_awaiting(link, snapshot) if gap else nullcontext():
                 echoed = self._observe_echo(record, link, snapshot, arrival, filled)
         if arrival.reused_keys:
             echoes.take_false_cascades(route, record, snapshot, arrival)
         time = arrival.time
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
         before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
-        edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
+        edited = observe(link, rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
         if edited and (event.own or arrival.follows_move):
             echoes.backdate(route, link, self._unknown_writes(work, record, link, arrival, edited))
         self._counters.date_edits(record, link, edited or [])
@@ -323,7 +325,7 @@ class RecordReader:
         if edited is None and not echoed:
             return False
         record.dirty[route.link_prefix] = route.rules
-        link.note_event(arrival.origin.received, arrival.version, event.ref)
+        note_event(link, arrival.origin.received, arrival.version, event.ref)
         if edited and recovery is not None:
             recovery.mark(edited)
         if edited and has_rivals and route.exact and event.correlation == verifications.CORRELATION:
@@ -352,7 +354,7 @@ class RecordReader:
         elif edited:
             record.touch(edited)
             record.caused_by(arrival, self._flow.system)
-            record.links[self._route.link_prefix].attribute_edits(arrival.correlation)
+            corrections.attribute_edits(record.links[self._route.link_prefix], arrival.correlation)
             if is_new_row:
                 record.inserted.add(self._flow.link)
         elif not self._fields.ledgers <= record.merged.values.keys():
@@ -371,7 +373,7 @@ class RecordReader:
         """Even without a gap, an edit that only verification has found can be older than its rivals."""
         for name in self._plain_fields(edited):
             if is_dated(time := link.edits[name].time) and link.basis(name, time) is Basis.REPORTED:
-                link.mark(name, Basis.FOUND)
+                corrections.mark(link, name, Basis.FOUND)
 
     def _unknown_writes(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> list[str]:
         """Return those of an echo's edits that may be the hub's own writes.  The others are a trigger's."""
@@ -408,7 +410,7 @@ class RecordReader:
         """The record's deletion does not void a new column's values in a row that was created after it."""
         for name in (link.edits.keys() & names) - self._fields.ledgers:
             if link.edits[name].time == INITIAL:
-                link.date_edit(name, record.merged.deleted_at + TICK)
+                corrections.date_edit(link, name, record.merged.deleted_at + TICK)
 
     def _date_nulls_of_new_row(self, record: Record, link: Link, names: list[str]) -> None:
         """Keep an earlier deletion under the row's key from voiding its nulls, so that no default replaces them.
@@ -419,7 +421,7 @@ class RecordReader:
         if link.exists and NEVER < deleted_at < time_of(link.edits.get(EXISTS)):
             for name in link.edits.keys() & names:
                 if link.edits[name].time == BLANK and policies.get(name, "lww") in REPLACING:
-                    link.date_edit(name, just_after(deleted_at))
+                    corrections.date_edit(link, name, just_after(deleted_at))
 
     def _assume_before_baseline(
         self, work: Work, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival
@@ -437,7 +439,7 @@ class RecordReader:
         for name, value in record.merged.values.items():
             own = snapshot.get(name, value)
             if own != value and None not in (own, value) and name not in self._written_amounts and same(own, value):
-                link.assume_form(name, value, own, record.merged.time_of(name))
+                assumptions.assume_form(link, name, value, own, record.merged.time_of(name))
 
     def _observe_echo(self, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival, filled: set[str]) -> bool:
         """Take the part of a snapshot that the hub has written.  Returns whether it is new to the link.
@@ -455,7 +457,8 @@ class RecordReader:
             elif self._flow.all_columns:
                 ours |= record.merged.values.keys() - link.known.keys() - filled
             snapshot = {name: value for name, value in snapshot.items() if name in ours}
-        return link.observe(self._route.rules, snapshot, arrival.version, arrival.time, own=True) is not None
+        edited = observe(link, self._route.rules, snapshot, arrival.version, arrival.time, own=True)
+        return edited is not None
 
     def _log_dry_run(self, record: Record, snapshot: Snapshot, edited: list[str]) -> None:
         if edited:

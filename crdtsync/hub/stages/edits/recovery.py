@@ -22,7 +22,7 @@ from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.openings import counters_before
-from crdtsync.hub.store.links import gaps
+from crdtsync.hub.store.links import assumptions, corrections, gaps, observation, pending_writes
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     EXISTS,
@@ -119,7 +119,7 @@ class Recovery:
             certain = {name: value for name, value in snapshot.items() if self._is_certain_in_echo(name, value)}
             for name in (snapshot.keys() - certain.keys()) & link.written.keys():
                 if self._policy(name) == "sum":  # the gap explains the total in the answer
-                    link.deny_rounding(name)
+                    pending_writes.deny_rounding(link, name)
                     if self._may_be_reverted:
                         gaps.note_reverted(link, link.reverted | {name: snapshot[name]}, link.reverted_digests)
             return certain
@@ -140,7 +140,7 @@ class Recovery:
         is_deleted = link.pending.get(EXISTS) is False and not (merged.exists or link.is_removed)
         is_later = arrival.version >= link.version and (arrival.origin.kind == "scan" or self._event.type == "insert")
         if is_deleted and is_later and self._is_unseen and _has_lost_only_log(self._gap) and not self._event.own:
-            link.observe(self._route.rules, {EXISTS: False}, link.version, arrival.time, own=True)
+            observation.observe(link, self._route.rules, {EXISTS: False}, link.version, arrival.time, own=True)
             self._record.dirty[self._route.link_prefix] = self._route.rules
             self._is_new_row = self._may_be_copy = True
 
@@ -183,7 +183,7 @@ class Recovery:
 
     def _take(self, values: Snapshot) -> None:
         for name, value in values.items():
-            self._link.take_echo(name, value)
+            pending_writes.take_echo(self._link, name, value)
         self._record.dirty[self._route.link_prefix] = self._route.rules
 
     def _take_creation(self, row: Snapshot) -> None:
@@ -201,7 +201,8 @@ class Recovery:
         self._take({EXISTS: True} | (sent if merged.exists else row))
         for name in sent if merged.exists else ():
             if merged.time_of(name) <= merged.time_of(EXISTS):
-                link.assume_written(name, Written(sent[name], sent[name], merged.time_of(name), merged.time_of(name)))
+                time = merged.time_of(name)
+                assumptions.assume_written(link, name, Written(sent[name], sent[name], time, time))
             elif row[name] != sent[name] and self._policy(name) not in ACCUMULATING:
                 # The field has been edited since, so it is unknown which of its values the row has got.
                 gaps.doubt_created_value(link, name)
@@ -250,7 +251,7 @@ class Recovery:
             name
         )
         if agrees and name in self._hidden and self._is_written(name) and not is_side:
-            link.assume_form(name, value, value, merged.time_of(name))
+            assumptions.assume_form(link, name, value, value, merged.time_of(name))
             self._take({name: value})
 
     def _prepare_counter(self, name: str, value: object, new: object) -> None:
@@ -283,8 +284,9 @@ class Recovery:
             if self._may_be_reverted:
                 self._setbacks[name] = moved(0, link.known.get(name), value)
             if new == link.known.get(name):  # the event would cancel the hidden change, and leave no edit to mark
-                link.take_edit(name, next_edit("sum", link.edits.get(name), new, value, self._arrival.time, NEVER))
-                link.pass_over({name: value})
+                edit = next_edit("sum", link.edits.get(name), new, value, self._arrival.time, NEVER)
+                corrections.take_edit(link, name, edit)
+                assumptions.pass_over(link, {name: value})
 
     def without_found_counters(self, snapshot: Snapshot) -> Snapshot:
         """Leave out the counters of a forgotten row, which are compared after the merge and so are no openings."""
@@ -302,14 +304,16 @@ class Recovery:
                 self._mark_creation()
             elif name in self._unexplained:
                 share = moved(edit.value, link.known[name], self._unexplained[name])
-                link.mark(name, Basis.FOUND, share=share, setback=self._setbacks.get(name))
+                corrections.mark(link, name, Basis.FOUND, share=share, setback=self._setbacks.get(name))
             elif self._policy(name) == "ledger":
-                link.mark(name, Basis.FOUND, None if edit.value is None else max(edit.time, self._arrival.time))
+                time = None if edit.value is None else max(edit.time, self._arrival.time)
+                corrections.mark(link, name, Basis.FOUND, time)
             elif not self._is_compared and self._policy(name) not in (*ACCUMULATING, "fww"):
                 if name in self._doubted or (self._is_new_row and self._may_be_copy and self._is_written(name)):
-                    link.mark(name, Basis.FOUND, max(edit.time, self._arrival.time))  # even a null may be an edit
+                    # Even a null may be an edit.
+                    corrections.mark(link, name, Basis.FOUND, max(edit.time, self._arrival.time))
                 elif is_dated(edit.time) and link.basis(name, edit.time) is not Basis.DEFAULT:
-                    link.mark(name, Basis.FOUND)
+                    corrections.mark(link, name, Basis.FOUND)
 
     def _mark_creation(self) -> None:
         """A hidden insert gets the earliest time that it can have, so that it undoes no deletion in another system."""
@@ -317,9 +321,9 @@ class Recovery:
         if self._event.own or self._event.previous:
             return
         if edit.old is False and self._event.type == "update":
-            link.date_edit(EXISTS, min(edit.time, edit.after + TICK))
+            corrections.date_edit(link, EXISTS, min(edit.time, edit.after + TICK))
         elif gap.state_time:
             earliest = edit.after + TICK if edit.after > NEVER else NEVER
-            link.date_edit(EXISTS, max(min(edit.time, gap.state_time), earliest))
+            corrections.date_edit(link, EXISTS, max(min(edit.time, gap.state_time), earliest))
         if self._may_be_copy:
-            link.mark(EXISTS, Basis.FOUND)
+            corrections.mark(link, EXISTS, Basis.FOUND)

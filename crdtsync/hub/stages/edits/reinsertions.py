@@ -13,7 +13,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.store.links import counters
+from crdtsync.hub.store.links import corrections, counters, observation
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     EXISTS,
@@ -58,12 +58,12 @@ class Reinsertions:
             if not self._replaces_row(work, link, arrival):
                 return False
             earlier = link.pack(self._rules.policies)
-            link.observe(self._rules, {EXISTS: False}, arrival.version, arrival.time)
+            observation.observe(link, self._rules, {EXISTS: False}, arrival.version, arrival.time)
         competes = self._competes and arrival.origin.kind == "stream" and not link.known.get(EXISTS)
         if competes and record.merged.version and not record.merged.exists:
             return False  # another system has deleted the record, so this row creates it again
         restored = record.links[self._prefix] = Link.unpack(earlier)
-        restored.advance_to(link.version)
+        observation.advance_to(restored, link.version)
         return competes
 
     def _replaces_row(self, work: Work, link: Link, arrival: Arrival) -> bool:
@@ -98,7 +98,7 @@ class Reinsertions:
             if policy != "sum" or value is not None
         ]
         for name in repeated:
-            link.repeat_edit(rules, name, time)
+            corrections.repeat_edit(link, rules, name, time)
         return changed + repeated
 
     def keep_totals(self, work: Work, record: Record, snapshot: Snapshot) -> None:

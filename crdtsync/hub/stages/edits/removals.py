@@ -14,7 +14,7 @@ from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.store.links import gaps
+from crdtsync.hub.store.links import assumptions, gaps, observation
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
@@ -42,19 +42,19 @@ class Removals:
             return False
         if snapshot[EXISTS] and not (arrival.event.own and link.is_removed):
             if _is_elsewhere(record, link):
-                link.pass_over(self._counted(record, snapshot, arrival))
+                assumptions.pass_over(link, self._counted(record, snapshot, arrival))
             return False
         members = Members(work.state, self._flow.system)
         if not snapshot[EXISTS]:
             if not (members.is_divided(record.entity) and self._is_removal(work, link, arrival)):
                 return False
-            link.take_removal(arrival.version)
+            observation.take_removal(link, arrival.version)
         elif members.outside(record.entity, [record.key]):  # a reference was cleared, so that a cycle of rows can go
-            link.observe(route.rules, snapshot, arrival.version, arrival.time, own=True)
+            observation.observe(link, route.rules, snapshot, arrival.version, arrival.time, own=True)
         else:
             return False
         record.dirty[route.link_prefix] = route.rules
-        link.note_event(arrival.origin.received)
+        observation.note_event(link, arrival.origin.received)
         return True
 
     def _counted(self, record: Record, row: Snapshot, arrival: Arrival) -> Snapshot:
@@ -108,7 +108,7 @@ class Removals:
             return
         gap = verifications.open_gap(work.state, self._flow.name)
         if gap is None or not gap.has_unknown_writes or link.has_refused_creation:
-            link.take_removal(link.version)
+            observation.take_removal(link, link.version)
             record.dirty[self._route.link_prefix] = self._route.rules
 
     def check_key(self, work: Work, record: Record, row: Snapshot, arrival: Arrival) -> None:

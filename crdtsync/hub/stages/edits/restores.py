@@ -20,7 +20,7 @@ from crdtsync.hub.mapping.pages import Arrival, Invalid, Item
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links import gaps
+from crdtsync.hub.store.links import assumptions, gaps
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
@@ -75,7 +75,7 @@ class Restores:
         link, event = work.link(record, self._route.link_prefix), arrival.event
         if self._route.exact and record.merged.is_vacated and not link.known:
             # The link has moved with the record, but a row under the former key returns just like a deleted one.
-            link.assume_form(EXISTS, False, False, record.merged.deleted_at)
+            assumptions.assume_form(link, EXISTS, False, False, record.merged.deleted_at)
             record.dirty[self._route.link_prefix] = self._route.rules
         reused = REUSED + state.digest(self._route.link_prefix, record.key)
         if arrival.origin.attempts:  # a person has replayed it

@@ -12,18 +12,19 @@ from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.inventory import decisions
+from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import EXISTS, NEVER
 from crdtsync.hub.store.logs import verifications
 
 
 def note_free_key(work: Work, route: Route, record: Record, arrival: Arrival) -> None:
-    """Note in a new row's link that the system has had the record's deletion.  Call it before `Link.observe`."""
+    """Note in a new row's link that the system has had the record's deletion.  Call it before `observe`."""
     link, merged = work.link(record, route.link_prefix), record.merged
     if merged.exists or merged.deleted_at == NEVER or link.known or link.written:
         return
     is_news = route.exact and not arrival.event.own and arrival.version > link.version
     if is_news and route.flow.name in arrival.origin.filling and _has_linked_all_rows(work, route):
-        link.assume_form(EXISTS, False, False, merged.deleted_at)
+        assumptions.assume_form(link, EXISTS, False, False, merged.deleted_at)
 
 
 def _has_linked_all_rows(work: Work, route: Route) -> bool:

@@ -24,7 +24,7 @@ from crdtsync.hub.rules.ids import new_references
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links import columns
+from crdtsync.hub.store.links import columns, corrections
 from crdtsync.hub.store.links.edit import INITIAL, UNKNOWN, Rules, just_after
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.pieces import Reference
@@ -113,7 +113,7 @@ def _forget_copies(link: Link, merged: Merged, system: str, names: set[str]) -> 
     for name in names:
         if name not in merged.winners or merged.winners[name].system != system:
             columns.forget(link, name)
-            link.drop_edits([name])
+            corrections.drop_edits(link, [name])
 
 
 def _favour_originals(work: Work, record: Record, system: str, names: set[str]) -> None:
@@ -123,7 +123,7 @@ def _favour_originals(work: Work, record: Record, system: str, names: set[str]) 
     for prefix, info in layout.links.items() if layout.renames else ():  # then this node writes all links
         for name in (name for name in firsts if winners[name].system == info.system != system):
             if edit := (link := work.link(record, prefix)).edits.get(name):
-                link.date_edit(name, max(edit.time, just_after(INITIAL)))
+                corrections.date_edit(link, name, max(edit.time, just_after(INITIAL)))
                 record.dirty.setdefault(prefix, Rules({}, history=False))
 
 

@@ -26,7 +26,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.remapping import linked_keys
 from crdtsync.hub.stages.inbound.returned_counters import ReturnedCounter
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links import columns
+from crdtsync.hub.store.links import assumptions, columns, corrections
 from crdtsync.hub.store.links.edit import INITIAL, TICK, Rules, next_edit
 from crdtsync.hub.store.links.link import Link
 
@@ -94,13 +94,15 @@ def _empty(record: Record, link: Link, name: str) -> None:
     """The edit comes just after the field's last one, so that it loses to all that the new column gets."""
     if (value := record.merged.values.get(name)) is not None:
         after = record.merged.time_of(name)
-        link.take_edit(name, next_edit(None, link.edits.get(name), value, None, max(after, INITIAL) + TICK, after))
+        corrections.take_edit(
+            link, name, next_edit(None, link.edits.get(name), value, None, max(after, INITIAL) + TICK, after)
+        )
     _forget_value(link, name)
 
 
 def _forget_value(link: Link, name: str) -> None:
     columns.forget(link, name)
-    link.assume(name, None)
+    assumptions.assume(link, name, None)
 
 
 class _Conversion:
@@ -136,7 +138,7 @@ class _Conversion:
             if edit is None or prefix == self._route.link_prefix or self._has_copy_followed(prefix, record.key):
                 continue
             if (value := self._in_new_form(record.key, edit.value)) != edit.value:
-                work.link(record, prefix).take_edit(self._name, replace(edit, value=value))
+                corrections.take_edit(work.link(record, prefix), self._name, replace(edit, value=value))
                 record.dirty.setdefault(prefix, Rules({}, history=False))
 
     def _is_adapted(self, key: str) -> bool:

@@ -33,6 +33,7 @@ from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy
+from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters, verifications
@@ -140,7 +141,7 @@ class _CopiedRows:
             is_insert = reading.arrival.event.type == "insert" and not reading.arrival.origin.baseline
             if is_insert and not self._replaces_copied_row(record):
                 if not record.merged.exists and record.merged.deleted_at > NEVER:
-                    link.assume(EXISTS, False)  # so that it is no old row whose deletion is still due
+                    assumptions.assume(link, EXISTS, False)  # so that it is no old row whose deletion is still due
             elif record.merged.exists:
                 with suppress(Invalid):  # it becomes a dead letter
                     found.append((record, reading, self._fields.seal(record.key, reading.values, record.merged.values)))
@@ -192,7 +193,7 @@ class _CopiedRows:
             if self._is_another_row(row, history):
                 record.inserted.add(self._flow.link)  # see `merge/creations.py`
         elif not self._may_have_outlived_deletion(record.key, row, history):
-            record.links[self._route.link_prefix].assume_form(EXISTS, False, False, merged.deleted_at)
+            assumptions.assume_form(record.links[self._route.link_prefix], EXISTS, False, False, merged.deleted_at)
 
     def _is_another_row(self, row: Row, history: History) -> bool:
         """Return whether the copy has made this row itself, under the key of a record whose deletion may be due."""
@@ -224,7 +225,7 @@ class _CopiedRows:
         self._assume_written(record, link, EXISTS, True, True)
         counters = counters_before(self._route, reading.arrival.event)
         for name, value in counters.items():
-            link.assume(name, value)
+            assumptions.assume(link, name, value)
         for name in values.keys() & merged.values.keys() - self._fields.ledgers - counters.keys():
             found, ours = values[name], merged.values[name]
             # When the hub moves a parent, the cascade gives a row that is behind a value that its record never had.
@@ -236,16 +237,16 @@ class _CopiedRows:
             elif has_edits and not is_earlier:
                 self._assume_written(record, link, name, ours, ours)
             elif ours is not None or merged.time_of(name) > BLANK:  # a value that replaces none counts
-                link.assume(name, found)
+                assumptions.assume(link, name, found)
         record.dirty[self._route.link_prefix] = self._route.rules
 
     def _assume_written(self, record: Record, link: Link, name: str, value: object, stored: object) -> None:
         time, edit = record.merged.time_of(name), link.edits.get(name)
         is_its_own_edit = edit is not None and (edit.time, edit.value) == (time, stored)
         if is_its_own_edit or not self._route.two_way:
-            link.assume(name, stored)
+            assumptions.assume(link, name, stored)
         else:
-            link.assume_form(name, value, stored, time)
+            assumptions.assume_form(link, name, value, stored, time)
 
     def _is_form(self, found: object, written: object) -> bool:
         """Whether a table can have one value after the hub has written the other."""

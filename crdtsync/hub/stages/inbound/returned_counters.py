@@ -15,7 +15,7 @@ from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links import columns
+from crdtsync.hub.store.links import assumptions, columns, corrections
 from crdtsync.hub.store.links.edit import BLANK, INITIAL, NEVER, TICK, Edit, Rules, next_edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
@@ -37,7 +37,7 @@ class ReturnedCounter:
         """Call it in the order of the records' keys."""
         columns.forget(link, self._name)
         if self._name not in link.edits:
-            link.take_edit(self._name, Edit(BLANK, None, None, NEVER))
+            corrections.take_edit(link, self._name, Edit(BLANK, None, None, NEVER))
         if (progress := (self._number, False, record.key)) > self._progress():
             self._empty(work, record, link)
             work.late[self._key] = progress
@@ -74,12 +74,12 @@ class ReturnedCounter:
         after = max(merged.time_of(name), merged.deleted_at, INITIAL)
         if not layout.renames:  # other nodes write the other links, so this one's share has to cancel theirs
             total = merged.values.get(name)
-            link.take_edit(name, next_edit("sum", link.edits[name], total, None, after + TICK, after))
-            link.assume(name, None)
+            corrections.take_edit(link, name, next_edit("sum", link.edits[name], total, None, after + TICK, after))
+            assumptions.assume(link, name, None)
             return
         for prefix in layout.links:
             if name in (each := work.link(record, prefix)).edits:
-                each.take_edit(name, Edit(after + TICK, None, None, after))
+                corrections.take_edit(each, name, Edit(after + TICK, None, None, after))
                 record.dirty.setdefault(prefix, Rules({}, history=False))
         merged.store_edits.pop(name, None)
         record.merged_changed = True

@@ -30,6 +30,7 @@ from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, re
 from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
 from crdtsync.hub.stages.merge.undated import UndatedEdits
+from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import queues, verifications
@@ -264,7 +265,7 @@ class Merger:
                 and link.created_at <= record.merged.deleted_at
                 and (shares := self._counters & link.edits.keys())
             ):
-                link.drop_edits(shares)
+                corrections.drop_edits(link, shares)
                 edits = {name: edit for name, edit in editors[index].edits.items() if name not in shares}
                 editors[index] = editors[index]._replace(edits=edits)
                 record.dirty[route.link_prefix] = route.rules

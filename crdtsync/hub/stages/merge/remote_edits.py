@@ -14,6 +14,7 @@ from crdtsync.hub.records.merged import TakenEdit
 from crdtsync.hub.records.record import Record, Step
 from crdtsync.hub.records.unmerged import as_taken, new_edits
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, NEVER, Edit, Time, is_dated, moved, number_in
 from crdtsync.hub.store.links.link import Written
 from crdtsync.hub.store.links.marks import Basis
@@ -70,7 +71,7 @@ def _note_missed_events(record: Record, route: Route, taken: Mapping[str, TakenE
             competes = route.rules.policies.get(name) not in ACCUMULATING
             if competes and is_dated(rival := merged.time_of(name)) and seen < rival < edit.after:
                 # It stands for the branch's earlier edits too, which had not seen the rival.
-                link.date_edit(name, edit.time, after=seen)
+                corrections.date_edit(link, name, edit.time, after=seen)
             is_certain = is_dated(edit.time) and link.basis(name, edit.time) is Basis.REPORTED
             old, new = _net_change(edit, earlier, merged.values.get(name) if merged.time_of(name) <= seen else None)
             others = [step for step in record.cause.steps.get(name, ()) if step.link != route.flow.link]

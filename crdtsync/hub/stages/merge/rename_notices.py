@@ -24,6 +24,7 @@ from crdtsync.hub.records.unmerged import new_edits
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.merge.renaming import NO_LINK, Renamer, dated_after
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Time, Version, just_after, time_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
@@ -105,7 +106,7 @@ def move_own_link(work: Work, route: Route, notice: Notice) -> None:
         if target.merged.erased:
             target.links[prefix] = link.erased()
         elif is_provisional(record.key) or new_edits(link, (target.merged.taken or {}).get(route.flow.link, {})):
-            link.await_merge(work.clock.unique_id())
+            corrections.await_merge(link, work.clock.unique_id())
     if is_parking_key(record.key) and notice.to != notice.key:
         record.dirty, record.rows[prefix + record.key] = {}, None
 

@@ -29,7 +29,7 @@ from crdtsync.hub.stages.merge.lost_updates import lost_amounts, set_lost_amount
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import has_read_all_rows
 from crdtsync.hub.store.inventory import decisions
-from crdtsync.hub.store.links import moves
+from crdtsync.hub.store.links import corrections, moves
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Rules, Time, just_after
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
@@ -174,8 +174,8 @@ class Renamer:
         else:  # the rows stay under their keys and get their new records' values, so only the edits move
             moved = moves.with_edits(other if other.may_exist else Link(other.version), link.edits)
             left = moves.with_edits(record.links[prefix], {})
-        moved.await_merge("")
-        left.await_merge("")
+        corrections.await_merge(moved, "")
+        corrections.await_merge(left, "")
         record.links[prefix], target.links[prefix] = left, moved
         record.dirty[prefix] = target.dirty[prefix] = NO_RULES if route is None else route.rules
 

@@ -31,6 +31,7 @@ from crdtsync.hub.stages.merge.publishing import Earlier, publish
 from crdtsync.hub.stages.merge.renaming import resealed
 from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import corrections, pending_writes
 from crdtsync.hub.store.links.counters import take_back_copy
 from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, NEVER, UNKNOWN, time_of
 from crdtsync.hub.store.links.link import Link
@@ -224,11 +225,11 @@ def _undo_echoed_edits(link: Link, prefix: str, sides: Sequence[_Side]) -> None:
             if any(time_of(writer.edits.get(name)) == found.time for writer in writers):
                 break  # the writer has read it as an edit too, before its write
             if found.replaced is None:
-                link.drop_edits([name])
+                corrections.drop_edits(link, [name])
             else:
-                link.take_edit(name, found.replaced)
+                corrections.take_edit(link, name, found.replaced)
             if name in link.known and name not in link.pending:
-                link.take_echo(name, link.known[name])
+                pending_writes.take_echo(link, name, link.known[name])
 
 
 def _count_copied_totals_once(link: Link, prefix: str, sides: Sequence[_Side]) -> None:

@@ -26,6 +26,7 @@ from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.lost_updates import is_number
 from crdtsync.hub.stages.merge.merger import Merger
+from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.counters import become_counter
 from crdtsync.hub.store.links.edit import AS_IT_IS, INITIAL, Edit, just_after, moved, total
 from crdtsync.hub.store.links.link import Link
@@ -134,7 +135,7 @@ class Switch:
                 if editor == STORE:
                     merged.store_edits[name] = converted
                 else:
-                    links[editor].take_edit(name, converted)
+                    corrections.take_edit(links[editor], name, converted)
         if of_branches and name in merged.values:
             self._outweigh(record, name, value, of_branches)
 

@@ -18,6 +18,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.own_forms import is_own_form
 from crdtsync.hub.mapping.sameness import is_stamp
+from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, IGNORED, NULLS_ONLY, UNKNOWN, Snapshot, Time
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.links.link import Link
@@ -68,7 +69,7 @@ def sent_before(link: Link, intent: Intent, ignored: Snapshot) -> Snapshot:
 def note_ignored(link: Link, name: str) -> None:
     """Make the link lack the value that was last written to a field.  What the system has instead is still no edit."""
     if (written := link.written.get(name)) is not None:
-        link.assume_written(name, replace(written, value=written.stored))
+        assumptions.assume_written(link, name, replace(written, value=written.stored))
 
 
 def has_false_form(route: Route, link: Link, name: str) -> bool:

@@ -15,6 +15,7 @@ from typing import Any
 from crdtsync.hub.kit.triggers import ANY_COLUMN
 from crdtsync.hub.mapping.sameness import is_stored_form, same
 from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.store.links import assumptions, corrections, own_writes
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, TICK, UNKNOWN, Edit, Rules, Snapshot, Time, time_of
 from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.link import Link, Written
@@ -47,7 +48,7 @@ def expect_stamps(
     """Call it before the write is sent.  `planned` is the row as the write should leave it."""
     expected = {name: planned[name] for name in _stamped_fields(link, rules, planned, stamped)}
     before = {name: _values_before(link, name) for name in expected}
-    link.expect_stamps(StampedWrite(expected, before, _time_of_write(intent), now))
+    own_writes.expect_stamps(link, StampedWrite(expected, before, _time_of_write(intent), now))
 
 
 def take_stamps(
@@ -66,7 +67,7 @@ def take_stamps(
     written_at = _time_of_write(intent)
     for name in edited:
         edit = _edit(link, name, after[name], planned[name], written_at)
-        link.take_edit(name, edit)
+        corrections.take_edit(link, name, edit)
         intent.amend(name, edit.value, edit.time)  # so the link does not ask for the value
     return edited
 
@@ -76,8 +77,8 @@ def take_unanswered_stamps(link: Link, write: StampedWrite) -> list[str]:
     edited = [name for name in write.planned if _is_unexplained(link, write, name)]
     for name in edited:
         edit = _edit(link, name, link.known[name], write.planned[name], write.time)
-        link.take_edit(name, edit)
-        link.assume_written(name, Written(edit.value, edit.value, edit.time, edit.time))
+        corrections.take_edit(link, name, edit)
+        assumptions.assume_written(link, name, Written(edit.value, edit.value, edit.time, edit.time))
     return edited
 
 

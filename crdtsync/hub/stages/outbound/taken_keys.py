@@ -13,6 +13,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store.links import observation
 from crdtsync.hub.store.links.edit import Version
 
 REMEMBERED_MAX = 100_000  # rows.  One that is forgotten costs another wait for the log
@@ -48,7 +49,7 @@ class TakenKeys:
         if not self._has_read_rows(found_at):
             return None
         if link.is_returning:
-            link.take_removal(link.version)  # otherwise a gap could make the row pass for the hub's own
+            observation.take_removal(link, link.version)  # otherwise a gap could make the row pass for the hub's own
         reason = (
             f"{record.name} cannot be inserted in {self._route.flow.system}, which has a row with its key that the hub "
             "has not accepted. Resolve that row's dead letter if it has one, or give the row another key."

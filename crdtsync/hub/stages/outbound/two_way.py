@@ -38,6 +38,7 @@ from crdtsync.hub.stages.outbound.stored_forms import StoredForms
 from crdtsync.hub.stages.outbound.subsets import Subset
 from crdtsync.hub.stages.outbound.taken_keys import TakenKeys
 from crdtsync.hub.stages.outbound.updates import Updates
+from crdtsync.hub.store.links import histories, observation, own_writes
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.intent import Creations, Intent
 from crdtsync.hub.store.links.link import TRY_AGAIN, Link
@@ -142,7 +143,7 @@ class TwoWay:
             for record in (records.record(key) for key in keys if records.link_rows(key)):
                 link = work.link(record, self._route.link_prefix)
                 if (write := link.stamped_write) is not None:
-                    link.expect_stamps(None)
+                    own_writes.expect_stamps(link, None)
                     is_read = self._has_read_until(write.planned_at)
                     self._store_link(record, take_unanswered_stamps(link, write) if is_read else [])
 
@@ -167,7 +168,7 @@ class TwoWay:
     def _forget_refusal(self, work: Work, record: Record, link: Link) -> None:
         """No later write would remove its dead letter."""
         oversold.lapse(work, record, link.refused)
-        link.note_refusals({})
+        own_writes.note_refusals(link, {})
         self._store_link(record, [])
         self.failures.remove(work, record.key)
 
@@ -220,7 +221,8 @@ class TwoWay:
             return None
         if intent.deletes and self._has_lost_row(record.merged, link):
             now = self._pipeline.clock.time()
-            self._store_link(record, link.answered(self._route.rules, intent, None, None, now, applied=True))
+            edited = own_writes.note_answer(link, self._route.rules, intent, None, None, now, applied=True)
+            self._store_link(record, edited)
             return None
         if earlier is None:
             plan.catch_up |= self._stock_is_unexplained(link, intent, levels)
@@ -315,10 +317,11 @@ class TwoWay:
     def _item(self, record: Record, seen: Merged, link: Link, intent: Intent) -> Item | None:
         """Also notes the write in the link."""
         if intent.creates and self._members and link.is_removed and link.known.get(EXISTS):
-            link.take_removal(link.version)  # a gap has swallowed its echo
+            observation.take_removal(link, link.version)  # a gap has swallowed its echo
         ref = None if intent.creates and not link.exists else link.ref
         item = item_for_intent(self._mapper, record.key, seen, intent, ref)
-        if item and link.intent is None and not self._flow.dry_run and link.sending(self._route.rules, intent):
+        is_sent = item and link.intent is None and not self._flow.dry_run
+        if is_sent and own_writes.note_sending(link, self._route.rules, intent):
             record.dirty[self._route.link_prefix] = self._route.rules
         if item and self._expects_stamps and not (item.error or intent.deletes):
             planned, now = self._planned_row(record, link, item), self._pipeline.clock.time()
@@ -349,12 +352,12 @@ class TwoWay:
             for record in work.records(self._flow.entity, [item.write.key for item in items if _creates(item)]):
                 link = work.link(record, self._route.link_prefix)
                 if self._route.exact and link.has_unanswered_creation and not link.known:
-                    link.take_back_creation()
+                    own_writes.take_back_creation(link)
                     self._store_link(record, [])
 
     def _note_failed_attempt(self, record: Record, link: Link) -> None:
         if link.intent is not None and not link.intent.failed:
-            self._store_link(record, link.unanswered(self._route.rules))
+            self._store_link(record, own_writes.note_failure(link, self._route.rules))
 
     def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
         """Store the results of the items.  `retry` is not final.
@@ -406,14 +409,14 @@ class TwoWay:
             return None
         link = work.link(record, route.link_prefix)
         if result.status == "retry":
-            self._store_link(record, link.unanswered(route.rules))
+            self._store_link(record, own_writes.note_failure(link, route.rules))
             return None
         after = self._snapshot(record.key, event, link.known | item.values)
         if result.left_alone:
             planned_intent, after = self.updates.applied_part(item, planned_intent, result, after, now)
             result = Result(event=event)
         refused = link.refused.copy()
-        link.note_refusals(self._refused(record, link, planned_intent, result, after or {}))
+        own_writes.note_refusals(link, self._refused(record, link, planned_intent, result, after or {}))
         when = now if event is None or event.time is None else min(event.time, now)
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or planned_intent, result.status == "ok"
@@ -429,9 +432,10 @@ class TwoWay:
         ignored = ignored_values.ignored_in(route, intent, after) if applied and after else {}
         ignored_again = ignored_values.sent_before(link, intent, ignored)
         if result.status == "rejected" and after and after[EXISTS] and intent.creates and route.rules.history:
-            link.assume_substitutes(route.rules, intent, after)
+            histories.assume_substitutes(link, route.rules, intent, after)
         foreign, ref = self.updates.fields_in(intent, result.edited), None if event is None else event.ref
-        edited = link.answered(
+        edited = own_writes.note_answer(
+            link,
             route.rules,
             intent,
             after,
@@ -476,7 +480,7 @@ class TwoWay:
             self.failures.note(work, item, result, attempts)
         # An edit that was read meanwhile may have caused the refusal.
         if edited := [name for name in names if name in link.edits and link.edits[name].time > intent.times[name]]:
-            link.note_refusals(refused | dict.fromkeys(edited, TRY_AGAIN))
+            own_writes.note_refusals(link, refused | dict.fromkeys(edited, TRY_AGAIN))
 
     def _take_generated(self, record: Record, link: Link, created: Snapshot) -> None:
         """What a system fills in at a creation is no edit, except in a field that only it fills, such as a number."""
@@ -485,10 +489,11 @@ class TwoWay:
             is_new = created.get(name) and not merged.values.get(name) and name not in link.edits
             if is_new and rules.policies.get(name, "lww") == "lww":
                 seen = max(INITIAL, merged.time_of(name))
-                self._store_link(record, link.assume_edit(rules, name, Edit(seen + TICK, created[name], None, seen)))
+                edit = Edit(seen + TICK, created[name], None, seen)
+                self._store_link(record, histories.assume_edit(link, rules, name, edit))
 
     def _refuse_ignored(self, work: Work, item: Item, link: Link, values: Snapshot) -> Result:
-        link.note_refusals(link.refused | values)
+        own_writes.note_refusals(link, link.refused | values)
         refusal = Result("rejected", ignored_values.explanation(self._route, values))
         self.failures.note_ignored(work, item, refusal, sorted(values))
         return refusal

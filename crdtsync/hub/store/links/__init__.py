@@ -2,21 +2,35 @@
 
 Nothing here reads the store or calls a system.  tests/hub/test_schedules.py runs the rules under random schedules.
 
+These modules have the structs:
+
 | module      | job                                                                               |
 |-------------|-----------------------------------------------------------------------------------|
+| `link`      | what a system has, what it edited, and what the hub wrote to it.  Start here      |
 | `edit`      | a change that a system made to a field by itself, and how it is dated             |
-| `link`      | what a system has, what it edited, and what the hub wrote to it                   |
 | `marks`     | what an edit rests on, if the system has not reported it as its own               |
 | `intent`    | a write that the hub has decided on                                               |
 | `snapshots` | finds the edits of a shop, whose snapshots come late, twice and mixed with echoes |
-| `counters`  | corrects a system's share of a counter                                            |
-| `columns`   | adapts a link to a column that was dropped, converted or mapped differently       |
-| `gaps`      | notes what a gap in the system's log has hidden                                   |
-| `moves`     | the links that a change of key leaves behind                                      |
+
+These have the operations.  Each is a function that takes the link as its first argument:
+
+| module           | job                                                                         |
+|------------------|-----------------------------------------------------------------------------|
+| `observation`    | takes a system's events, and finds the edits in them                        |
+| `own_writes`     | notes a write of the hub, and its answer                                    |
+| `pending_writes` | awaits the echoes of those writes in an exact log                           |
+| `histories`      | does the part of those three for a system without an exact log              |
+| `assumptions`    | says what a system has had, so that it is no edit                           |
+| `corrections`    | changes the edits that were found, and their marks                          |
+| `counters`       | corrects a system's share of a counter                                      |
+| `columns`        | adapts a link to a column that was dropped, converted or mapped differently |
+| `gaps`           | notes what a gap in the system's log has hidden                             |
+| `moves`          | makes the links that a change of key leaves behind                          |
+| `invariants`     | checks a link's rules                                                       |
 
 Only this package changes a link.  For all other code, mypy makes its fields read-only (tests/link_ownership.py).
 
-A link's invariants are beside its fields, and `Link.broken_rules` checks those that a stored link shows.
+A link's invariants are beside its fields, and `invariants.py` checks those that a stored link shows.
 `stages/edits/recovery.py` has the rules for a gap, and these hold always:
 
 - A late snapshot is inserted into the history, since dropping it lets the wrong edit win.  Two different snapshots with

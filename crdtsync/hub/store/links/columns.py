@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import UNKNOWN
 from crdtsync.hub.store.links.link import Link
 
@@ -18,7 +19,7 @@ def forget(link: Link, name: str) -> None:
 
 def convert(link: Link, name: str, known: Any, converted: Callable[[Any], Any]) -> None:
     """Follow a column to its new type.  The system now has `known`, and the field's other values are `converted`."""
-    link.assume(name, known)
+    assumptions.assume(link, name, known)
     link.stamped_write = None
     if name in link.pending:
         link.pending[name] = converted(link.pending[name])

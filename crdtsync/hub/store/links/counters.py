@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
+from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import NEVER, Edit, Snapshot, moved, number_in
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis, Mark
@@ -44,7 +45,7 @@ def keep_totals(link: Link, before_deletion: Link, names: Iterable[str]) -> None
 
 def deduct_copied_total(link: Link, name: str, total: Any) -> None:
     """Leave a total out of the original row's share, because the echo of the row's copy has added it already."""
-    link.assume(name, total)
+    assumptions.assume(link, name, total)
     link.marks[name] = Mark(Basis.REPORTED, NEVER, total)
 
 

@@ -43,7 +43,7 @@ NO_BLANKS: Final = "no blanks"  # for a personal field: a null or its placeholde
 
 
 class Rules(NamedTuple):
-    """How a flow's links are kept."""
+    """Says how a flow's links are kept."""
 
     policies: Mapping[str, str]  # by field; see `next_edit` and `counts`
     history: bool  # the system's log is not exact, so its links keep recent snapshots
@@ -51,7 +51,7 @@ class Rules(NamedTuple):
 
 
 class OtherForm(Struct, array_like=True, gc=False):
-    """What an edit of a plain number would be for a counter, or the reverse.
+    """Holds what an edit of a plain number would be for a counter, or the reverse.
 
     A branch keeps it, since its edits may be merged many at a time, or after their field's policy has changed.
     """
@@ -64,7 +64,7 @@ AS_IT_IS = Rules({}, history=False)  # for storing a link that was stored before
 
 
 class Edit(Struct, array_like=True, gc=False):
-    """A system's last change of one field.
+    """Describes a system's last change of one field.
 
     For a sum, `value` is the total of all the system's changes.  For a union, it maps each element that the system has
     added or removed to the pair [time, whether it is present].
@@ -80,7 +80,7 @@ class Edit(Struct, array_like=True, gc=False):
 
     @property
     def share(self) -> Any:
-        """The total of the system's changes of a number, or None."""
+        """Return the total of the system's changes of a number, or None."""
         return number_in(self.other.value if self.other is not UNSET and self.other.is_share else self.value)
 
     def in_form(self, *, of_counter: bool) -> Edit:
@@ -93,7 +93,7 @@ class Edit(Struct, array_like=True, gc=False):
 
 
 class EchoedEdit(Struct, array_like=True, gc=False):
-    """An edit that was found in an echo.  It is a trigger's, or a write that only another node knows of."""
+    """This edit was found in an echo.  It is a trigger's, or a write that only another node knows of."""
 
     link: str  # its prefix
     field: str
@@ -131,7 +131,7 @@ def without_reinsertions(existence: Edit | None) -> Edit | None:
 
 
 def first_time(value: Any, time: Time, *, baseline: bool) -> Time:
-    """The time of the first value that a system reports for a field.  `baseline`: a backfill found it."""
+    """Return the time of a field's first value in a system.  It is a `baseline` if a backfill has found it."""
     if value is None:
         return BLANK
     if baseline:
@@ -140,7 +140,7 @@ def first_time(value: Any, time: Time, *, baseline: bool) -> Time:
 
 
 def counts(policy: str | None, value: Any) -> bool:
-    """Whether a system's change of a field to this value is an edit."""
+    """Return whether a system's change of a field to this value is an edit."""
     if policy == NO_BLANKS:
         return is_sealed(value)
     return policy != IGNORED and (policy != NO_DELETES or value)
@@ -149,7 +149,7 @@ def counts(policy: str | None, value: Any) -> bool:
 def next_edit(
     policy: str | None, previous: Edit | None, old: Any, new: Any, time: Time, seen: Time, *, at_branch: bool = False
 ) -> Edit:
-    """A system's edit after it changed a field from `old` to `new`.
+    """Return a system's edit after it changed a field from `old` to `new`.
 
     `seen` is the time of the last value that the hub gave it.  A real edit is dated after that and after the system's
     previous edit, whatever its clock says.
@@ -186,7 +186,7 @@ def number_in(value: Any) -> Any:
 
 
 def after_deletion(edits: dict[str, Edit], deleted_at: Time | None, policies: Mapping[str, str]) -> dict[str, Edit]:
-    """What remains of a system's edits when its record is deleted.
+    """Return what remains of a system's edits when its record is deleted.
 
     `deleted_at` is set if the hub carried out a deletion of that time.  A record that the system created later than
     that was deleted by mistake, and is restored from its edits.
@@ -225,12 +225,12 @@ def moved(number: Any, old: Any, new: Any) -> Any:
 
 
 def ordered(elements: Iterable[Any]) -> list[Any]:
-    """The canonical form of a union's value."""
+    """Return the canonical form of a union's value."""
     return sorted(set(elements), key=lambda element: (type(element).__name__, element))
 
 
 def fields_of(snapshot: Mapping[str, Any]) -> dict[str, Any]:
-    """A copy without EXISTS."""
+    """Return a copy without EXISTS."""
     fields = dict(snapshot)
     fields.pop(EXISTS, None)
     return fields

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from crdtsync.hub.store.links import pending_writes
 from crdtsync.hub.store.links.edit import EXISTS, REMOVED, Snapshot, Time, fields_of
 from crdtsync.hub.store.links.link import Link, Written
 
@@ -47,7 +48,7 @@ def assume_return(link: Link, names: Iterable[str], created_at: Time) -> None:
 
 def take_hidden_creation(link: Link) -> None:
     """Take it that the hub's insert has arrived, because the row's deletion has.  No echo is awaited any more."""
-    link.take_echo(EXISTS, True)
+    pending_writes.take_echo(link, EXISTS, True)
     link.pending = {}
 
 

@@ -1,4 +1,4 @@
-"""A write that the hub has decided on for a system that it also reads."""
+"""Describes a write that the hub has decided on for a system that it also reads."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Intent(Struct, array_like=True):
 
     @property
     def until(self) -> dict[str, Version]:
-        """The last version in which a field can have been written.  A creation writes all if the record is gone."""
+        """Return the last version in which a field can have been written.  A creation may write all again."""
         return {} if self.creates else self.yielded
 
     def adds_to(self, rules: Rules, name: str) -> bool:
@@ -46,7 +46,7 @@ class Intent(Struct, array_like=True):
         return is_counter and name in self.known and EXISTS not in self.values
 
     def sent(self, values: Values) -> Values | Snapshot:
-        """Those of the values whose fields the next attempt changes in a record that exists."""
+        """Return those of the values whose fields the next attempt changes in a record that exists."""
         return {name: value for name, value in values.items() if name not in self.yielded} if self.yielded else values
 
     def amend(self, name: str, value: Any, time: Time) -> None:
@@ -59,14 +59,14 @@ class Intent(Struct, array_like=True):
         self.yielded |= dict.fromkeys(sorted(obstacles.keys() - _possible_forms(obstacles, foreign)), version)
 
     def note_refusal(self, state: Snapshot) -> None:
-        """A repeat was refused.  Note the values in `state` that may have replaced those of an earlier attempt."""
+        """After a refused repeat, note the values in `state` that may have replaced those of an earlier attempt."""
         for name in self.known.keys() & state.keys():
             if state[name] not in (self.known[name], self.values[name]):
                 _, *earlier = self.found.get(name, [None])
                 self.found[name] = [self.times[name], *earlier[-1:], state[name]]
 
     def obstacles(self, state: Snapshot, rules: Rules, foreign: Container[str]) -> Snapshot:
-        """The values that made a repeat stale, if the record may hold the stored form of an earlier attempt."""
+        """Return the values that made a repeat stale, if the record may hold the stored form of an earlier attempt."""
         known = self.sent(self.known)
         differing = {name: state[name] for name in known if name in state and state[name] != self.values[name]}
         if not _possible_forms(differing, foreign):
@@ -85,7 +85,7 @@ def _possible_forms(values: Snapshot, foreign: Container[str]) -> set[str]:
 
 
 class StampedWrite(Struct, array_like=True):
-    """A write to a row in which a trigger sets fields, until it is answered.  See `stages/outbound/stamps.py`."""
+    """Holds an unanswered write to a row in which a trigger sets fields.  See `stages/outbound/stamps.py`."""
 
     planned: Snapshot  # those fields as the write should leave them
     before: dict[str, list[Any]]  # by field, the values that the system may have had without it
@@ -94,7 +94,7 @@ class StampedWrite(Struct, array_like=True):
 
 
 class Creations(Intent):
-    """The one intent of all writes in a batch that create settled records.  Its values have only EXISTS."""
+    """All writes of a batch that create settled records share this intent.  Its values have only EXISTS."""
 
     rows: dict[str, bytes] = {}  # by key, as they were planned; see `outbound.settled.own_intent`
     # The rows of the records that have only a shared link to the system, and have not changed since the plan.

@@ -46,7 +46,7 @@ CUMULATIVE = (*ACCUMULATING, "fww")  # policies under which an edit builds on th
 
 
 class Moment(Struct, array_like=True):
-    """The snapshots of one version.  Their order is unknown, except that one of `last` is the last."""
+    """Holds the snapshots of one version.  Their order is unknown, except that one of `last` is the last."""
 
     version: Version
     time: Time
@@ -62,7 +62,7 @@ class Moment(Struct, array_like=True):
         self.seen, self.narrowed = seen, None if last == seen else last
 
     def in_order(self, before: Snapshot, writes: list[OwnWrite], following: Moment | None) -> list[Snapshot]:
-        """The likeliest order: changes add up, the hub's `writes` stay, and the last state lasts into `following`.
+        """Return the likeliest order: changes add up, `writes` stay, and the last state lasts into `following`.
 
         A deletion comes last, so that a late snapshot does not undo it.  A value that a repeated write found comes
         after the system's other edits, since it was the last before the write.
@@ -86,7 +86,7 @@ class Moment(Struct, array_like=True):
 
 
 class OwnWrite(Struct, array_like=True):
-    """A write of the hub that took effect after version `low`, up to `high`."""
+    """Describes a write of the hub that took effect after version `low`, up to `high`."""
 
     low: Version
     high: Version
@@ -107,7 +107,7 @@ class OwnWrite(Struct, array_like=True):
         return cls(low, math.inf, intent.values, intent.times, opaque, intent.restored, until=intent.until)
 
     def found_instead(self) -> Snapshot:
-        """For each field, the last value other than its own that a refused repeat of this write found."""
+        """Return, for each field, the last value other than its own that a refused repeat of this write found."""
         return {
             name: value for name, (_, *values) in self.found.items() for value in values if value != self.values[name]
         }
@@ -127,7 +127,7 @@ class OwnWrite(Struct, array_like=True):
         return max(time, written + TICK) if written // 1 == moment.time else time
 
     def explains(self, name: str, value: Any, version: Version, final: bool) -> bool:
-        """Whether a change can be this write's doing.  A `final` snapshot is known to be the last of its version."""
+        """Return whether this write can have made a change.  A `final` snapshot is the last of its version."""
         if version > self.until.get(name, math.inf):
             return False
         if name in self.values and self.values[name] == value:
@@ -139,13 +139,13 @@ class OwnWrite(Struct, array_like=True):
         return name in self.opaque or (EXISTS in self.opaque and not (value and name in self.values))
 
     def ended(self, version: Version, final: bool) -> bool:
-        """Whether the write was complete before a snapshot of this version."""
+        """Return whether the write was complete before a snapshot of this version."""
         return bool(self.high < version or (self.high == version and final))
 
 
 @dataclass(slots=True)
 class _Step:
-    """What `Summary.advance` keeps while it goes through the snapshots of one moment."""
+    """Holds what `Summary.advance` keeps while it goes through the snapshots of one moment."""
 
     moment: Moment
     policies: Mapping[str, str]
@@ -157,7 +157,7 @@ class _Step:
 
 
 class Summary(Struct, array_like=True):
-    """What the snapshots up to a version amount to."""
+    """Holds what the snapshots up to a version amount to."""
 
     version: Version = -math.inf
     values: dict[str, list[Any]] = {}  # what each field may be now; the likeliest is last
@@ -184,7 +184,7 @@ class Summary(Struct, array_like=True):
             self._add_alternatives(step)
 
     def _replaced(self, writes: list[OwnWrite]) -> set[str]:
-        """The fields that were written in the present version, and that an edit or a deletion has changed since."""
+        """Return the fields that were written in the present version, and have been edited or deleted since."""
         writes = [write for write in writes if write.high == self.version]
         times = {name: time for write in writes for name, time in write.times.items()}
         edited = {
@@ -274,7 +274,7 @@ class Summary(Struct, array_like=True):
 
 
 class History(Struct, array_like=True):
-    """The recent snapshots of one record in one system, and the hub's writes among them."""
+    """Holds the recent snapshots of one record in one system, and the hub's writes among them."""
 
     base: Summary = msgspec.field(default_factory=Summary)
     moments: list[Moment] = []
@@ -282,11 +282,11 @@ class History(Struct, array_like=True):
 
     @property
     def ambiguous(self) -> bool:
-        """Whether different snapshots claim the newest version, so that only a fresh read can show the record."""
+        """Return whether different snapshots claim the newest version, so that the record has to be read again."""
         return bool(self.alternatives())
 
     def alternatives(self) -> dict[str, list[Any]]:
-        """The values of each field in which the snapshots that may be the newest differ."""
+        """Return the values of each field in which the snapshots that may be the newest differ."""
         last = self.moments[-1].last if self.moments else []
         names = {name for one in last[:-1] for name in one if one[name] != last[-1].get(name, one[name])}
         return {name: [one.get(name) for one in last] for name in names}
@@ -362,7 +362,7 @@ class History(Struct, array_like=True):
             yield f"a version has a last snapshot and at most {SNAPSHOTS_PER_VERSION}, but one has not"
 
     def _has_edits(self, policies: Mapping[str, str], name: str) -> bool:
-        """Whether a change of a field in these snapshots can be an edit."""
+        """Return whether a change of a field in these snapshots can be an edit."""
         if policies.get(name) != NULLS_ONLY:
             return policies.get(name) != IGNORED
         values = (snapshot[name] for moment in self.moments for snapshot in moment.seen if name in snapshot)
@@ -370,7 +370,7 @@ class History(Struct, array_like=True):
 
 
 def _alike(one: Any, other: Any) -> bool:
-    """Whether two values are texts that differ only in case, spaces and punctuation."""
+    """Return whether two values are texts that differ only in case, spaces and punctuation."""
     if not (isinstance(one, str) and isinstance(other, str)):
         return False
     return [*filter(str.isalnum, one.casefold())] == [*filter(str.isalnum, other.casefold())]

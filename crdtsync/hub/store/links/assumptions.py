@@ -1,0 +1,34 @@
+"""Tells a link what its system has had or was given, so that the next event shows no edit of that."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from crdtsync.hub.store.links.edit import Snapshot, Time
+from crdtsync.hub.store.links.link import Link, Written
+
+
+def assume(link: Link, name: str, value: Any) -> None:
+    """Take it that the system had this value before its first snapshot, so that the value is no edit."""
+    link.known[name] = value
+    if link.history is not None:
+        link.history.base.values[name] = [value]
+
+
+def pass_over(link: Link, values: Snapshot) -> None:
+    """Take these values as the known ones for the event that is about to show them.  A history stays as it is."""
+    link.known |= values
+
+
+def assume_form(link: Link, name: str, value: Any, stored: Any, time: Time) -> None:
+    """Take it that the hub has written `value`, and that `stored` is the system's form of it."""
+    assume(link, name, stored)
+    assume_written(link, name, Written(value, stored, time, time))
+
+
+def assume_written(link: Link, name: str, written: Written | None) -> None:
+    """Correct the note of the hub's last write of a field.  With None, the field is no longer the hub's."""
+    if written is None:
+        del link.written[name]
+    else:
+        link.written[name] = written
