@@ -90,20 +90,22 @@ SECTIONS = {
     },
 }
 DAILY = {  # what `--help` lists, in 24 lines of 80 columns
-    "Daily commands (name a running node with --node DIR)": {
-        "hub init": "Write a hub file for your databases or your shop.",
-        "hub plan": "Show what a start would create, change and delete.",
-        "start": "Run a node, and with --hub FILE the hub.",
-        "stop": "Stop a running node.",
-        "hub status": "Show the systems, and what needs attention.",
-        "sql": "Query and join the tables of all systems.",
-        "hub why": "Explain where each value of a record came from.",
-        "hub conflicts": "List and settle what waits for your decision.",
-        "hub dlq": "List and retry the changes that failed (dead letters).",
-        "hub undo": "Revert a change, or all that a system did.",
+    "The store (name a running node with --node DIR)": {
+        "start, stop": "Run a node, with --hub FILE the hub too, and stop it.",
+        "status": "Show a node's peers, lag, storage and warnings.",
+        "members": "List the members of the cluster.",
+        "get, set, delete": "Read, write and delete a key.",
+        "keys, sql": "List keys, and query records and tables.",
         "backup": "Create, verify and restore backups.",
         "doctor": "Check the installation, and say what to fix.",
-    }
+    },
+    "The hub (begin with `crdtsync hub init`)": {
+        "hub init, hub plan": "Write a hub file, and show what a start would change.",
+        "hub status": "Show the systems, and what needs attention.",
+        "hub conflicts": "List and settle what waits for your decision.",
+        "hub dlq": "List and retry the changes that failed (dead letters).",
+        "hub why, hub undo": "Explain where a value came from, and revert a change.",
+    },
 }
 COMMANDS = {name: summary for section in SECTIONS.values() for name, summary in section.items()}
 EXIT_CODES = {
@@ -143,7 +145,7 @@ def print_version(ctx: click.Context, option: click.Parameter, wanted: bool) -> 
     help="List all commands. `crdtsync hub --help` lists the hub's.",
 )
 def crdtsync() -> None:
-    """Keeps databases, shops and caches in step. Begin with `crdtsync hub init`."""
+    """A replicated store, and a hub that keeps databases and shops in step."""
 
 
 def _fill_closed_streams() -> None:

@@ -44,8 +44,9 @@ def test_help_fits_on_one_screen_and_lists_commands_that_exist(monkeypatch: pyte
     lines = call("--help").out.splitlines()
     assert len(lines) <= 24 and max(map(len, lines)) <= 80
     assert any("--help-all" in line for line in lines)
-    listed = [match[1] for line in lines if (match := re.match(r"  ([a-z]+(?: [a-z]+)?)  ", line))]
-    assert len(listed) == 12
+    rows = [match[1] for line in lines if (match := re.match(r"  ([a-z]+(?:,? [a-z]+)*)  ", line))]
+    listed = [name for row in rows for name in row.split(", ")]
+    assert len(rows) == 12 and {"start", "status", "members", "get", "set", "hub init", "hub status"} <= set(listed)
     for name in listed:
         assert call(*name.split(), "--help").out.startswith(f"Usage: crdtsync {name} ")
 
