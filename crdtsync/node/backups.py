@@ -135,7 +135,8 @@ class Backups:
             raise self._local.refused(error) from None
         self._local.wait_durable()
         self._store.counters["backups_merged"] += 1
-        log.info("%s: backup merged: %s", self._store.node, done)
+        text = "%s: backup merged: %d rows changed, %d conflicts, %d registers rewritten, %d cells deleted again"
+        log.info(text, self._store.node, done.rows, done.conflicts, done.rewritten, done.deleted)
         return done
 
     def _merge_chain(self, chain: Chain, scratch: Path, progress: Progress | None) -> Merged:

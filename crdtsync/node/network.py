@@ -30,6 +30,7 @@ from crdtsync.errors import (
 from crdtsync.node import role
 from crdtsync.node.calls import Calls
 from crdtsync.node.engine_thread import Scheduler, Shortcut
+from crdtsync.node.event_log import log_event
 from crdtsync.node.exchange import Exchange, SyncProgress
 from crdtsync.node.local import LocalReplica
 from crdtsync.node.machine import Machine
@@ -215,11 +216,7 @@ class Network:
     # -- notifications from the engine, on its thread
 
     def _notify(self, event: str, details: dict[str, Any]) -> None:
-        fields = {"event": event, "details": details}
-        level = _LEVELS.get(event, logging.INFO)
-        if event == "refused" and not self._should_log(details):
-            level = logging.DEBUG
-        log.log(level, "%s: %s %s", self._store.node, event, details, extra=fields)
+        log_event(self._store.node, event, details, is_repeat=event == "refused" and not self._should_log(details))
         if event in ("state", "placement"):
             self._local.holdings.refresh()
         if event == "state":
@@ -587,10 +584,3 @@ class NoTransport:
 
     def stop(self) -> None:
         """Do nothing."""
-
-
-_LEVELS = {
-    "refused": logging.WARNING, "skew": logging.WARNING, "below_floor": logging.ERROR, "rescued": logging.ERROR,
-    "withstood": logging.ERROR, "bootstrap": logging.DEBUG, "placement": logging.DEBUG, "synced": logging.DEBUG,
-    "caught_up": logging.DEBUG,
-}  # fmt: skip

@@ -42,9 +42,7 @@ class Persist(msgspec.Struct, frozen=True):
 class Notify(msgspec.Struct, frozen=True):
     """An event for the embedding program.
 
-    Events and their details: state (state, reason), peer_up (node), peer_down (node, reason), member (node, state),
-    skew (node, seconds), refused (address, code, text, hint), below_floor (bucket, node), repaired (bucket, rows),
-    rescued (bucket, rows), eviction (node, refused), withstood (reason), bootstrap (report), placement.
+    `crdtsync.node.event_log` lists the events, each with the sentence that a node logs for it.
     """
 
     event: str
