@@ -9,6 +9,7 @@
 - `notifier`, `sessions`, `watcher`, `consumers`, `consumer_lags`, `changes`: notifications, tokens and the change feed.
 - `queries` and `query_source`: SQL queries, which the package `crdtsync.query` runs.
 - `network` and `engine_thread`: replication and membership; `start_gate` holds clients back after a start.
+  `event_log` words the engine's events. `handover` sends the last writes, at `close()` or from `exit_hooks`.
 - `role`, `rounds` and `exchange`: whether a directory is an edge node's, and `sync_now` with its figures.
 - `maintenance`, with the jobs `reaper` and `escrow`: key expiry and bounded counters.
 - `light`: uploads and subscriptions of light clients.

@@ -27,7 +27,7 @@ FINAL: dict[str, type[CrdtsyncError]] = {
 
 
 class Link(Protocol):
-    """The part of `Network` that an exchange uses."""
+    """The part of `Network` that an exchange and a handover use."""
 
     state: str
     machine: Machine

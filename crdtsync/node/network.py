@@ -27,11 +27,12 @@ from crdtsync.errors import (
     QuorumMissing,
     WaitTimeout,
 )
-from crdtsync.node import role
+from crdtsync.node import exit_hooks, role
 from crdtsync.node.calls import Calls
 from crdtsync.node.engine_thread import Scheduler, Shortcut
 from crdtsync.node.event_log import log_event
 from crdtsync.node.exchange import Exchange, SyncProgress
+from crdtsync.node.handover import Handover
 from crdtsync.node.local import LocalReplica
 from crdtsync.node.machine import Machine
 from crdtsync.node.rounds import EdgeRounds, MemberRounds
@@ -42,7 +43,6 @@ from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.messages import Message
-from crdtsync.storage.wal.disk import MemoryDisk
 
 if TYPE_CHECKING:
     from crdtsync.security.files import TlsFiles
@@ -50,6 +50,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("crdtsync.node")
 JOIN_POLL_INTERVAL = 0.02  # s between checks of whether a join has completed
+DIAL_WAIT = 1.0  # s that a starting edge node waits for a connection, before it opens offline
+CATCH_UP_WAIT = 5.0  # s that it waits in all, if a server has answered
+CATCH_UP_POLL = 0.005  # s between checks of whether it has caught up
 SIGNAL_POLL = 0.5  # s after which an unlimited wait wakes up, to handle a signal that another thread received
 REASONS_SHOWN = 4  # reasons listed in a JoinError
 REFUSALS_KEPT = 64  # addresses whose latest handshake refusal is remembered
@@ -62,6 +65,7 @@ class Network:
     """The engine and transport of one node."""
 
     rounds: EdgeRounds | MemberRounds  # set by `start`
+    _handover: Handover  # likewise
 
     def __init__(
         self,
@@ -83,6 +87,7 @@ class Network:
         self.bootstrap: dict[str, Any] | None = None  # what the node waits for under `bootstrap_expect`
         self.first_sync = self._config.is_edge and not role.read(self._store).synced  # `start` waits for it
         self._networked = bool(self._config.listen or self._config.join)
+        self._has_remote_peers = self._networked and transport is None  # a test's peers end with its process
         self._transport = self._make_transport(transport)
         self.calls = Calls(local, self._transport if self._networked else None, machine)
         self._loop = machine.engine_loop(self._transport, self._store)
@@ -111,12 +116,13 @@ class Network:
         """Listen, start the engine, and wait until this node may write. Raises ListenFailed, JoinError, Closed.
 
         The context manager from `while_waiting` encloses the wait for `bootstrap_expect` nodes, which has no limit.
-        `progress` follows an edge node's first copy.
+        `progress` follows an edge node's first copy. Without it, an edge node also catches up at its later starts.
         """
         if self.tls is not None:
             self.tls.start()
         self._transport.start(self._loop)
         self._engine = self._make_engine()
+        self._handover = Handover(self, self._engine, self._store)
         self._set_state(self._engine.state)
         self._local.engine = self._engine
         self._local.holdings.refresh()
@@ -125,8 +131,12 @@ class Network:
         self._sessions.lost = self._lost
         if self._networked:
             self._local.on_write(self._loop.written)
+        if self._has_remote_peers:
+            exit_hooks.add(self._send_at_exit)
         if self.first_sync:
             self._sync_first(progress)
+        elif isinstance(self.rounds, EdgeRounds) and progress is None:
+            self._catch_up(self.rounds)
         if self.bootstrap is not None:
             with while_waiting():
                 while not self._await(lambda: self.bootstrap is None or self.state != states.JOINING, SIGNAL_POLL):
@@ -178,6 +188,25 @@ class Network:
         self._local.wait_durable()
         role.update(self._store, synced=True)
         self.first_sync = False
+
+    def _catch_up(self, rounds: EdgeRounds) -> None:
+        """Wait until an edge node has what its servers have, so that its first reads are current.
+
+        A server that refuses the connection costs no time, one that does not answer DIAL_WAIT, and a slow transfer
+        CATCH_UP_WAIT. The node then opens with the data that it has, and the exchange continues.
+        """
+        began = self._clock.monotonic()
+        try:
+            awaited = self.call(lambda now, wall: rounds.begin_catching_up(now), CATCH_UP_WAIT)
+            while (waited := self._clock.monotonic() - began) < CATCH_UP_WAIT:
+                is_receiving, is_dialing = self.call(lambda now, wall: awaited(), CATCH_UP_WAIT - waited)
+                if not is_receiving and (not is_dialing or waited >= DIAL_WAIT):
+                    return
+                self.machine.sleep(CATCH_UP_POLL)
+        except WaitTimeout:  # the engine is applying a large delta
+            pass
+        text = "%s: has not caught up with its server within %g s; reads may be stale until it has"
+        log.warning(text, self._store.node, CATCH_UP_WAIT)
 
     def _wait_to_join(self, patience: float) -> None:
         """Wait `join_timeout` for a sponsor, and then for as long as its snapshot transfer makes progress.
@@ -502,6 +531,7 @@ class Network:
 
     def stop(self) -> None:
         """Push unsent writes for up to `close_timeout` seconds, say goodbye to the peers, and stop."""
+        exit_hooks.discard(self._send_at_exit)
         with ExitStack() as steps:  # every step runs even if an earlier one raises, including on ^C
             steps.callback(self._transport.stop)
             steps.callback(self.calls.close)
@@ -513,34 +543,23 @@ class Network:
     def _drain(self) -> None:
         deadline = self._clock.monotonic() + self._config.close_timeout
         try:
-            if self._config.is_edge and self.rounds.pending(None):
-                self._dial_once(deadline)
+            if self._networked:
+                self._handover.run(deadline)
             self._call(lambda engine, now, wall: engine.close(now))
             while self._clock.monotonic() < deadline and not self._call(lambda engine, now, wall: engine.drained()):
                 self.machine.sleep(0.005)
             self._call(lambda engine, now, wall: engine.bye(now))
-            if self._config.is_edge and (pending := self.rounds.pending(None)):
-                lost = isinstance(self._store.core.disk, MemoryDisk)
-                level, fate = (logging.WARNING, "are lost") if lost else (logging.INFO, "stay in its directory")
-                log.log(
-                    level, "%s: closed with changes that no server has (%d); they %s", self._store.node, pending, fate
-                )
         except Exception:
             log.exception("%s: replication did not stop cleanly; peers will catch up by anti-entropy", self._store.node)
 
-    def _dial_once(self, deadline: float) -> None:
-        """Let an edge node that is offline try its servers once more. It may have been open for only a moment."""
-
-        def failures() -> int:
-            return int(self._transport.stats()["counters"].get("connects_failed", 0))
-
-        limit, refusals = failures() + len(self._config.join), self.refusals
-        if not self.rounds.online():
-            self.call(lambda now, wall: self.rounds.begin(now))
-        while not self.rounds.online() and failures() < limit and self.refusals is refusals:
-            if self._clock.monotonic() >= deadline:
-                return
-            self.machine.sleep(JOIN_POLL_INTERVAL)
+    def _send_at_exit(self, began: float) -> None:
+        """Hand the last writes over, because the process has begun to exit with this node open."""
+        try:
+            self._handover.run(began + self._config.close_timeout)
+        except Closed:
+            pass  # another thread has closed the node, which hands them over too
+        except CrdtsyncError as error:
+            log.warning("%s: its last writes may not have been sent: %s", self._store.node, error.message)
 
     def _mark_stopped(self) -> None:
         with self._state_lock:

@@ -70,7 +70,8 @@ def open(
     the expected nodes have founded a cluster. `transport` is a factory for a transport other than gRPC, for tests.
 
     With `role="edge"` the node only dials the servers in `join`. Its first open waits for a copy of its `buckets`, for
-    `join_timeout` seconds without progress at most. Later ones return at once, also offline.
+    `join_timeout` seconds without progress at most. Later ones wait up to 5 seconds for the changes that it has missed,
+    and at most 1 second if no server answers.
 
     Raises ConfigError, StoreInUse, StoreDamaged, JoinError, or another EnvironmentFault.
     """
@@ -96,7 +97,8 @@ class Node(TypedAccessors, BulkCalls):
         """`on_open` is called with the node once its store is open, before it waits to join a cluster.
 
         The context manager from `while_waiting` encloses the wait for `bootstrap_expect` nodes, if there is one.
-        `progress` follows an edge node's first copy, as in `sync_now`. Only the simulator passes a `machine`.
+        `progress` follows an edge node's first copy, as in `sync_now`. It is for a caller that calls `sync_now` next,
+        so a later start does not wait to catch up then. Only the simulator passes a `machine`.
         """
         self._machine, self.time_source = machine, machine.clock
         if config.name:
@@ -655,6 +657,8 @@ class Node(TypedAccessors, BulkCalls):
 
     def close(self) -> None:
         """Push unsent writes for up to `close_timeout` seconds, flush everything to disk, and release the directory.
+
+        A warning is logged if writes remain unsent. A process that exits normally sends them without this call too.
 
         It can be called repeatedly and from any thread. Watchers end, and later calls on the node raise Closed.
 

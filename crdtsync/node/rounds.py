@@ -47,6 +47,15 @@ class EdgeRounds:
         """Return the sorted keys that have such an event."""
         return self._engine.unsent(bucket)
 
+    def written(self) -> dict[str, Clock]:
+        """Return the local events so far, by bucket."""
+        holdings = self._engine.holdings
+        return {bucket: holdings.own(bucket) for bucket in holdings.names()}
+
+    def undelivered(self, written: Mapping[str, Clock]) -> int:
+        """Return how many of these local events no server has confirmed."""
+        return sum(self._engine.holdings.unconfirmed(bucket, events) for bucket, events in written.items())
+
     def staleness(self, bucket: str, now: float, wall_ms: int) -> float | None:
         """Return the seconds since the bucket last had all that its server had, or None if it never had."""
         at = self._engine.synced_at(bucket)
@@ -67,6 +76,11 @@ class EdgeRounds:
             return RoundState(seen["done"] >= number, seen["pending"], (*seen["buckets_left"],), seen["blocked"], work)
 
         return state
+
+    def begin_catching_up(self, now: float) -> Callable[[], tuple[bool, bool]]:
+        """Begin a round. The result says whether a server that has answered has more, and whether one is dialed."""
+        number = self._engine.sync_now(now)
+        return lambda: (self._engine.is_receiving(number), self._engine.is_dialing())
 
 
 class MemberRounds:
@@ -92,6 +106,19 @@ class MemberRounds:
     def unsent(self, bucket: str) -> list[str]:
         """Return the sorted keys that have such an event."""
         return self._store.deltas.keys_written(bucket, self._confirmed(bucket))
+
+    def written(self) -> dict[str, Clock]:
+        """Return the local events so far, by bucket."""
+        return {bucket: self._own(bucket) for bucket in self._store.buckets.names()}
+
+    def undelivered(self, written: Mapping[str, Clock]) -> int:
+        """Return how many of these local events no other holder is known to have received, on disk or not."""
+        count = 0
+        for bucket, events in written.items():
+            received = [peer.clock.get(bucket, {}) for peer in self._peers(bucket)]
+            for actor, durable in self._confirmed(bucket).items():
+                count += max(events.get(actor, 0) - max([durable, *(clock.get(actor, 0) for clock in received)]), 0)
+        return count
 
     def staleness(self, bucket: str, now: float, wall_ms: int) -> float | None:
         """Return the seconds since the bucket was last known to have all that another holder had, or None."""
@@ -154,6 +181,10 @@ class MemberRounds:
             return {}
         store = self._store
         durable = [store.buckets.floor(bucket), *(peer.synced.get(bucket, {}) for peer in self._peers(bucket))]
-        # An actor that has left the version vector was retired, which takes its events to be on every disk.
-        own = (actor for actor in store.buckets.clock(bucket) if store.identity.node_of(actor) == store.node)
-        return {actor: max(clock.get(actor, 0) for clock in durable) for actor in own}
+        return {actor: max(clock.get(actor, 0) for clock in durable) for actor in self._own(bucket)}
+
+    def _own(self, bucket: str) -> Clock:
+        """Return the entries of this node's actors. One that was retired has none: its events are on every disk."""
+        store = self._store
+        clock = store.buckets.clock(bucket)
+        return {actor: seq for actor, seq in clock.items() if store.identity.node_of(actor) == store.node}

@@ -383,6 +383,16 @@ class Engine:
         """Return the names of the other reachable members."""
         return self.ctx.reachable()
 
+    def hurry(self, now: float) -> None:
+        """Push what peers lack, and dial those without a link now, whatever their backoff."""
+        self.ctx.now = max(self.ctx.now, now)
+        self.gossip.push_all()
+        self.dialer.hurry()
+
+    def is_dialing(self) -> bool:
+        """Return whether a dial may still give a link: not every address has failed since `hurry`."""
+        return self.dialer.is_dialing()
+
     def close(self, now: float) -> None:
         """Begin shutdown by pushing what peers lack. Poll `drained`, then call `bye`."""
         self.ctx.now = max(self.ctx.now, now)

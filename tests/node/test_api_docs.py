@@ -65,7 +65,9 @@ def test_examples_run(number: int, tmp_path: Path) -> None:
     code = [sys.executable, "-W", "error", "-c", EXAMPLES[number]]
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     done = subprocess.run(code, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert done.returncode == 0, done.stderr
+    announced = "# Closing warns of the unsent change" in EXAMPLES[number]
+    assert re.fullmatch(r"\S+ stops with changes that .*\n" if announced else "", done.stderr), done.stderr
 
 
 def test_public_names_are_documented() -> None:

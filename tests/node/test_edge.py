@@ -86,7 +86,7 @@ def test_closing_warns_if_writes_in_memory_are_lost(caplog: pytest.LogCaptureFix
         edge = cluster.add_edge()
         cluster.partition(edge)
         edge.gcounter("n").increment()
-    assert "closed with changes that no server has (1); they are lost" in caplog.text
+    assert "stops with changes that no server has confirmed (1); they are lost" in caplog.text
 
 
 def test_it_works_offline_across_a_restart(site: Site) -> None:
@@ -117,7 +117,7 @@ def test_it_works_offline_across_a_restart(site: Site) -> None:
 
 def test_close_hands_the_last_writes_over(site: Site) -> None:
     server = site.server()
-    for total in (7, 14):  # the second open does not wait for a link
+    for total in (7, 14):
         with site.edge(close_timeout=60.0) as edge:
             edge.gcounter("n").increment(7)
         assert server.get("n") == total

@@ -317,6 +317,20 @@ class EdgeEngine:
         """Return the names of the linked servers."""
         return sorted(uplink.server for uplink in self.uplinks.open.values())
 
+    def hurry(self, now: float) -> None:
+        """Send what is pending, and dial the servers that are needed now, whatever their backoff."""
+        self.local(now)
+        self.uplinks.hurry()
+
+    def is_dialing(self) -> bool:
+        """Return whether a dial may still give a session: not every useful address has failed since `hurry`."""
+        return self.uplinks.is_dialing()
+
+    def is_receiving(self, round: int) -> bool:
+        """Return whether a server that has answered may have more than this node, as of that round of `sync_now`."""
+        uplinks = self.uplinks
+        return uplinks.greeting is not None or not all(each.has_received(round) for each in uplinks.open.values())
+
     def close(self, now: float) -> None:
         """Begin shutdown by sending what is pending. Poll `drained`, then call `bye`."""
         self.local(now)

@@ -221,6 +221,11 @@ class Uplink:
             self.round = Round(asked, self.reports.ask(), send)
             self.session.changed(send)
 
+    def has_received(self, number: int) -> bool:
+        """Return whether all that the server had in this round has arrived. Its uploads may still be under way."""
+        round = self.round
+        return self.round_done >= number or (round is not None and round.number >= number and round.receive == {})
+
     def _any_uncopied(self, buckets: Iterable[str]) -> bool:
         copied = self.holdings.saved.synced_at
         return any(b not in copied and not self._has(b, self.reports.of(b).clock) for b in buckets)

@@ -90,6 +90,11 @@ class Uplinks:
         self.routes.failures.clear()
         self.replan()
 
+    def is_dialing(self) -> bool:
+        """Return whether another session would help at an address that has not failed since `hurry`."""
+        addresses = self.routes.for_session(self.wanted(), self._assigned(), ())
+        return not self.stopped and any(address not in self.routes.failures for address in addresses)
+
     def has_tried_all(self) -> bool:
         """Return whether every address at which another session would help has given none since `leave`."""
         return self._unreached.issuperset(self.routes.for_session(self.wanted(), self._assigned(), ()))

@@ -147,6 +147,18 @@ class Dialer:
             if target.node == node:
                 target.next_at, target.tries = self.ctx.now, 0
 
+    def hurry(self) -> None:
+        """Try every address once more, at once."""
+        self._refresh()
+        for target in self.targets.values():
+            target.next_at, target.failed_last = self.ctx.now, False
+
+    def is_dialing(self) -> bool:
+        """Return whether the outcome of some attempt is still unknown."""
+        if self._stale:
+            self._refresh()
+        return any(target.trying() for target in self.targets.values())
+
     def drop_seeds(self, addresses: Iterable[str]) -> None:
         """Undo `add_seeds`, and forget the hints learned through the seeds."""
         self.hints.clear()
