@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from crdtsync.errors import Insufficient, RightsElsewhere
+from crdtsync.support.clock import monotonic
 
 R = TypeVar("R")
 RIGHTS_WAIT = 2.0  # s that a call without a timeout waits for rights to arrive
@@ -43,11 +44,11 @@ async def retry_insufficient_async(attempt: Callable[[], Awaitable[R]], timeout:
 class _Backoff:
     def __init__(self, timeout: float | None) -> None:
         self._only_for_rights = timeout is None
-        self._end, self._pause = time.monotonic() + (RIGHTS_WAIT if timeout is None else timeout), PAUSE_MIN
+        self._end, self._pause = monotonic() + (RIGHTS_WAIT if timeout is None else timeout), PAUSE_MIN
 
     def after(self, error: Insufficient) -> float:
         """Return the seconds to wait before the next attempt, or raise `error` if there will be none."""
-        left = self._end - time.monotonic()
+        left = self._end - monotonic()
         if left <= 0 or (self._only_for_rights and not isinstance(error, RightsElsewhere)):
             raise error
         pause, self._pause = self._pause, min(1.5 * self._pause, PAUSE_MAX)

@@ -11,7 +11,6 @@ async with crdtsync.aio.open("data/a") as node:
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar
@@ -30,6 +29,7 @@ from crdtsync.node.watcher import Watcher
 from crdtsync.query.live import AsyncLive, Seen, Update
 from crdtsync.query.request import Parameters, Request
 from crdtsync.query.results import Rows
+from crdtsync.support.clock import monotonic
 from crdtsync.support.threads import to_thread
 
 if TYPE_CHECKING:
@@ -156,14 +156,14 @@ class AioNode:
         try:
             async with asyncio.timeout(timeout):
                 interval = LOST_CHECK_INTERVAL
-                check_at = time.monotonic() + interval
+                check_at = monotonic() + interval
                 while not self._node.sessions.held(wanted):
                     await wake.next(LOST_CHECK_INTERVAL)
                     self._node.local.check()
-                    if time.monotonic() >= check_at:
+                    if monotonic() >= check_at:
                         await to_thread(self._node.sessions.raise_if_lost, wanted)
                         interval = min(2 * interval, LOST_CHECK_MAX)  # many may wait, and each calls the engine
-                        check_at = time.monotonic() + interval
+                        check_at = monotonic() + interval
         except TimeoutError as error:
             self._raise_timeout(wanted, timeout, error)
         finally:
@@ -250,12 +250,12 @@ async def await_update(
     queries: Queries, request: Request, seen: Seen, seconds: float, run: Callable[..., Awaitable[Any]] = to_thread
 ) -> Update:
     """Async variant of Queries.wait. `run` calls a function on a thread."""
-    deadline, changed = time.monotonic() + seconds, WakeEvent(asyncio.get_running_loop())
+    deadline, changed = monotonic() + seconds, WakeEvent(asyncio.get_running_loop())
     with queries.watching(await run(queries.prefixes, request), changed.set):
         while True:
-            began = time.monotonic()
+            began = monotonic()
             update: Update = await run(queries.poll, request, seen)
-            now = time.monotonic()
+            now = monotonic()
             if update.rows is not None or now >= deadline:
                 return update
             seen = update.seen
@@ -371,7 +371,7 @@ async def next_batch(
     ended: Callable[[], bool],
 ) -> ChangeBatch | None:  # fmt: skip
     """Call `read` until it returns a batch, waiting for changes in between. Returns None on timeout or `ended()`."""
-    deadline = None if timeout is None else time.monotonic() + timeout
+    deadline = None if timeout is None else monotonic() + timeout
     with reader.listening(wake.set):
         while not ended():
             wake.clear()
@@ -379,7 +379,7 @@ async def next_batch(
                 return batch
             if reader.more:
                 continue
-            left = IDLE_INTERVAL if deadline is None else min(IDLE_INTERVAL, deadline - time.monotonic())
+            left = IDLE_INTERVAL if deadline is None else min(IDLE_INTERVAL, deadline - monotonic())
             if left <= 0:
                 break
             await wake.next(left)

@@ -26,6 +26,7 @@ from crdtsync.kernels import wall_ms
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.effects import Effect, Send
 from crdtsync.replication.messages import Credit, Message
+from crdtsync.support.clock import monotonic
 
 if TYPE_CHECKING:
     from crdtsync.replication.edge.engine import EdgeEngine
@@ -99,7 +100,7 @@ class EngineLoop:
         self,
         transport: Transport,
         counters: Counter[str],
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] = monotonic,
         now_ms: Callable[[], int] = wall_ms,
     ) -> None:
         self._transport, self._counters = transport, counters

@@ -14,6 +14,8 @@ from crdtsync.query.live import Live, Seen, Update
 from crdtsync.query.request import Request, check_index, check_query
 from crdtsync.query.results import Rows
 from crdtsync.storage.filenames import QUERY
+from crdtsync.support.clock import monotonic
+from crdtsync.support.real_dates import real_dates
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -45,7 +47,8 @@ class Queries:
             if self._closed:
                 raise Closed("The node has been closed.")
             if self._engine is None:
-                from crdtsync.query.engine import Engine
+                with real_dates():
+                    from crdtsync.query.engine import Engine
 
                 config, source = self._local.config, self._open_source()
                 self._engine = Engine(source, self._folder, config.query_timeout, config.query_bytes_max)
@@ -136,13 +139,13 @@ class Queries:
 
     def wait(self, request: Request, seen: Seen, seconds: float) -> Update:
         """Wait up to `seconds` for a result that differs from the one seen."""
-        deadline, changed = time.monotonic() + seconds, threading.Event()
+        deadline, changed = monotonic() + seconds, threading.Event()
         with self.watching(self.prefixes(request), changed.set):
             while True:
                 changed.clear()
-                began = time.monotonic()
+                began = monotonic()
                 update = self.poll(request, seen)
-                now = time.monotonic()
+                now = monotonic()
                 if update.rows is not None or now >= deadline or not changed.wait(deadline - now):
                     return update
                 seen = update.seen
@@ -158,4 +161,4 @@ class Queries:
 
 def pause_after(began: float, ended: float, deadline: float) -> float:
     """Return the seconds to wait before a live query runs again, so that it takes at most half of a core."""
-    return max(0.0, min(ended + max(ended - began, PAUSE_MIN), deadline) - time.monotonic())
+    return max(0.0, min(ended + max(ended - began, PAUSE_MIN), deadline) - monotonic())

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from crdtsync.clocks.tokens import Clocks, make_token, open_token, read_token
 from crdtsync.errors import CrdtsyncError, TokenLost, WaitTimeout
 from crdtsync.membership.clusters import are_related, is_restored
+from crdtsync.support.clock import monotonic
 
 if TYPE_CHECKING:
     from crdtsync.node.notifier import ChangeNotifier
@@ -144,18 +144,16 @@ class Waiter:
 
     def wait(self, wanted: Clocks, timeout: float | None) -> None:
         self._local.store.core.check_not_reentrant()
-        deadline = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else monotonic() + timeout
         self._notifier.listen(self._note)
         try:
             while True:
-                left = (
-                    LOST_CHECK_INTERVAL if deadline is None else min(LOST_CHECK_INTERVAL, deadline - time.monotonic())
-                )
+                left = LOST_CHECK_INTERVAL if deadline is None else min(LOST_CHECK_INTERVAL, deadline - monotonic())
                 with self._local.store.lock:  # not `with self._changed`; see Watcher._await_page
                     if self._changed.wait_for(lambda: self._sessions.held(wanted), max(left, 0.0)):
                         return
                 self._sessions.raise_if_lost(wanted)
-                if deadline is not None and time.monotonic() >= deadline:
+                if deadline is not None and monotonic() >= deadline:
                     raise self._sessions.timeout_error(wanted, timeout or 0.0)
         finally:
             self._notifier.forget(self._note)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import threading
-import time
 
 from crdtsync.errors import StartingOver
+from crdtsync.support.clock import monotonic
 
 BEHIND = "The node is catching up on the writes that it missed while it was stopped."
 POLL_INTERVAL = 0.01  # s
@@ -21,7 +21,7 @@ class StartGate:
 
     def close(self, seconds: float) -> None:
         """Hold calls back from now on, and refuse them after `seconds`."""
-        self.is_closed, self._waits_until = True, time.monotonic() + seconds
+        self.is_closed, self._waits_until = True, monotonic() + seconds
 
     def open(self) -> None:
         """Let all calls through, for good."""
@@ -30,13 +30,13 @@ class StartGate:
 
     def wait(self) -> None:
         """Return once the gate is open. Raises StartingOver."""
-        if self.is_closed and not self._opened.wait(max(self._waits_until - time.monotonic(), 0)):
+        if self.is_closed and not self._opened.wait(max(self._waits_until - monotonic(), 0)):
             raise StartingOver(BEHIND, hint="Try again soon, or use another node.")
 
     async def wait_async(self) -> None:
         """Like `wait`, on an event loop."""
         import asyncio
 
-        while self.is_closed and time.monotonic() < self._waits_until:
+        while self.is_closed and monotonic() < self._waits_until:
             await asyncio.sleep(POLL_INTERVAL)
         self.wait()

@@ -12,7 +12,6 @@ see `positions`.
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
@@ -26,6 +25,7 @@ from crdtsync.node.positions import PositionAhead, check_hand_backs
 from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
 from crdtsync.storage.feed.changes import EXPIRED, Changed, LogScan, Origin, origin_of, read_objects
+from crdtsync.support.clock import monotonic
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -259,10 +259,10 @@ class Watcher:
 
     def _await_page(self, timeout: float | None) -> bool:
         """Return whether a page is available within `timeout` seconds. Reading a backlog does not count as waiting."""
-        deadline = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else monotonic() + timeout
         while True:
             with self._store.lock:  # not `with self._changed`: ^C in its Python code can leave the lock held
-                self._changed.wait_for(self._has_work, None if deadline is None else deadline - time.monotonic())
+                self._changed.wait_for(self._has_work, None if deadline is None else deadline - monotonic())
                 if self._closed or not self._has_work():
                     return False
                 if self.bucket is not None:

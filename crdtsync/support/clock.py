@@ -1,10 +1,29 @@
-"""The time and the random numbers of a node and its hub.  The simulator passes in a clock of its own."""
+"""The time and the random numbers of a node and its hub.  The simulator passes in a clock of its own.
+
+An application's tests may freeze the `time` module, as freezegun does. Timers and timeouts must keep running then, so
+they use `monotonic` of this module.
+"""
 
 from __future__ import annotations
 
+import importlib.util
 import itertools
 import random
 import time
+from collections.abc import Callable
+from types import ModuleType
+
+
+def _own_time_module() -> ModuleType:
+    """Return a second instance of `time`. Freezegun replaces the functions of the first, wherever they are kept."""
+    spec = importlib.util.find_spec("time")
+    assert spec is not None and spec.loader is not None, "it is built in"
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+monotonic: Callable[[], float] = _own_time_module().monotonic
 
 
 class Clock:
@@ -19,7 +38,7 @@ class Clock:
         return time.time()
 
     def monotonic(self) -> float:
-        return time.monotonic()
+        return monotonic()
 
     def processor_time(self) -> float:
         """What the calling thread has used."""

@@ -32,7 +32,10 @@ class Cluster(Sequence["Node"]):
     """
 
     def __init__(self, size: int = 3, **settings: Any) -> None:
-        from crdtsync.transport.memory import MemoryNetwork
+        from crdtsync.support.real_dates import real_dates
+
+        with real_dates():  # this may load the kernels
+            from crdtsync.transport.memory import MemoryNetwork
 
         if type(size) is not int or size < 1:
             raise ConfigError(f"The size of a cluster is {size!r}; it must be an integer of at least 1.", hint="")
@@ -168,9 +171,11 @@ def _check_settings(settings: dict[str, Any]) -> None:
 
 
 def _wait(condition: Callable[[], bool], timeout: float) -> bool:
-    deadline = time.monotonic() + timeout
+    from crdtsync.support.clock import monotonic  # not at the top: pytest loads this module in every project
+
+    deadline = monotonic() + timeout
     while not condition():
-        if time.monotonic() >= deadline:
+        if monotonic() >= deadline:
             return False
         time.sleep(POLL_INTERVAL)
     return True
