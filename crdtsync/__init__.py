@@ -1,6 +1,8 @@
 """crdtsync: an embeddable, replicated data store of CRDTs.
 
-`open` starts a Node in this process, `serve` exposes a node over gRPC, and `connect` returns a Client of remote nodes.
+`open` starts a Node in this process, or with `shared=True` returns a SharedStore that several processes can use.
+`serve` exposes a node over gRPC, and `connect` returns a Client of remote nodes.
+
 Nodes and clients give out typed handles for counters, sets, registers and maps. docs/reference/python-api.md documents
 every public name.
 
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
 
     from crdtsync import aio as aio
     from crdtsync.client import Client, connect
+    from crdtsync.client.shared import SharedStore
     from crdtsync.config import ClusterSettings, Config, ConnectConfig, ServeConfig
     from crdtsync.handles import (
         BoundedCounter,
@@ -41,8 +44,9 @@ if TYPE_CHECKING:
         Reservation,
         SortedSet,
     )
-    from crdtsync.node import Bucket, Change, ChangeBatch, Consumer, ConsumerInfo, Item, Node, Watcher, open
+    from crdtsync.node import Bucket, Change, ChangeBatch, Consumer, ConsumerInfo, Item, Node, Watcher
     from crdtsync.node.exchange import SyncProgress
+    from crdtsync.opening import open
     from crdtsync.query.live import Live
     from crdtsync.query.results import Rows
     from crdtsync.rows.columns import Columns, Texts
@@ -83,6 +87,7 @@ __all__ = [
     "Rows",
     "ServeConfig",
     "Server",
+    "SharedStore",
     "SortedSet",
     "SyncProgress",
     "Texts",
@@ -97,15 +102,17 @@ __all__ = [
 # The module of each public name. Names not listed here are handles, from crdtsync.handles.
 _HOMES = {
     **dict.fromkeys(("ClusterSettings", "Config", "ConnectConfig", "ServeConfig"), "crdtsync.config"),
-    **dict.fromkeys(("Bucket", "Change", "Item", "Node", "Watcher", "open"), "crdtsync.node"),
+    **dict.fromkeys(("Bucket", "Change", "Item", "Node", "Watcher"), "crdtsync.node"),
     **dict.fromkeys(("ChangeBatch", "Consumer", "ConsumerInfo"), "crdtsync.node"),
     **dict.fromkeys(("Columns", "Texts"), "crdtsync.rows.columns"),
     **dict.fromkeys(("Client", "connect"), "crdtsync.client"),
     **dict.fromkeys(("Server", "serve"), "crdtsync.service"),
     "Live": "crdtsync.query.live",
     "Rows": "crdtsync.query.results",
+    "SharedStore": "crdtsync.client.shared",
     "SyncProgress": "crdtsync.node.exchange",
     "__version__": "crdtsync.version",
+    "open": "crdtsync.opening",
 }
 
 

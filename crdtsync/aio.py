@@ -6,9 +6,8 @@ Both import their dependencies when called, because asyncio alone adds a third t
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
 from importlib import import_module
-from typing import TYPE_CHECKING, Unpack
+from typing import TYPE_CHECKING, Literal, Unpack, overload
 
 if TYPE_CHECKING:
     from crdtsync.client.aio.bucket import AsyncBucket as AsyncBucket
@@ -31,25 +30,44 @@ if TYPE_CHECKING:
     from crdtsync.client.aio.handles import AsyncMVRegister as AsyncMVRegister
     from crdtsync.client.aio.handles import AsyncORSet as AsyncORSet
     from crdtsync.client.aio.handles import AsyncPNCounter as AsyncPNCounter
+    from crdtsync.client.core.nodes import Addresses
     from crdtsync.node.aio_open import PendingNode
     from crdtsync.node.node import TransportFactory
     from crdtsync.settings.keywords import ConnectSettings, OpenSettings
 
 
+@overload
 def open(
-    path: str | os.PathLike[str] | None, *, transport: TransportFactory | None = None, **settings: Unpack[OpenSettings]
-) -> PendingNode:
-    """Open a node like crdtsync.open, without blocking the event loop. Await the result, or use `async with`."""
-    from crdtsync.node.aio_open import PendingNode
+    path: str | os.PathLike[str] | None, *, shared: Literal[False] = False, transport: TransportFactory | None = None,
+    **settings: Unpack[OpenSettings],
+) -> PendingNode: ...  # fmt: skip
+@overload
+def open(path: str | os.PathLike[str], *, shared: Literal[True], **settings: Unpack[OpenSettings]) -> Connecting: ...
+def open(
+    path: str | os.PathLike[str] | None, *, shared: bool = False, transport: TransportFactory | None = None,
+    **settings: Unpack[OpenSettings],
+) -> PendingNode | Connecting:  # fmt: skip
+    """Open a node like crdtsync.open, without blocking the event loop. Await the result, or use `async with`.
 
-    return PendingNode(path, {"transport": transport, **settings})
+    With `shared=True` the result is an AsyncClient, as `SharedStore.aio` is.
+    """
+    if shared is False:
+        from crdtsync.node.aio_open import PendingNode
 
-
-def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings]) -> Connecting:
-    """Connect like crdtsync.connect and get an AsyncClient. Await the result, or use `async with`."""
+        return PendingNode(path, {"transport": transport, **settings})
     from crdtsync.client.aio.client import Connecting
+    from crdtsync.client.shared import open_async
+    from crdtsync.opening import check_sharing
 
-    return Connecting(addresses, dict(settings))
+    check_sharing(shared, transport)
+    return Connecting(lambda: open_async(path, settings))
+
+
+def connect(addresses: Addresses, **settings: Unpack[ConnectSettings]) -> Connecting:
+    """Connect like crdtsync.connect and get an AsyncClient. Await the result, or use `async with`."""
+    from crdtsync.client.aio.client import connect
+
+    return connect(addresses, **settings)
 
 
 def _load(name: str) -> object:

@@ -167,7 +167,7 @@ class Closed(Misuse):
 class Forked(Misuse):
     """A forked child uses a node that its parent opened."""
 
-    hint = "Open the node after the fork (in gunicorn: in post_fork, without --preload), or use the spawn start method."
+    hint = "Open the store with shared=True, or only after the fork."
 
 
 class InvalidToken(Misuse, ValueError):
@@ -236,7 +236,7 @@ class ExtraMissing(EnvironmentFault, ImportError):
 class StoreInUse(EnvironmentFault):
     """Another process, or another handle in this one, has the directory open."""
 
-    hint = "One process per directory: use one node per worker, each with its own directory."
+    hint = "To use one directory in several processes, open it with shared=True in each of them."
 
 
 class StoreUnavailable(EnvironmentFault):

@@ -25,7 +25,7 @@ CLOCKS = KERNELS | {"clocks", "membership"}
 ROWS = CLOCKS | {"rows"}
 DATATYPES = ROWS | {"datatypes"}
 QUERY_CALLS = {"query.live", "query.request", "query.results"}  # without the engine
-PUBLIC = DATATYPES | {"__init__", "access", "handles", "query", "node", "service", "client", "security"}
+PUBLIC = DATATYPES | {"__init__", "access", "handles", "query", "node", "service", "client", "security", "sharing"}
 ARROWS = {
     "errors": set(),
     "support": set(),
@@ -49,7 +49,9 @@ ARROWS = {
     "backup": DATATYPES | {"storage"},
     "query": ROWS | {"storage.util.atomic_file"},
     "node": DATATYPES | {"handles", "query", "storage", "replication", "security", "transport", "backup"},
-    "client": DATATYPES | QUERY_CALLS | {"handles", "security", "transport.pb", "transport.loop"},
+    "sharing": LEAVES,
+    "opening": LEAVES | {"node", "client"},
+    "client": DATATYPES | QUERY_CALLS | {"handles", "security", "sharing", "transport.pb", "transport.loop"},
     "client.objects": DATATYPES | {"node", "transport.pb"},  # names the embedded Bucket in annotations only
     "access": DATATYPES | {"handles", "node", "security"},
     "service": DATATYPES
@@ -60,14 +62,15 @@ ARROWS = {
         "node",
         "backup",
         "security",
+        "sharing",
         "replication.peers",
         "transport.pb",
         "transport.addresses",
         "transport.descriptors",
         "transport.loop",
     },
-    "__init__": LEAVES | QUERY_CALLS | {"node", "handles", "service", "client", "aio", "rows.columns"},
-    "aio": {"node", "client", "settings"},
+    "__init__": LEAVES | QUERY_CALLS | {"node", "handles", "service", "client", "aio", "opening", "rows.columns"},
+    "aio": {"node", "client", "opening", "settings"},
     "testing": LEAVES | {"__init__", "transport.memory"},
     "testing.connectors": LEAVES | {"__init__", "hub"},
     "files": LEAVES,
@@ -78,7 +81,7 @@ ARROWS = {
     "redis": DATATYPES
     | {"access", "handles", "listener", "node", "query.descriptions", "security", "storage", "transport.descriptors"}
     | {"transport.loop"},
-    "daemon": PUBLIC | {"listener", "hub", "redis", "web", "transport.descriptors"},
+    "daemon": PUBLIC | {"listener", "hub", "redis", "web", "transport.descriptors", "storage.directory"},
     "daemon.sites": PUBLIC | {"daemon", "hub", "storage.directory", "storage.util.atomic_file", "transport"},
     "daemon.workers": PUBLIC | {"daemon", "hub", "storage.directory", "storage.filenames", "storage.util.atomic_file"},
     "cli": PUBLIC

@@ -17,6 +17,7 @@ from crdtsync.cli.output import FORMS, Printer, say
 from crdtsync.daemon.escape import safe
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 from crdtsync.settings.durations import parse_duration
+from crdtsync.sharing.sockets import ADMIN_SOCKET, address_in
 
 if TYPE_CHECKING:
     from crdtsync.client import Client
@@ -28,7 +29,6 @@ Decorator = Callable[[Function], Function]
 
 DEFAULT_NODE = "127.0.0.1:7410"  # the default client address of `crdtsync start`
 CONNECT_TIMEOUT = 5.0  # seconds allowed for connecting to a node and identifying it
-ADMIN_SOCKET = "admin.sock"  # in the data directory of a running node
 
 
 class Duration(click.FloatRange):
@@ -237,7 +237,7 @@ def worker_sockets(node: str) -> list[str]:
 
 
 def address_of(node: str) -> str:
-    """Resolve a `--node` value: a data directory becomes the address of its admin socket."""
+    """Resolve a `--node` value: a data directory becomes the address of the node that runs in it."""
     if node.startswith("unix:"):
         return node
     if not Path(node).is_dir():
@@ -250,9 +250,11 @@ def address_of(node: str) -> str:
         return node
     socket = Path(node) / ADMIN_SOCKET
     if not socket.is_socket():
+        if shared := address_in(Path(node)):
+            return shared
         raise ConnectionError(
-            f"No node is running in {node}: {ADMIN_SOCKET} is missing. Start it with `crdtsync start`. "
-            "If you have, it may still be starting, or it may use another admin address (--admin)."
+            f"No node is running in {node}. Start it with `crdtsync start`, or start a program that opens it with "
+            "shared=True. If you have, it may still be starting."
         )
     if not os.access(socket, os.W_OK):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(socket))

@@ -8,9 +8,9 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
-from crdtsync.cli.options import ADMIN_SOCKET
 from crdtsync.errors import StoreInUse
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
+from crdtsync.sharing.sockets import ADMIN_SOCKET, CALLS_SOCKET
 
 
 def opened_copies(path: Path, stack: ExitStack) -> list[Any] | None:
@@ -31,5 +31,5 @@ def _opened_copy(path: Path, stack: ExitStack) -> Any:
     import crdtsync
 
     copy = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="crdtsync-plan-")), "store")
-    shutil.copytree(path, copy, ignore=shutil.ignore_patterns(ADMIN_SOCKET, WORKERS_FOLDER))
+    shutil.copytree(path, copy, ignore=shutil.ignore_patterns(ADMIN_SOCKET, CALLS_SOCKET, WORKERS_FOLDER))
     return stack.enter_context(crdtsync.open(copy))

@@ -1,8 +1,10 @@
-"""The remote client: the handles of an embedded node, backed by gRPC calls to one of several nodes.
+"""The remote client: the handles of an embedded node, backed by calls to one of several nodes.
 
     core/       sans-IO logic: RPCs as generators of effects, retries, failover, the session, encoding
     sync/       the blocking client, which `connect` returns
     aio/        the asyncio client
+    local       the connections to the node of a directory on this machine, which both use instead of gRPC
+    shared      the client that `open(shared=True)` returns
     admin       a client of the Admin service
     objects     untyped reads and paged scans, for the command line and exports
     raw_writes  writes that handles do not offer

@@ -14,20 +14,23 @@ import os
 import signal
 import socket
 import sys
-import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from types import FrameType
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from crdtsync.config import make_serve_config
 from crdtsync.daemon.settings.sources import Effective
+from crdtsync.daemon.shared.claim import claim
+from crdtsync.daemon.signals import Deadline, Signals, Stopped
 from crdtsync.errors import BucketLoading, StartingOver
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 from crdtsync.node.node import Node
 from crdtsync.node.resources import load_tls, named
+from crdtsync.sharing.sockets import ADMIN_SOCKET
+from crdtsync.storage.directory import check_path, make_directory
 from crdtsync.support.memory import allow_memory
 from crdtsync.transport.descriptors import raise_limit
 
@@ -39,19 +42,11 @@ if TYPE_CHECKING:
 log = logging.getLogger("crdtsync.process")
 T = TypeVar("T")
 
-ADMIN_SOCKET = "admin.sock"
 GC_THRESHOLD = 200_000
 SWITCH_INTERVAL = 0.001
 HUB_MEMORY_ALLOWANCE = 300 << 20
 RESYNC_POLL = 0.2  # seconds
-# Signals within this many seconds count as one: `timeout` signals both the process and its group, and launchers forward
-# signals that the terminal already sent to every process.
-DUPLICATE_SIGNAL_WINDOW = 0.2
-SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
-
-
-class Stopped(BaseException):
-    """Raised by a signal that arrives while the node is opening, to interrupt any wait."""
+CLAIM_TIMEOUT = 5.0  # seconds to wait for another process that is starting or stopping in the directory
 
 
 class Addresses(NamedTuple):
@@ -65,94 +60,6 @@ class Addresses(NamedTuple):
     webhooks: str = ""
     http: str = ""  # a URL
     redis: str = ""
-
-
-class Signals:
-    """A context manager that installs the signal handlers and restores the previous ones on exit.
-
-    `wait` reads from a pipe instead of waiting on a lock. A signal may be delivered to any thread, or to the main
-    thread just before it blocks. A lock wait would then never run the handler, whereas the pipe already holds the
-    wakeup byte.
-    """
-
-    def __init__(self) -> None:
-        self.received, self._at = 0, 0.0  # the first signal and its arrival time
-        self._stop_requested = False
-        self._opening = True
-        self._before: dict[int, Any] = {}
-
-    def __enter__(self) -> Signals:
-        self._reading, self._writing = os.pipe()
-        os.set_blocking(self._writing, False)
-        self._wakeup_before = signal.set_wakeup_fd(self._writing, warn_on_full_buffer=False)
-        ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN  # under nohup, keep running without the terminal
-        handled = [number for number in SIGNALS if number != signal.SIGHUP or not ignored]
-        self._before = {number: signal.signal(number, self._handle) for number in handled}
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for number, handler in self._before.items():
-            signal.signal(number, handler)
-        signal.set_wakeup_fd(self._wakeup_before)
-        os.close(self._reading)
-        os.close(self._writing)
-
-    def _handle(self, number: int, frame: FrameType | None) -> None:
-        now = time.monotonic()
-        if self.received:
-            if now - self._at > DUPLICATE_SIGNAL_WINDOW:
-                exit_immediately(128 + number)
-            return
-        self.received, self._at = number, now
-        self.stop()
-        if self._opening:
-            raise Stopped
-
-    def stop(self) -> None:
-        """Request shutdown. Safe to call from any thread and from a signal handler."""
-        self._stop_requested = True
-        with contextlib.suppress(BlockingIOError):  # the pipe is already full of wakeups
-            os.write(self._writing, b"\0")
-
-    def ready(self) -> None:
-        """Mark the node as open: from now on a signal ends `wait` instead of raising Stopped."""
-        self._opening = False
-
-    def wait(self) -> None:
-        """Block until a signal or an operator requests shutdown."""
-        while not self._stop_requested:
-            os.read(self._reading, 1)
-        log.info("stopping on %s", self.name)
-
-    @property
-    def name(self) -> str:
-        """Return the cause of the shutdown, for the log."""
-        return signal.Signals(self.received).name if self.received else "an operator's request"
-
-
-class Deadline:
-    """Exits the process if shutdown takes too long."""
-
-    def __init__(self, seconds: float) -> None:
-        self._timer = threading.Timer(seconds, exit_immediately, (1,))
-        self._timer.daemon = True
-
-    def start(self) -> None:
-        """Start the timer. Leaving the `with` block cancels it."""
-        self._timer.start()
-
-    def __enter__(self) -> Deadline:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._timer.cancel()
-
-
-def exit_immediately(status: int) -> None:
-    """Exit without any cleanup."""
-    with contextlib.suppress(OSError):  # bypass Python's buffers: the signal may have interrupted a write
-        os.write(sys.stderr.fileno(), b"crdtsync: exiting immediately; acknowledged writes are safe in the WAL.\n")
-    os._exit(status)
 
 
 def run(
@@ -206,7 +113,8 @@ def _open(
     on_name: Callable[[str], object], hub: HubConfig | None, workers: Setup | None,
 ) -> tuple[Node, Addresses]:  # fmt: skip
     """Open the node and start its servers, registering their cleanup on `stack`."""
-    from crdtsync.service import serve
+    from crdtsync.service import Server, health, serve  # noqa: F401  # without its extra, `health` raises
+    from crdtsync.service.local.listener import LocalListener
 
     last = stack.enter_context(ExitStack())  # closed after the node, so health checks work until the end
     web, metrics, url = _serve_web(last, settings)
@@ -221,9 +129,14 @@ def _open(
         only_admin = {**settings.server, "serve": "", "admin": admin}
         return serve(node, on_stop=lambda: signal.raise_signal(signal.SIGTERM), **only_admin)
 
+    make_directory(check_path(directory))
+    # If another node keeps the directory, opening it says so.
+    stack.enter_context(claim(directory, lambda running: running.is_background, CLAIM_TIMEOUT))
     node = stack.enter_context(Node(directory, settings.config, on_open=begin, while_waiting=serve_admin))
     _set_ranges(node, hub)
-    server = stack.enter_context(serve(node, on_stop=signals.stop, **{**settings.server, "admin": admin}))
+    config = make_serve_config({**settings.server, "admin": admin})
+    server = stack.enter_context(Server(node, config, signals.stop, LocalListener(node, str(directory.absolute()))))
+    server.start()
     addresses = Addresses(node.address, server.address, server.admin_address, metrics, server.admin_address, http=url)
     running = _run_hub(stack, node, hub) if workers is None else _run_with_workers(stack, node, hub, workers)
     if running is not None:

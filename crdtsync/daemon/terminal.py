@@ -27,6 +27,13 @@ HELD_RECORDS = 1000
 SLOW_START_SECONDS = 10.0
 
 
+def log_file(directory: Path) -> logging.Handler:
+    """Return a handler that writes the log into a data directory. Raises OSError."""
+    file = RotatingFileHandler(directory / FILE_NAME, maxBytes=FILE_BYTES, backupCount=1, encoding="utf-8")
+    file.setFormatter(TextFormatter())
+    return file
+
+
 class BriefFormatter(logging.Formatter):
     """Leaves out the date and the logger, and the level of a notice."""
 
@@ -70,12 +77,11 @@ class TerminalLog(logging.Handler):
         self._timer.cancel()
         path = directory / FILE_NAME
         try:
-            file = RotatingFileHandler(path, maxBytes=FILE_BYTES, backupCount=1, encoding="utf-8")
+            file = log_file(directory)
         except OSError as error:
             self._show_start()
             log.warning("Cannot write %s: %s. The whole log is shown here instead.", path, error.strerror)
             return None
-        file.setFormatter(TextFormatter())
         assert self.lock is not None
         with self.lock:
             self._file, self._shows_all = file, False

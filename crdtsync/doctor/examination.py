@@ -16,6 +16,7 @@ from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
 from crdtsync.doctor.installation import check_installation
 from crdtsync.errors import ConfigError, CrdtsyncError, Denied, Unreachable
 from crdtsync.security.keypair import Material
+from crdtsync.sharing.sockets import address_in
 from crdtsync.storage.filenames import SOCKET
 
 Connect = Callable[[str, Config], Client]  # connects to an address, with the security settings of the Config
@@ -95,19 +96,20 @@ class Examination:
             yield from ports.check_listeners(self._settings, default)
         elif admin := _dialable(self._settings.service.admin):
             yield from self._node(admin, local=True)
-        elif (directory / SOCKET).is_socket():
-            yield from self._node(default, local=True)
+        elif address := address_in(directory):
+            yield from self._node(address, local=True)
         else:
             message = f"A process has {directory} open, but there is no {SOCKET}, so its status was not checked."
             fix = "If it is still starting, try again. If it has another admin address, pass that with --admin."
             yield Finding(WARNING, "node", message, fix)
 
     def _node(self, address: str, local: bool) -> Iterator[Finding]:
-        if not self._can_dial and not address.startswith("unix:"):
+        is_socket = address.startswith(("unix:", "/"))  # a directory stands for its socket
+        if not self._can_dial and not is_socket:
             yield Finding(WARNING, "node", f"{address} was not checked.", "Fix the TLS files first.")
             return
         # A Unix socket needs no certificate, so it still works if the files are invalid.
-        config = Config() if address.startswith("unix:") else self._config
+        config = Config() if is_socket else self._config
         try:
             with self._connect(address, config) as client:
                 answer = connection_of(client).caller.described
@@ -123,7 +125,7 @@ class Examination:
         cause, path = None, Path(address.removeprefix("unix:"))
         if isinstance(error, Unreachable) and address.startswith("unix:") and path.name == SOCKET:
             cause = disk.explain_silence(path.parent, error.message)
-        elif not isinstance(error, ConfigError | Denied):
+        elif not isinstance(error, ConfigError | Denied) and not address.startswith("/"):
             cause = ports.explain_peer_port(address, self._config, self._material)
         return cause or from_error("node", error, ports.UNREACHABLE_FIX)
 

@@ -62,19 +62,7 @@ STATUS_TIMEOUT = 10.0  # s that status() waits for the engine, which may be appl
 def open(
     path: str | os.PathLike[str] | None, *, transport: TransportFactory | None = None, **settings: Unpack[OpenSettings]
 ) -> Node:
-    """Open the replica in the directory `path`, creating it if needed. With None, the data is kept in memory only.
-
-    `settings` are the fields of crdtsync.Config. With `listen` the node takes part in a cluster. With `join`, a new
-    node blocks until a member has admitted it and sent it a snapshot; `join_timeout` limits the wait for admission and
-    any stall in the transfer. With `bootstrap_expect` it first waits, without a limit, until it has met a member or
-    the expected nodes have founded a cluster. `transport` is a factory for a transport other than gRPC, for tests.
-
-    With `role="edge"` the node only dials the servers in `join`. Its first open waits for a copy of its `buckets`, for
-    `join_timeout` seconds without progress at most. Later ones wait up to 5 seconds for the changes that it has missed,
-    and at most 1 second if no server answers.
-
-    Raises ConfigError, StoreInUse, StoreDamaged, JoinError, or another EnvironmentFault.
-    """
+    """Open a node in this process. `crdtsync.open` documents the arguments and errors."""
     return Node(path, make_config(settings), transport)
 
 

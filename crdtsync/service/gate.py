@@ -75,6 +75,11 @@ RECHECK_INTERVAL = 1.0  # seconds after which an idle stream notices a revocatio
 _CALLER: ContextVar[Principal | None] = ContextVar("crdtsync_caller", default=None)  # each call is a task of its own
 
 
+def forget_caller() -> None:
+    """Make the next call identify its caller again, in a task that runs several calls."""
+    _CALLER.set(None)
+
+
 class Gate:
     """Applies a node's guard to gRPC calls. Methods that take a context run on the event loop."""
 

@@ -23,7 +23,6 @@ from crdtsync.service.admin import Admin
 from crdtsync.service.data import Data
 from crdtsync.service.directory import endpoints, publish
 from crdtsync.service.gate import Gate
-from crdtsync.service.health import Health, offer_reflection
 from crdtsync.service.interceptor import Interceptor
 from crdtsync.service.listener import Listener, bind
 from crdtsync.service.workers import Workers
@@ -34,6 +33,8 @@ from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_loop
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
+    from crdtsync.service.health import Health
+    from crdtsync.service.local.listener import LocalListener
 
 log = logging.getLogger("crdtsync.service")
 aio: Any = grpc.aio  # the published stubs describe a different API
@@ -63,10 +64,15 @@ def serve(node: Node, *, on_stop: Callable[[], None] | None = None, **settings: 
 class Server:
     """The gRPC server of a node. Thread-safe. As a context manager, it stops on exit."""
 
-    def __init__(self, node: Node, config: ServeConfig, on_stop: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self, node: Node, config: ServeConfig, on_stop: Callable[[], None] | None = None,
+        local: LocalListener | None = None,
+    ) -> None:  # fmt: skip
+        """With `local`, both services are also offered on the socket in the node's directory."""
         check_process()
         node.local.check()
         self._node, self.config, self._on_stop = node, config, on_stop
+        self._local = local
         self.address = self.admin_address = ""
         self._workers = Workers(node.local, config.workers, config.inline_bytes)
         self._gate = Gate(node)
@@ -104,13 +110,19 @@ class Server:
         offered = {DATA: self._data.handlers()}
         if self.config.serve:
             self.address = await self._listen("serve", self.config.serve, offered)
+        if not self.config.admin and self._local is None:
+            return
+        admin = Admin(self._node, self.config, self._calls, self._workers, self._on_stop).handlers()
         if self.config.admin:
-            admin = Admin(self._node, self.config, self._calls, self._workers, self._on_stop)
-            offered = {**offered, ADMIN: admin.handlers()}
-            self.admin_address = await self._listen("admin", self.config.admin, offered)
+            self.admin_address = await self._listen("admin", self.config.admin, {**offered, ADMIN: admin})
+        if self._local is not None:
+            by_path = {f"/{ADMIN}/{name}": handler for name, handler in admin.items()}
+            await self._local.open(offered[DATA] | by_path, self.config)
 
     async def _listen(self, what: str, address: str, offered: dict[str, dict[str, Any]]) -> str:
         """Start one gRPC server and return the address that it is bound to."""
+        from crdtsync.service.health import Health, offer_reflection  # a shared directory needs no extra
+
         check_can_serve(what, address, self._node.config)
         server = aio.server(
             options=server_options(self.config, what), maximum_concurrent_rpcs=self.config.calls_max + RPCS_BEYOND
@@ -188,7 +200,7 @@ class Server:
         deadline = self._loop.time() + grace
         self._calls.stop()
         await self._update_health()
-        await asyncio.gather(*(server.stop(grace) for server in self._servers))
+        await asyncio.gather(*(each.stop(grace) for each in (*self._servers, self._local) if each is not None))
         await self._calls.drain(deadline)
         for listener in self._listeners:
             listener.remove()

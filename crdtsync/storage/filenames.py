@@ -13,9 +13,10 @@ SCRATCH = ".merging"  # where a chain of backups is restored before it is merged
 RECEIVED = ".received-"  # prefix of the directories that hold backups uploaded for a merge
 QUERY = "query"  # the directory of the index for SQL queries
 SOCKET = "admin.sock"  # the admin socket; left behind if the node is killed
+CALLS_SOCKET = "calls.sock"  # the socket of a shared directory; likewise
 
 OWN = frozenset((
-    MARKER, f"{MARKER}.new", LOCK, JOURNAL, STATE_FILE, STATE_FILE_TEMP, SOCKET, QUERY, STAGE, SCRATCH,
+    MARKER, f"{MARKER}.new", LOCK, JOURNAL, STATE_FILE, STATE_FILE_TEMP, SOCKET, CALLS_SOCKET, QUERY, STAGE, SCRATCH,
     *(TABLE + ending for ending in ("", "-lock", ".new", ".new-lock", ".damaged")),
 ))  # fmt: skip
 

@@ -102,7 +102,8 @@ def test_async_handles_have_every_method_of_the_sync_handles(crdtsync_node: crdt
         assert async_class.KIND is sync_class
         for method, member in vars(sync_class).items():
             if not method.startswith("_") and inspect.isfunction(member) and method != "fields":
-                assert inspect.iscoroutinefunction(getattr(async_class, method))
+                twin = getattr(async_class, method)  # `edit` is an async context manager
+                assert inspect.iscoroutinefunction(twin) or inspect.isasyncgenfunction(inspect.unwrap(twin))
                 assert getattr(async_class, method).__doc__ == member.__doc__
         assert hasattr(async_class, "value")
 

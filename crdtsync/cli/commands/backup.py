@@ -16,12 +16,13 @@ import msgspec
 from click.core import ParameterSource
 
 from crdtsync.cli.key_options import check_name, encrypt_to_option, identity_option
-from crdtsync.cli.options import ADMIN_SOCKET, FilePath, Remote, operator_options, output_option
+from crdtsync.cli.options import FilePath, Remote, operator_options, output_option
 from crdtsync.cli.output import Printer
 from crdtsync.daemon.escape import safe
 from crdtsync.encryption import Keys, is_encrypted, new_key_pair
 from crdtsync.errors import BackupMismatch, InvalidToken, StoreInUse, Unreachable
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
+from crdtsync.sharing.sockets import address_in
 
 if TYPE_CHECKING:
     from crdtsync import Node
@@ -148,7 +149,7 @@ def _create_from_directory(
         ):
             return write_file(stream, file, force, advance, partial(_check_bounds, keys=sealing.keys), sealing.to)
     except StoreInUse as error:
-        if not (directory / ADMIN_SOCKET).is_socket():
+        if not address_in(directory):
             error.hint = "Omit DIR and pass the running node's --admin address with --node."
             raise
     return _create_remote(_local(directory, remote), file, since, force, sealing, without_workers)

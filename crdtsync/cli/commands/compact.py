@@ -8,9 +8,10 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.options import ADMIN_SOCKET, Remote, operator_options, wait_option
+from crdtsync.cli.options import Remote, operator_options, wait_option
 from crdtsync.cli.units import duration, size
 from crdtsync.errors import StoreInUse
+from crdtsync.sharing.sockets import ADMIN_SOCKET, address_in
 
 
 @click.command("compact")
@@ -53,7 +54,7 @@ def _compact_stopped(remote: Remote) -> dict[str, Any] | None:
     try:
         return compact_directory(directory)._asdict()
     except StoreInUse as error:
-        if (directory / ADMIN_SOCKET).is_socket():
+        if address_in(directory):
             return None
         hint = "Pass its admin address with --node, or call node.compact() in that program."
         raise StoreInUse(f"{error.message} It has no {ADMIN_SOCKET} there.", hint=hint) from None

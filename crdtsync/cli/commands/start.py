@@ -15,10 +15,10 @@ import click
 
 from crdtsync.cli.flags import SettingsCommand, config_option, gather_settings
 from crdtsync.cli.hub_file import load_hub_file
-from crdtsync.cli.options import ADMIN_SOCKET
 from crdtsync.cli.output import say
 from crdtsync.cli.site_options import site_options, take_secret
 from crdtsync.errors import ConfigError, ListenFailed, StoreInUse
+from crdtsync.sharing.sockets import ADMIN_SOCKET
 
 if TYPE_CHECKING:
     from crdtsync.daemon.process import Addresses

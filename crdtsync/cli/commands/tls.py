@@ -187,13 +187,20 @@ def _same(one: Path, other: Path) -> bool:
 
 @contextmanager
 def _locked(folder: Path) -> Iterator[None]:
-    """Lock the directory, so that concurrent runs cannot leave one's key next to the other's certificate."""
-    fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(fd)
+    """Keep concurrent runs out of a directory, so that they cannot leave one's key next to the other's certificate.
+
+    The lock is on a passing file, because a running node holds the lock on its data directory itself.
+    """
+    path = folder / ".crdtsync-tls.lock"
+    while True:
+        with open(path, "wb") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            if os.fstat(file.fileno()).st_nlink:  # else the run before has removed it, and another may have a new one
+                try:
+                    yield
+                finally:
+                    path.unlink()
+                return
 
 
 def _save_pair(cert: Path, key: Path, pair: Pair, force: bool, output: str) -> None:

@@ -10,7 +10,7 @@ async with crdtsync.aio.connect("127.0.0.1:7500") as client:
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncIterator, Callable, Generator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from contextlib import AbstractContextManager
 from typing import Any, Unpack
 
@@ -19,11 +19,13 @@ from crdtsync.client.aio.bulk import AsyncBulkCalls
 from crdtsync.client.aio.connection import AsyncBatch, AsyncConnection
 from crdtsync.client.aio.consumer import AsyncConsumer
 from crdtsync.client.aio.handles import AsyncObjects
+from crdtsync.client.aio.local_driver import AsyncLocalDriver
 from crdtsync.client.aio.watcher import AsyncWatcher
 from crdtsync.client.aio.write_stream import AsyncWriteStream
 from crdtsync.client.core import feed, rpcs, spanning, sync_state
-from crdtsync.client.core.nodes import Nodes
+from crdtsync.client.core.nodes import Addresses, Nodes
 from crdtsync.client.core.retry import Caller
+from crdtsync.client.local import LocalNode
 from crdtsync.config import ConnectConfig, make_connect_config
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Item
@@ -38,9 +40,10 @@ from crdtsync.rows.keys import Place
 from crdtsync.settings.keywords import ConnectSettings
 
 
-def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings]) -> Connecting:
+def connect(addresses: Addresses, **settings: Unpack[ConnectSettings]) -> Connecting:
     """Like `crdtsync.connect`, for asyncio. Await the result, or use it with `async with`."""
-    return Connecting(addresses, dict(settings))
+    config = make_connect_config(settings)
+    return Connecting(lambda: AsyncClient(addresses, config)._connect())
 
 
 class AsyncClient(AsyncObjects, AsyncBulkCalls):
@@ -49,11 +52,25 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
     Its handles and listings use the default bucket; `bucket(name)` offers the same methods for another bucket.
     """
 
-    def __init__(self, addresses: str | Iterable[str], config: ConnectConfig) -> None:
+    def __init__(self, addresses: Addresses, config: ConnectConfig) -> None:
         rng = random.Random()
-        self.config = config
-        self._caller = Caller(Nodes(addresses, config, rng), config, rng)
-        self._conn = AsyncConnection(self._caller)
+        caller = Caller(Nodes(addresses, config, rng), config, rng)
+        if caller.nodes.directory:
+            self._use(AsyncLocalDriver(caller, LocalNode(caller.nodes.directory, config)))
+        else:
+            from crdtsync.client.aio.driver import AsyncDriver  # which loads gRPC
+
+            self._use(AsyncDriver(caller))
+
+    @classmethod
+    def _of_directory(cls, caller: Caller, local: LocalNode) -> AsyncClient:
+        """Return the asyncio form of a blocking client that is connected to the node of a directory."""
+        client = cls.__new__(cls)
+        client._use(AsyncLocalDriver(caller, local))
+        return client
+
+    def _use(self, conn: AsyncConnection) -> None:
+        self._conn, self._caller, self.config = conn, conn.caller, conn.caller.config
         self._buckets: dict[str, AsyncBucket] = {}
 
     async def _connect(self) -> AsyncClient:
@@ -253,12 +270,12 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 class Connecting:
     """A pending connection. Await it, or use it with `async with`, which also closes the client."""
 
-    def __init__(self, addresses: str | Iterable[str], settings: dict[str, Any]) -> None:
-        self._addresses, self._config = addresses, make_connect_config(settings)
+    def __init__(self, connect: Callable[[], Awaitable[AsyncClient]]) -> None:
+        self._open = connect
         self._client: AsyncClient | None = None
 
     async def _connect(self) -> AsyncClient:
-        self._client = await AsyncClient(self._addresses, self._config)._connect()
+        self._client = await self._open()
         return self._client
 
     def __await__(self) -> Generator[Any, None, AsyncClient]:

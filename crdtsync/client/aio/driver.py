@@ -1,4 +1,4 @@
-"""The asyncio driver: runs the effects of `core` on grpc.aio channels.
+"""The asyncio driver for nodes with an address: it makes calls on grpc.aio channels.
 
 grpc.aio signals every completion to every loop that has ever used it, and with two loops some completions are lost. So
 all calls run on the transport's shared loop, and their results are handed back to the caller's loop.
@@ -14,12 +14,13 @@ from typing import Any, TypeVar
 
 import grpc.aio
 
+from crdtsync.client.aio.connection import AsyncConnection
 from crdtsync.client.core.channels import ChannelFactory
-from crdtsync.client.core.effects import Diagnose, Sleep, Step, Steps, StreamingCall, UnaryCall
+from crdtsync.client.core.effects import Diagnose, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
-from crdtsync.errors import Closed, CrdtsyncError
+from crdtsync.errors import Closed
 from crdtsync.support.threads import run_in_thread
 from crdtsync.transport.loop import shared_loop
 
@@ -29,11 +30,11 @@ CANCEL_MAX = 1.0  # seconds that a cancelled task waits for its call to end, in 
 aio: Any = grpc.aio  # the published stubs describe a different API
 
 
-class AsyncDriver:
-    """Owns the channels of one asyncio client and runs its effects."""
+class AsyncDriver(AsyncConnection):
+    """The connection of an asyncio client over gRPC. It owns the channels."""
 
     def __init__(self, caller: Caller) -> None:
-        self.caller = caller
+        super().__init__(caller)
         self._factory = ChannelFactory(caller.config)
         self._retired: list[Any] = []  # channels whose certificates have been replaced
         self._channels: dict[Node, Any] = {}
@@ -41,36 +42,9 @@ class AsyncDriver:
         self._running: weakref.WeakSet[Any] = weakref.WeakSet()  # closing a channel does not end all of its calls
 
     async def run(self, steps: Steps[T]) -> T:
-        """Run a generator of effects to its end and return its result."""
         return await on_grpc_loop(self._run(steps))
 
-    async def _run(self, steps: Steps[T]) -> T:
-        try:
-            step = next(steps)
-            while True:
-                try:
-                    result = await self._take(step)
-                except CallFailed as failure:
-                    step = steps.throw(failure)
-                else:
-                    step = steps.send(result)
-        except StopIteration as end:
-            return end.value  # type: ignore[no-any-return]
-        finally:
-            steps.close()  # lets an interrupted generator record a write that may have been applied
-
-    def refused(self, error: CrdtsyncError) -> CrdtsyncError:
-        """Count an error and return it for the caller to raise."""
-        return self.caller.counters.refused(error)
-
-    async def _take(self, step: Step) -> Any:
-        if type(step) is UnaryCall:
-            return await self._unary(step)
-        if type(step) is StreamingCall:
-            return await self._collect(step)
-        if type(step) is Sleep:
-            return await asyncio.sleep(step.seconds)
-        assert type(step) is Diagnose
+    async def _diagnose(self, step: Diagnose) -> Any:
         return await run_in_thread(self._factory.diagnose, step.node)
 
     async def _unary(self, step: UnaryCall) -> bytes:
@@ -116,7 +90,6 @@ class AsyncDriver:
         return call
 
     async def open(self, node: Node, name: str, kind: str, request: bytes | None) -> Stream:
-        """Open a stream. For a stream of requests, pass None and write them to the result."""
         stream: Stream | None = None
 
         async def begin() -> Stream:

@@ -309,9 +309,9 @@ class AsyncMap(AsyncHandle, AsyncObjects):
         limits = self._blocking(RecordingBackend(self._bucket))._backend
         await self._save(replacing(limits, self._place, record, ttl))
 
+    @documented_as(Map.edit)
     @asynccontextmanager
     async def edit(self, kind: type[R], *, ttl: Duration | None = None) -> AsyncIterator[R]:
-        """Variant of Map.edit for `async with`."""
         draft = self._blocking(RecordingBackend(self._bucket))._draft(await self.value(), kind, ttl)
         yield draft.record
         await self._save(draft.saving(ttl))

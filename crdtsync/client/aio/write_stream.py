@@ -7,8 +7,7 @@ from collections.abc import Iterable
 from types import TracebackType
 
 from crdtsync.client.aio.bucket import AsyncBucket
-from crdtsync.client.aio.connection import AsyncBatch, AsyncConnection
-from crdtsync.client.aio.driver import Stream
+from crdtsync.client.aio.connection import AsyncBatch, AsyncConnection, Stream
 from crdtsync.client.core.batching import RefusedBatch, WriteStreamState
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Instance
@@ -123,7 +122,7 @@ class AsyncWriteStream(AsyncBucket):
 
 
 class AsyncBidiStream:
-    """A bidirectional gRPC stream, with one task that sends requests and one that receives responses."""
+    """A bidirectional stream, with one task that sends requests and one that receives responses."""
 
     def __init__(self, instance: Instance, stream: Stream) -> None:
         self.instance = instance

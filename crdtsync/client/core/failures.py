@@ -56,18 +56,19 @@ def failed(error: Any) -> CallFailed:
     trailer = next((value for key, value in error.trailing_metadata() or () if key == TRAILER), None)
     text = f"{error.code().name}: {error.details()}"
     if trailer is not None:
-        return _of_node(trailer, text)
+        return refusal_in(trailer, text)
     failure = _of_grpc(error.code().name, error.details() or "", text)
     failure.timed_out = error.code().name == "DEADLINE_EXCEEDED"
     failure.cut_off = error.code().name == "CANCELLED"
     return failure
 
 
-def _of_node(trailer: bytes, text: str) -> CallFailed:
+def refusal_in(encoded: bytes, text: str = "") -> CallFailed:
+    """Classify an encoded Error message."""
     try:
-        message = pb.Error.FromString(trailer)
+        message = pb.Error.FromString(encoded)
     except DecodeError:
-        return CallFailed(text)
+        return CallFailed(text or "the node has sent an error that cannot be read")
     return refused(message, text)
 
 

@@ -10,7 +10,8 @@ import ipaddress
 import os
 import random
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
 from urllib.parse import quote
 
 from crdtsync.client.core.encode import instance_field
@@ -18,6 +19,7 @@ from crdtsync.config import HOST_CHARACTERS, ConnectConfig, check_address, is_lo
 from crdtsync.errors import ConfigError, InsecureAddress
 
 UNIX = "unix:"
+Addresses = str | os.PathLike[str] | Iterable[str]
 
 
 class Instance:
@@ -42,9 +44,9 @@ class Instance:
 class Node:
     """One address, and the node that was last seen there."""
 
-    def __init__(self, address: str, config: ConnectConfig, expected: str = "") -> None:
+    def __init__(self, address: str, config: ConnectConfig, expected: str = "", is_directory: bool = False) -> None:
         """`expected` is the name that the node must have, if the address was advertised rather than given."""
-        self.expected = expected
+        self.expected, self.is_directory = expected, is_directory
         self.move(address, config)
         self.instance = Instance(self)  # from the last Describe
         self.identified = False  # Describe has succeeded, and the connection has not failed since
@@ -53,9 +55,9 @@ class Node:
 
     def move(self, address: str, config: ConnectConfig) -> None:
         """Set the address. Raises ConfigError or InsecureAddress."""
-        self.target = target_of(address, config)
+        self.target = address if self.is_directory else target_of(address, config)
         self.address = address
-        self.resolved = _has_host_name(address)  # the address can come to stand for other IP addresses
+        self.resolved = not self.is_directory and _has_host_name(address)  # it may get other IP addresses
         self.names_host = False  # whether the TLS hello has the address's host name; see `security.hello`
 
     @property
@@ -87,6 +89,17 @@ def _has_host_name(address: str) -> bool:
     return False
 
 
+def _directory_in(addresses: Sequence[object]) -> str:
+    """Return the absolute path of the data directory that is given instead of addresses, or ""."""
+    for each in addresses:
+        is_path = isinstance(each, str) and not each.startswith(UNIX) and ("/" in each or ":" not in each)
+        if isinstance(each, os.PathLike) or (is_path and os.path.isdir(str(each))):
+            if len(addresses) > 1:
+                raise ConfigError(f"The directory {str(each)!r} cannot be combined with other addresses.")
+            return str(Path(each if isinstance(each, os.PathLike) else str(each)).absolute())
+    return ""
+
+
 def _checked(address: object) -> str:
     if type(address) is not str:
         raise ConfigError(f'An address must be "host:port" or "unix:path", not of type {type(address).__name__}.')
@@ -114,10 +127,14 @@ def target_of(address: str, config: ConnectConfig) -> str:
 class Nodes:
     """The list of nodes and the index of the current one. Thread-safe."""
 
-    def __init__(self, addresses: str | Iterable[str], config: ConnectConfig, rng: random.Random) -> None:
+    def __init__(self, addresses: Addresses, config: ConnectConfig, rng: random.Random) -> None:
         """Raises ConfigError or InsecureAddress."""
         listed = list(addresses) if isinstance(addresses, Iterable) and not isinstance(addresses, str) else [addresses]
-        self.all = [Node(address, config) for address in dict.fromkeys(map(_checked, listed))]
+        self.directory = _directory_in(listed)  # of the one node on this machine; empty if the nodes have addresses
+        if self.directory:
+            self.all = [Node(self.directory, config, is_directory=True)]
+        else:
+            self.all = [Node(address, config) for address in dict.fromkeys(map(_checked, listed))]
         if not self.all:
             raise ConfigError("There is no address to connect to.")
         if config.shuffle:

@@ -11,6 +11,7 @@ Where members hold different buckets, a call fails over along its route instead 
 from __future__ import annotations
 
 import itertools
+import os
 import random
 import secrets
 import time
@@ -96,7 +97,14 @@ class Caller:
         self.cluster = 0
         self.unsettled = UnsettledWrites()
         self.closed = False
-        self._ids, self._numbers = secrets.token_hex(12), itertools.count(1)
+        self._pid = 0
+        self.after_fork()
+
+    def after_fork(self) -> None:
+        """Give this process its own request ids. With its parent's, the node would take new writes for repeats."""
+        if self._pid != os.getpid():
+            self._ids, self._numbers = secrets.token_hex(12), itertools.count(1)
+            self._pid = os.getpid()
 
     def check(self) -> None:
         """Raise Closed if the client has been closed."""
@@ -434,7 +442,8 @@ class Caller:
             return Denied(diagnosis.text, hint=diagnosis.hint)
         if diagnosis is not None and diagnosis.code == "odd":
             return Unreachable(diagnosis.text, hint=diagnosis.hint or None)
-        return Unreachable(f"No node can be reached: {self.nodes.troubles().rstrip('.')}.")
+        hint = "Run `crdtsync start` there, or open the directory with shared=True." if node.is_directory else None
+        return Unreachable(f"No node can be reached: {self.nodes.troubles().rstrip('.')}.", hint=hint)
 
     def _outcome_unknown(self, attempts: Attempts, why: str) -> OutcomeUnknown:
         call, sent = attempts.call, attempts.sent

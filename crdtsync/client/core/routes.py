@@ -78,6 +78,8 @@ class Routes:
 
     def _objection(self, name: str, address: str) -> str:
         config = self._config
+        if self._nodes.directory:
+            return "A client of a directory calls no other node."
         if address.startswith(UNIX):
             return "It advertises a Unix socket."
         if config.tls_node and config.tls_node != name:

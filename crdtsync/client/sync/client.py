@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from typing import Any, Unpack
 
 from crdtsync.client.core import feed, rpcs, spanning, sync_state
-from crdtsync.client.core.nodes import Nodes
+from crdtsync.client.core.nodes import Addresses, Nodes
 from crdtsync.client.core.retry import Caller
+from crdtsync.client.local import LocalNode
 from crdtsync.client.sync.bucket import RemoteBucket
 from crdtsync.client.sync.connection import Connection
 from crdtsync.client.sync.consumer import RemoteConsumer
+from crdtsync.client.sync.local_driver import LocalDriver
 from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.client.sync.write_stream import WriteStream
 from crdtsync.config import ConnectConfig, make_connect_config
@@ -30,8 +32,10 @@ from crdtsync.rows import keys
 from crdtsync.settings.keywords import ConnectSettings
 
 
-def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings]) -> Client:
+def connect(addresses: Addresses, **settings: Unpack[ConnectSettings]) -> Client:
     """Connect to a node's data address, "host:port" or "unix:path", or to the first reachable one of several.
+
+    The data directory of a node that is running on this machine can stand for its address, and is much faster.
 
     `settings` are the fields of crdtsync.ConnectConfig. Each address gets one attempt of `connect_timeout` seconds.
     Raises ConfigError, InsecureAddress, Unreachable or Denied.
@@ -46,11 +50,11 @@ class Client(TypedAccessors, BulkCalls):
     members hold different buckets, each call goes to a holder of its bucket; see docs/guide/placement.md.
     """
 
-    def __init__(self, addresses: str | Iterable[str], config: ConnectConfig) -> None:
+    def __init__(self, addresses: Addresses, config: ConnectConfig) -> None:
         rng = random.Random()
         self.config = config
         self._caller = Caller(Nodes(addresses, config, rng), config, rng)
-        self._conn = Connection(self._caller)
+        self._conn = self._connection(self._caller)
         try:
             self._conn.run(self._caller.connect())
         except BaseException:
@@ -58,6 +62,13 @@ class Client(TypedAccessors, BulkCalls):
             raise
         self._buckets: dict[str, RemoteBucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
+
+    def _connection(self, caller: Caller) -> Connection:
+        if caller.nodes.directory:
+            return LocalDriver(caller, LocalNode(caller.nodes.directory, self.config))
+        from crdtsync.client.sync.driver import SyncDriver  # which loads gRPC
+
+        return SyncDriver(caller)
 
     # -- the current node
 

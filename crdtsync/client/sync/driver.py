@@ -1,11 +1,10 @@
-"""The blocking driver: runs the effects of `core` on gRPC's synchronous channels."""
+"""The blocking driver for nodes with an address: it makes calls on gRPC's synchronous channels."""
 
 from __future__ import annotations
 
 import gc
 import os
 import threading
-import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, TypeVar
@@ -13,11 +12,12 @@ from typing import Any, TypeVar
 import grpc
 
 from crdtsync.client.core.channels import ChannelFactory, connected, method
-from crdtsync.client.core.effects import Diagnose, Sleep, Step, Steps, StreamingCall, UnaryCall
+from crdtsync.client.core.effects import Diagnose, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
-from crdtsync.client.sync.bidi_stream import BidiStream
+from crdtsync.client.sync.bidi_stream import BidiStream, cancel
+from crdtsync.client.sync.connection import Connection
 from crdtsync.client.sync.cygrpc_stream import CygrpcStream, begin
 from crdtsync.client.sync.sticky_stream import METADATA, StickyStream
 from crdtsync.errors import Closed, CrdtsyncError, Forked
@@ -54,55 +54,60 @@ def _unlock(channel: Any) -> None:
                 lock.release()
 
 
-class SyncDriver:
-    """Owns the channels of one blocking client and runs its effects. Thread-safe."""
+class Responses:
+    """A server-streaming call."""
+
+    def __init__(self, call: Any, interruptible: Interruptible) -> None:
+        self._call, self._interruptible = call, interruptible
+
+    def __iter__(self) -> Iterator[bytes]:
+        try:
+            with self._interruptible:
+                yield from self._call
+        except grpc.RpcError as error:
+            raise failed(error) from None
+
+    def cancel(self) -> None:
+        """End the call."""
+        cancel(self._call)
+
+
+class SyncDriver(Connection):
+    """The connection of a blocking client over gRPC. It owns the channels."""
 
     def __init__(self, caller: Caller) -> None:
-        self.caller = caller
+        super().__init__(caller)
+        self._factory = ChannelFactory(caller.config)
+        self._interruptible = Interruptible(self.channels)
+        self._inherited: list[Any] = []  # the parent's channels and streams, which a child must not even finalize
+        self._start_afresh()
+
+    def _start_afresh(self) -> None:
         if patched_by_gevent("threading"):  # otherwise a stream that waits, such as a watch, blocks every greenlet
             from grpc.experimental.gevent import init_gevent
 
             init_gevent()
-        self._factory = ChannelFactory(caller.config)
         self._retired: list[Any] = []  # channels whose certificates have been replaced
         self._channels: dict[Node, Any] = {}
         self._calls: dict[tuple[Node, str], Callable[..., Any]] = {}
         self._lanes: dict[Node, StickyStream] = {}
         self._lock = threading.Lock()
-        self._interruptible = Interruptible(self.channels)
-        self._pid = os.getpid()
+
+    def _after_fork(self) -> None:
+        if os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "1").lower() in ("0", "false", "no"):
+            text = "This process was forked after the client was connected, and gRPC's support for forks is off."
+            hint = "Connect after the fork, or unset GRPC_ENABLE_FORK_SUPPORT."
+            raise self.caller.counters.refused(Forked(text, hint=hint))
+        self._inherited.append((self._retired, self._channels, self._calls, self._lanes))
+        for node in self._channels:
+            node.identified = False
+        self._start_afresh()
 
     def run(self, steps: Steps[T]) -> T:
-        """Run a generator of effects to its end and return its result."""
-        if os.getpid() != self._pid:
-            error = Forked("This process was forked after the client was connected; only the parent may use it.")
-            raise self.caller.counters.refused(error)
         with self._interruptible:  # also covers the generator, which checks whether channels are connected
-            return self._run(steps)
+            return super().run(steps)
 
-    def _run(self, steps: Steps[T]) -> T:
-        try:
-            step = next(steps)
-            while True:
-                try:
-                    result = self._take(step)
-                except CallFailed as failure:
-                    step = steps.throw(failure)
-                else:
-                    step = steps.send(result)
-        except StopIteration as end:
-            return end.value  # type: ignore[no-any-return]
-        finally:
-            steps.close()  # lets an interrupted generator record a write that may have been applied
-
-    def _take(self, step: Step) -> Any:
-        if type(step) is UnaryCall:
-            return self._unary(step)
-        if type(step) is StreamingCall:
-            return self._collect(step)
-        if type(step) is Sleep:
-            return time.sleep(step.seconds)
-        assert type(step) is Diagnose
+    def _diagnose(self, step: Diagnose) -> Any:
         return self._factory.diagnose(step.node)
 
     def _unary(self, step: UnaryCall) -> bytes:
@@ -137,16 +142,14 @@ class SyncDriver:
             raise CallFailed(str(error), maybe_applied=False) from None
         return answers, True
 
-    def answers(self, node: Node, name: str, request: bytes) -> Iterator[bytes]:
-        """Yield the responses of a server-streaming call, without a timeout. Raises CallFailed."""
-        try:
-            with self._interruptible:
-                yield from self._call(node, name, "unary_stream")(request)
-        except grpc.RpcError as error:
-            raise failed(error) from None
+    def answers(self, node: Node, name: str, request: bytes) -> Responses:
+        with self._interruptible:
+            return Responses(self.open(node, name, "unary_stream", request), self._interruptible)
+
+    def pipeline(self, node: Node) -> BidiStream:
+        return BidiStream(partial(self.open, node, "ApplyStream", "stream_stream"))
 
     def answer(self, node: Node, name: str, requests: Iterator[bytes]) -> bytes:
-        """Return the response of a client-streaming call, without a timeout. Raises CallFailed."""
         try:
             with self._interruptible:
                 found: bytes = self._call(node, name, "stream_unary")(requests)

@@ -11,14 +11,10 @@ import queue
 import threading
 import time
 from collections import deque
-from typing import Any
 
-import grpc
-
-from crdtsync.client.core.failures import failed
+from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.watch import WatchState
-from crdtsync.client.sync.bidi_stream import cancel
-from crdtsync.client.sync.connection import Connection
+from crdtsync.client.sync.connection import Connection, Responses
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.handles import Change
 
@@ -47,7 +43,7 @@ class RemoteWatcher:
         self._queue: queue.Queue[Received | None] = queue.Queue(conn.caller.config.watch_ahead)
         self._current: deque[Change] = deque()  # the rest of the response that is being returned
         self._token = self._next_token = after or ""  # resume tokens: now, and once `_current` is drained
-        self._stream: Any = None
+        self._stream: Responses | None = None
         self._started = threading.Event()
         self._closed = False
         self._process = os.getpid()  # a forked child has no background thread, and its locks may be held forever
@@ -98,15 +94,14 @@ class RemoteWatcher:
         except CrdtsyncError as error:
             return self._state.delay_after_error(error)
         try:
-            self._stream = self._conn.open(instance.node, "Watch", "unary_stream", self._state.request(instance))
+            self._stream = self._conn.answers(instance.node, "Watch", self._state.request(instance))
             if self._closed:
                 self._stream.cancel()
             for response in self._stream:
                 self._put(Received(self._state.decode(response, instance), self._state.token))
-        except grpc.RpcError as error:
+        except CallFailed as failure:
             if self._closed or caller.closed:
                 return 0.0
-            failure = failed(error)
             caller.lost(instance.node, failure)
             return self._state.delay_after_failure(failure, instance.node)
         return 0.0 if self._closed else caller.backoff(1)  # a graceful end: the node is stopping
@@ -185,7 +180,7 @@ class RemoteWatcher:
         if os.getpid() != self._process:
             return
         if self._stream is not None:
-            cancel(self._stream)
+            self._stream.cancel()
         self._wake()
         if self._thread.is_alive() and threading.current_thread() is not self._thread:
             self._thread.join(self._conn.caller.config.attempt_timeout)

@@ -8,16 +8,15 @@ raised and `unanswered` lists the batches that may or may not have been applied.
 
 from __future__ import annotations
 
-from functools import partial
+import os
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.client.core.batching import RefusedBatch, WriteStreamState
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Instance
-from crdtsync.client.sync.bidi_stream import BidiStream
 from crdtsync.client.sync.bucket import RemoteBucket
-from crdtsync.client.sync.connection import Connection
-from crdtsync.errors import BatchMisuse
+from crdtsync.client.sync.connection import Connection, Pipeline
+from crdtsync.errors import BatchMisuse, Forked
 from crdtsync.handles.batches import BatchScope, Operation
 from crdtsync.handles.bulk import operations_of
 from crdtsync.rows.keys import Place
@@ -33,13 +32,14 @@ class WriteStream(RemoteBucket):
     Writes return before they are sent. `flush` and the end of the `with` block wait for all responses.
     """
 
-    __slots__ = ("_add", "_bidi", "_instance", "_mid_transfer", "_state")
+    __slots__ = ("_add", "_bidi", "_instance", "_mid_transfer", "_pid", "_state")
 
     def __init__(self, conn: Connection, name: str) -> None:
         super().__init__(conn, name)
         self._state = WriteStreamState(conn.caller, name)
         self._add = self._state.add
-        self._bidi: BidiStream | None = None
+        self._pid = os.getpid()
+        self._bidi: Pipeline | None = None
         self._instance: Instance  # the incarnation that the stream goes to
         self._mid_transfer = False  # set during a send or receive; if still set at the next call, that was interrupted
 
@@ -73,6 +73,9 @@ class WriteStream(RemoteBucket):
 
         Raises OutcomeUnknown or Unreachable if the node is down.
         """
+        if os.getpid() != self._pid:
+            text = "This process was forked after the stream was made; only the parent may use it."
+            raise self.refused(Forked(text, hint="Make a new stream."))
         self._recover()
         self._mid_transfer = True
         batch = self._state.cut()
@@ -124,7 +127,7 @@ class WriteStream(RemoteBucket):
         conn = self._conn
         conn.run(self._state.resume())
         self._instance, _, _ = conn.run(conn.caller.make(self._state.locate))
-        self._bidi = BidiStream(partial(conn.open, self._instance.node, "ApplyStream", "stream_stream"))
+        self._bidi = conn.pipeline(self._instance.node)
         for batch in self._state.waiting:
             self._bidi.send(batch.request + self._instance.stamp)
 
@@ -152,7 +155,7 @@ class WriteStream(RemoteBucket):
             self._end()
 
     def _end(self) -> None:
-        if self._bidi is not None:
+        if self._bidi is not None and os.getpid() == self._pid:
             self._bidi.close()
             self._bidi = None
 

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING
 
 from crdtsync.daemon.grpclog import GrpcLog
 from crdtsync.daemon.logs import configure
-from crdtsync.daemon.process import Deadline, Signals, Stopped, after_resync, tune_for_hub
+from crdtsync.daemon.process import after_resync, tune_for_hub
+from crdtsync.daemon.signals import Deadline, Signals, Stopped
 from crdtsync.daemon.workers.child import Launch, Order, Reload, Report
 from crdtsync.daemon.workers.holder import Holder
 from crdtsync.errors import Closed, CrdtsyncError, WaitTimeout

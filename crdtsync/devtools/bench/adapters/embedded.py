@@ -58,7 +58,7 @@ class Embedded(Adapter):
     def __init__(self, directory: Path, **settings: Any) -> None:
         super().__init__(directory)
         self.settings = settings
-        self.node = crdtsync.open(directory / "node", **settings)
+        self.node: crdtsync.Node = crdtsync.open(directory / "node", shared=False, **settings)
 
     @classmethod
     def version(cls) -> str:
@@ -112,7 +112,7 @@ class Embedded(Adapter):
         begin = self.clock()
         self.node.close()
         seconds = self.clock() - begin
-        self.node = crdtsync.open(self.directory / "node", **self.settings)
+        self.node = crdtsync.open(self.directory / "node", shared=False, **self.settings)
         return seconds
 
     def background_work(self) -> dict[str, int]:
