@@ -6,6 +6,7 @@ import pytest
 
 from tests.hub.clock import clock
 from tests.hub.randomised import backups, catalogues, commands, verdicts
+from tests.hub.randomised.events.file_changes import give_map
 from tests.hub.randomised.known_faults import (
     ECHO_UNREAD,
     FALSE_COUNTER,
@@ -143,6 +144,28 @@ def test_a_row_that_was_replaced_just_before_its_table_was_built_again_needs_no_
     for statement in "INSERT INTO new SELECT * FROM item", "DROP TABLE item", "ALTER TABLE new RENAME TO item":
         source.run(statement)
     assert rows_of(trial, "SELECT * FROM item") == [[("lamp", 2)]] * 2
+
+
+@pytest.mark.parametrize("pause", [0, 3])
+def test_an_edit_of_a_column_that_was_left_out_counts_although_an_echo_shows_it_first(start, pause):
+    trial = start("CREATE TABLE item (name text PRIMARY KEY, price int, size int)")
+    (source, copy), text, document = trial.sites, trial.hub.file.read_text(), commands.read_file(trial)
+    source.run("INSERT INTO item VALUES ('lamp', 1, 1)")
+    clock.sleep(3)
+    for system in document["systems"]:
+        give_map(document["flows"], system, "item", {"price": "price"})
+    commands.write_file(trial, document)
+    commands.reload(trial)
+    clock.sleep(3)
+    copy.run("UPDATE item SET size = 2")
+    clock.sleep(3)
+    source.run("UPDATE item SET price = 2")
+    clock.virtual.run_until(lambda: copy.run("SELECT price FROM item") == [(2,)], 5)
+    clock.sleep(pause)
+    trial.hub.kill()
+    trial.hub.file.write_text(text)
+    trial.start_hub()
+    assert rows_of(trial, "SELECT * FROM item") == [[("lamp", 2, 2)]] * 2
 
 
 def test_a_table_that_was_copied_again_leaves_and_returns_under_its_own_name(start):

@@ -31,6 +31,7 @@ from crdtsync.hub.stages.edits.recovery import Recovery
 from crdtsync.hub.stages.edits.reinsertions import Reinsertions
 from crdtsync.hub.stages.edits.removals import Removals
 from crdtsync.hub.stages.edits.restores import Restores
+from crdtsync.hub.stages.edits.returning_fields import returning_fields
 from crdtsync.hub.stages.edits.settled import SettledEdits
 from crdtsync.hub.store.links import assumptions, corrections, pending_writes
 from crdtsync.hub.store.links.edit import (
@@ -294,7 +295,7 @@ class RecordReader:
         filled = self._defaults.filled_before_echo(record, link, snapshot) if event.own else set()
         if event.own:
             with pending_writes.still_awaiting(link, snapshot) if gap else nullcontext():
-                echoed = self._observe_echo(record, link, snapshot, arrival, filled)
+                echoed = self._observe_echo(work, record, snapshot, arrival, filled)
         if arrival.reused_keys:
             echoes.take_false_cascades(route, record, snapshot, arrival)
         time = arrival.time
@@ -441,13 +442,14 @@ class RecordReader:
             if own != value and None not in (own, value) and name not in self._written_amounts and same(own, value):
                 assumptions.assume_form(link, name, value, own, record.merged.time_of(name))
 
-    def _observe_echo(self, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival, filled: set[str]) -> bool:
+    def _observe_echo(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival, filled: set[str]) -> bool:
         """Take the part of a snapshot that the hub has written.  Returns whether it is new to the link.
 
         The system may have computed more, as with a trigger, which is its own edit.  But an update that met a deleted
         row has inserted all of it, with values from before the deletion, also if only a failed node knew of that write.
         And the default of a column that is so new that the hub has left it out must not replace the record's value.
         """
+        link = work.link(record, self._route.link_prefix)
         if not (link.written or (arrival.may_be_unknown_write and link.deleted_since_creation)):
             return False
         if not link.deleted_since_creation:
@@ -456,6 +458,8 @@ class RecordReader:
                 ours |= snapshot.keys() - link.known.keys() - set(self._flow.read_only)
             elif self._flow.all_columns:
                 ours |= record.merged.values.keys() - link.known.keys() - filled
+            if self._flow.name in arrival.origin.filling:
+                ours -= returning_fields(work, self._route, link)
             snapshot = {name: value for name, value in snapshot.items() if name in ours}
         edited = observe(link, self._route.rules, snapshot, arrival.version, arrival.time, own=True)
         return edited is not None

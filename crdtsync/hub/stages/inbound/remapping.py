@@ -23,6 +23,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids import new_references
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits.returning_fields import note_mapped_fields
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import columns, corrections
 from crdtsync.hub.store.links.edit import INITIAL, UNKNOWN, Rules, just_after
@@ -57,6 +58,7 @@ def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
         state.READINGS + state.digest(route.link_prefix),
         _readings(route.flow.as_first_named()),
     )
+    note_mapped_fields(pipeline.state, route)
     stored = rows.get(row_key)
     before = now if stored is None else {name: FieldReading(*row) for name, row in stored.items()}
     moved, retyped = set(), set()

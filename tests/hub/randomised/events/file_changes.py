@@ -137,7 +137,7 @@ def leave_column_out_and_take_it_in(trial, dice):
     trial.journal.note("", f"-- {table.name}.{column.name} is left out")
     kept = {name: json.dumps(name) for name in table.columns if name not in (column.name, *table.key)}
     for system in list(document["systems"])[dice.choice((0, 1)) :]:  # the source may go on reading it
-        _give_map(document["flows"], system, entities[table.name], kept)
+        give_map(document["flows"], system, entities[table.name], kept)
     commands.write_file(trial, document)
     _apply(trial, dice)
     for _ in range(4):
@@ -239,7 +239,7 @@ def _unread_flows(trial, systems):
     return [f"{flow['name']} is still preparing" for flow in flows if flow["phase"] == "preparing"]
 
 
-def _give_map(flows, system, entity, columns):
+def give_map(flows, system, entity, columns):
     """Give the entity a flow of its own in the system, which has only these columns."""
     theirs = [flow for flow in flows if flow["system"] == system]
     named = [flow for flow in theirs if flow["entity"] == entity]

@@ -1,0 +1,47 @@
+"""Knows which fields a flow reads again after the last hub file has left them out.
+
+The links have old values of those until the backfill reaches them.  If an echo shows another value first, the
+application has written that, since the hub has not written the field meanwhile.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit import codec
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import fields_of
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.state import State
+
+MAPPED = state.ROOT + "mapped/"  # + digest of a flow: its `Mapped`, once it has had a `map`
+
+
+class Mapped(Struct, array_like=True):
+    """The fields in a flow's `map`, now and before its last change.  An empty list stands for all fields."""
+
+    fingerprint: str
+    fields: list[str]
+    before: list[str]
+
+
+_decode = codec.decoder(Mapped)
+
+
+def _key(route: Route) -> str:
+    return MAPPED + state.digest(route.flow.name)
+
+
+def note_mapped_fields(store: State, route: Route) -> None:
+    """Store the fields that a two-way flow reads.  Call it before the flow's first event."""
+    last, fields = store.rows.load(_key(route), _decode), sorted(route.flow.map) if route.two_way else []
+    if last.fingerprint != route.fingerprint if last else fields:
+        store.rows.put(_key(route), Mapped(route.fingerprint, fields, last.fields if last else []))
+
+
+def returning_fields(work: Work, route: Route, link: Link) -> set[str]:
+    """Return the link's fields that the flow did not read before its last change."""
+    mapped: Mapped | None = work.cached(_key(route), _decode)
+    return fields_of(link.known).keys() - mapped.before if mapped and mapped.before else set()
