@@ -68,6 +68,7 @@ class Questions:
         self._rekeyed = []  # the tables that have got another key since then
         self._had_rows = []  # (table, tags) at the last agreement, and at each change of key since then
         self._has_saved_whole = False  # before then; see `_is_saved_whole`
+        self._views = []  # that the source has dropped since the last agreement, and the hub leaves to a person
         self._always = set()  # (site, topic)
         self._numbers = dict(IS_COUNTER) if trial.setup.is_contended else {}  # that the hub may still ask about
 
@@ -98,6 +99,10 @@ class Questions:
     def _tags(self, table):
         return set(self._trial.application.rows.get(table.name, ()))
 
+    def note_dropped_views(self, names):
+        if not self._follows_drops():
+            self._views += names
+
     def note_replaced(self, table):
         """The hub cannot tell a rename in such a table from a drop and an addition."""
         self._replaced.append(table)
@@ -107,8 +112,11 @@ class Questions:
         """The table may lose rows whose deletion is not in the log."""
         self._unexplained.append(table)
 
+    def _follows_drops(self):
+        return self._trial.hub.file.exists() and FOLLOW_DROPS in self._trial.hub.file.read_text()
+
     def _expect(self, topic, *details):
-        if self._trial.hub.file.exists() and FOLLOW_DROPS in self._trial.hub.file.read_text():
+        if self._follows_drops():
             return
         sites = (site for site in self._trial.sites[1:] if (site, topic) not in self._always)
         self._expected += [Question(site, topic, *details) for site in sites]
@@ -122,7 +130,7 @@ class Questions:
     def note_agreement(self):
         self._has_saved_whole |= self._may_save_whole()
         self._rekeyed, self._had_rows = [], [(table, self._tags(table)) for table in self._trial.schema.values()]
-        self._expected, self._replaced, self._unexplained = [], [], []
+        self._expected, self._replaced, self._unexplained, self._views = [], [], [], []
         self._copied = {(table.name, name) for table in self._trial.schema.values() for name in table.columns}
 
     def outstanding(self):
@@ -167,6 +175,8 @@ class Questions:
                 self._drop_kept(each)
             if each.saved:
                 self._drop_saved(each)
+        if self._views:
+            self._drop_views()
         if self._numbers or self._replaced or self._unexplained or not all(each.answered for each in self._expected):
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":
@@ -262,6 +272,14 @@ class Questions:
             table, column = map(quoted, self._require_values(question, "although it was to be kept"))
             self._run(question.site, f"ALTER TABLE {table} DROP {column}" if question.column else f"DROP TABLE {table}")
             question.is_kept = False
+
+    def _drop_views(self):
+        """Follow the advice in the status."""
+        warnings = " ".join(self._trial.hub.strict_status()[1].get("warnings", ()))
+        for name, site in product(self._views, self._trial.sites[1:]):
+            system = commands.system_of(self._trial, site)
+            if re.search(rf"The view {name} is no longer in \w+, but still in {system}\.", warnings):
+                self._run(site, f"DROP VIEW IF EXISTS {name}")
 
     def _drop_saved(self, question):
         if name := next((each for each in columns_of(question.site.database) if each.endswith(question.saved)), None):

@@ -42,7 +42,7 @@ def cut_line(trial, dice):
     if site := dice.one(trial.lines):
         trial.journal.note(site.name, "-- the line is cut")
         trial.lines[site].cut()
-        if _can_contend(trial) and dice.chance(0.5):
+        if _can_contend(trial) and site in trial.writers and dice.chance(0.5):
             trial.contention.remove_customer(dice, site)
 
 

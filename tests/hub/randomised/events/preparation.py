@@ -32,6 +32,7 @@ def migration(choices, *, is_exclusive=False, when=lambda setup: True):
             table = dice.one([each for each in trial.schema.open_tables if choices(trial, each)])
             if table.views and not change.__name__.startswith("rename"):  # a database would refuse most others
                 views, table.views = table.views, []
+                trial.questions.note_dropped_views(views)
                 trial.migrate([f"DROP VIEW {name}" for name in views])
             change(trial, dice, table, dice.choice(choices(trial, table)))
 
