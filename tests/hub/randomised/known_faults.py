@@ -22,6 +22,10 @@ REPLACED_BEFORE_GAP = (
     "A SQLite table is built again before the hub has read a REPLACE. The gap is noted first, so the logged row counts "
     "as loaded and loses its time. The hub then asks about its order with another site's earlier edit."
 )
+UNDONE_KEY_CHANGE = (
+    "A one-way copy is restored to a time before a parent's key changed. The repair inserts the new key, which a "
+    "unique column refuses, and cannot delete the old one, whose child waits for that insert. None is repaired."
+)
 
 
 def expected(reason):

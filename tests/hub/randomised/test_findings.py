@@ -13,6 +13,7 @@ from tests.hub.randomised.known_faults import (
     FALSE_LOSS,
     REPLACED_BEFORE_GAP,
     REUSED_ID,
+    UNDONE_KEY_CHANGE,
     expected,
 )
 from tests.hub.randomised.plan import Plan
@@ -267,6 +268,28 @@ TIMED_PLANS = [
         "agree back_up_hub agree restore_hub",
         marks=expected(FALSE_COUNTER),
         id="false counter",
+    ),
+    pytest.param(
+        7144,
+        Setup(
+            (SQLITE,) * 2,
+            is_two_way=False,
+            starts_two_way=False,
+            is_virtual=True,
+            invents_tables=True,
+            is_contended=True,
+            has_long_values=True,
+            reshapes=True,
+            has_outages=True,
+            is_distant=True,
+            has_incidents=True,
+        ),
+        "create_table create_table fill create_tables_for_migrations create_contended_tables write start_hub write "
+        "write agree work write write agree start_readers work kill_and_start_hub work kill_and_start_hub agree "
+        "answer_to_keep kill_hub write_in_source add_primary_key write start_hub write_steadily agree start_readers "
+        "work kill_and_start_hub work contend kill_and_start_hub agree back_up_database work work restore_database",
+        marks=expected(UNDONE_KEY_CHANGE),
+        id="undone key change",
     ),
 ]
 
