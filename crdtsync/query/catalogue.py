@@ -5,7 +5,6 @@ Nothing here needs the index. A caller learns only of the tables and records tha
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -25,6 +24,7 @@ from crdtsync.query.syntax import TableName
 from crdtsync.query.tables import KEY, fields_of
 from crdtsync.query.types import Kind, Type
 from crdtsync.rows.keys import NAME_MAX
+from crdtsync.support.clock import monotonic
 
 LOOKS_MAX = 5000  # at the store, in a search for tables. Each passes a whole table, or one key that is in none
 SUGGESTIONS_SECONDS = 5.0  # for which they are kept, since a program may poll a table that is still empty
@@ -174,8 +174,8 @@ class Catalogue:
         return f"No table {table!r}{place} has any records.", hint
 
     def _similar(self, bucket: str, table: str) -> list[str]:
-        if time.monotonic() > self._suggested_until:
-            self._suggestions, self._suggested_until = {}, time.monotonic() + SUGGESTIONS_SECONDS
+        if monotonic() > self._suggested_until:
+            self._suggestions, self._suggested_until = {}, monotonic() + SUGGESTIONS_SECONDS
         suggestions = self._suggestions
         if (bucket, table) not in suggestions:
             others = {each.lower(): each for each in self._all_tables(bucket) if each != table}

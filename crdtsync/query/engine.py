@@ -37,6 +37,7 @@ from crdtsync.query.syntax import Listing, Statement, TableName
 from crdtsync.query.tokens import error_at
 from crdtsync.query.types import Type
 from crdtsync.rows import keys
+from crdtsync.support.clock import monotonic
 
 log = logging.getLogger("crdtsync.query")
 T = TypeVar("T")
@@ -159,7 +160,7 @@ class Engine:
     def _answer(self, request: Request, seen: Seen | None) -> tuple[Rows | None, bytes]:
         """Run a query, unless its tables have the version that was seen. Returns the rows and that version."""
         timeout = request.timeout or self._timeout
-        deadline = time.monotonic() + timeout
+        deadline = monotonic() + timeout
         parsed = self._parse(request.text, request.bucket)
         statement, whole = (
             parsed.statement,
@@ -211,7 +212,7 @@ class Engine:
 
     def _former_tables(self, parsed: _Parsed, whole: tuple[Selection, ...], plan: Plan) -> Sequence[str]:
         """Return the warnings about tables that have left the hub. One without records has a warning already."""
-        if (now := time.monotonic()) >= parsed.former_until:
+        if (now := monotonic()) >= parsed.former_until:
             parsed.former, parsed.former_until = self._catalogue.former_tables(whole), now + FORMER_SECONDS
         return () if len(plan.empty) == len(whole) else parsed.former
 
@@ -295,7 +296,7 @@ class Engine:
                 finally:
                     self._lock.acquire()
                 self._opened()
-                if deadline is not None and time.monotonic() > deadline:
+                if deadline is not None and monotonic() > deadline:
                     raise QueryTimeout(f"The query was still copying its tables after {timeout:g} s.", hint=COPYING)
 
     def _maintain(self, work: Callable[[Copies], T]) -> T:
@@ -370,7 +371,7 @@ class Engine:
 
 
 def _left(deadline: float) -> float:
-    return min(max(deadline - time.monotonic(), 0.0), FOREVER)
+    return min(max(deadline - monotonic(), 0.0), FOREVER)
 
 
 def _failed(error: Exception) -> IndexFailed:

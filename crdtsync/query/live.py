@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Self
 
 from crdtsync.errors import CrdtsyncError
 from crdtsync.query.results import Rows
+from crdtsync.support.clock import monotonic
 
 WAIT_MAX = 1.0  # s of one wait for a change; a key expires without one, and a caller may lose its permission
 
@@ -51,7 +51,7 @@ class _Results:
 
 
 def _left(deadline: float | None) -> float:
-    return WAIT_MAX if deadline is None else max(0.0, min(WAIT_MAX, deadline - time.monotonic()))
+    return WAIT_MAX if deadline is None else max(0.0, min(WAIT_MAX, deadline - monotonic()))
 
 
 class Live(_Results):
@@ -70,7 +70,7 @@ class Live(_Results):
 
         The first call returns the present result. Raises what `sql` raises, and can be called again after that.
         """
-        deadline = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else monotonic() + timeout
         while not self.closed:
             try:
                 rows = self._take(self._poll(self._seen, _left(deadline)))
@@ -105,7 +105,7 @@ class AsyncLive(_Results):
 
     async def next(self, timeout: float | None = None) -> Rows | None:
         """Async variant of Live.next. Cancelling it loses no result."""
-        deadline = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else monotonic() + timeout
         while not self.closed:
             try:
                 rows = self._take(await self._poll(self._seen, _left(deadline)))

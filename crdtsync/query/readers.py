@@ -24,6 +24,7 @@ from crdtsync.query.database import Database
 from crdtsync.query.decimals import Cell
 from crdtsync.query.results import Rows
 from crdtsync.query.tokens import error_at
+from crdtsync.support.clock import monotonic
 from crdtsync.support.placeholders import bindings
 
 IDLE_MAX = 8  # connections that are kept for the next queries
@@ -108,7 +109,7 @@ class Reader:
         if callbacks.met_wide and not plan.wide:
             raise NeedsWide
         for name, read in plan.readers:
-            if time.monotonic() > self.deadline:
+            if monotonic() > self.deadline:
                 raise timed_out(timeout)
             try:
                 for found in rows:
@@ -221,7 +222,7 @@ class Readers:
             time.sleep(TICK)
             with self._lock:
                 for reader in self._busy:
-                    if self._closed or time.monotonic() > reader.deadline:
+                    if self._closed or monotonic() > reader.deadline:
                         reader.connection.interrupt()
                 self._quiet_ticks += 1
                 if not self._busy and (self._closed or self._quiet_ticks > IDLE_TICKS):

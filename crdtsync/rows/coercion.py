@@ -17,6 +17,8 @@ from uuid import UUID
 from crdtsync.rows.structs import fields_of
 
 FINE_UNITS = ("ns", "ps", "fs", "as")  # numpy's units of time below a microsecond
+# Exact dates are made through an instance, since freezegun replaces the names of their classes with subclasses.
+_MOMENT = datetime.min
 
 
 class Unstorable(Exception):
@@ -72,7 +74,11 @@ def _exact(value: Any, base: Any) -> Any:
 def _datetime(value: datetime) -> Any:
     if value != value:
         raise _unstorable(value, "it does not equal itself", "Use None, or leave the value out.")
-    return _exact(value, datetime.combine(date(value.year, value.month, value.day), _time(value)))
+    return _exact(value, _MOMENT.combine(_date(value), _time(value)))
+
+
+def _date(value: date) -> date:
+    return _MOMENT.date().replace(value.year, value.month, value.day)
 
 
 def _time(value: time | datetime) -> time:
@@ -99,7 +105,7 @@ _BASES: tuple[tuple[Any, Callable[[Any], Any]], ...] = (
     (set, set),
     (frozenset, frozenset),
     (datetime, _datetime),
-    (date, lambda value: date(value.year, value.month, value.day)),
+    (date, _date),
     (time, lambda value: _exact(value, _time(value))),
     (timedelta, lambda value: _exact(value, timedelta(value.days, value.seconds, value.microseconds))),
     (Decimal, Decimal),

@@ -101,7 +101,7 @@ _UNPACK: dict[int, Callable[[memoryview], Any]] = {
     AWARE: _aware,
     DECIMAL: lambda data: Decimal(bytes(data).decode("ascii")),
     UNIQUE: lambda data: UUID(bytes=bytes(data)),
-    DATE: lambda data: date.fromordinal(_EPOCH_DAY + struct.unpack(">i", data)[0]),
+    DATE: lambda data: _EPOCH.date().fromordinal(_EPOCH_DAY + struct.unpack(">i", data)[0]),
     NAIVE_TIME: lambda data: _naive(data).time(),
     AWARE_TIME: lambda data: _aware(data).timetz(),
     DURATION: _timedelta,

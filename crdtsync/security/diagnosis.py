@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import socket
 import ssl
-import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -29,6 +28,7 @@ from crdtsync.security.selftest import (
     client_context,
 )
 from crdtsync.settings.http_proxy import HttpProxy, parse_proxy
+from crdtsync.support.clock import monotonic
 
 T = TypeVar("T")
 TIMEOUT = 2.0  # seconds allowed for a diagnosis
@@ -79,7 +79,7 @@ def diagnose(
     setting `connect_proxy`. Blocks for at most `timeout` seconds. Network and TLS errors are returned, not raised.
     """
     name, host = name or split_address("The address", address)[0], host_name(address)
-    through, deadline = parse_proxy(proxy) if proxy else None, time.monotonic() + timeout
+    through, deadline = parse_proxy(proxy) if proxy else None, monotonic() + timeout
     probe = Probe(address, name, host or name, through, deadline)
     first = probe.run(material)
     if material is None or probe.hello == name or (first.code == "fine" and probe.has_hello):
@@ -95,7 +95,7 @@ def diagnose(
 
 def certificate_at(address: str, material: Material, hello: str, proxy: str, timeout: float) -> dict[str, Any]:
     """Return the verified certificate of a server, which gRPC does not show to its client. Blocks. Raises OSError."""
-    probe = Probe(address, hello, hello, parse_proxy(proxy) if proxy else None, time.monotonic() + timeout)
+    probe = Probe(address, hello, hello, parse_proxy(proxy) if proxy else None, monotonic() + timeout)
     return probe.verified_certificate(material)
 
 
@@ -301,7 +301,7 @@ class Probe:
             raise OSError(f"the proxy {proxy.address} responded {status!r}{advice}")
 
     def _time_left(self) -> float:
-        left = self._deadline - time.monotonic()
+        left = self._deadline - monotonic()
         if left <= 0:
             raise TimeoutError("timed out")
         return left

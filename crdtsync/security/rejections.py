@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from typing import NamedTuple
 
 from crdtsync.security.diagnosis import Diagnosis
+from crdtsync.support.clock import monotonic
 
 KEPT_SECONDS = 60.0  # an address that is no longer dialled stops counting after this time
 CONFIRMATIONS = 2  # equal diagnoses in a row; a peer that is shutting down can look like a rejection once
@@ -31,7 +31,7 @@ class Rejections:
         before = latest.pop(address, None)
         if diagnosis is not None and diagnosis.code in ("refused_ours", "wrong_ca"):
             times = before.times if before is not None and before.diagnosis.code == diagnosis.code else 0
-            latest[address] = Rejection(diagnosis, times + 1, time.monotonic())
+            latest[address] = Rejection(diagnosis, times + 1, monotonic())
         self._latest = latest
 
     def reason(self) -> str:
@@ -45,5 +45,5 @@ class Rejections:
         return f"The node's TLS files cut it off from its peers: {blamed[0].text}" if blamed else ""
 
     def _recent(self) -> dict[str, Rejection]:
-        oldest = time.monotonic() - KEPT_SECONDS
+        oldest = monotonic() - KEPT_SECONDS
         return {address: each for address, each in self._latest.items() if each.at > oldest}

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 from collections.abc import Callable
 
 from crdtsync.errors import Closed, CrdtsyncError, JournalFailed
 from crdtsync.storage.store import Store
+from crdtsync.support.clock import monotonic
 
 log = logging.getLogger("crdtsync.storage")
 POLL_INTERVAL = 0.1  # seconds between checks of the thresholds that start a checkpoint early
@@ -48,7 +48,7 @@ class Background:
         self.store = store
         self._due_bytes = min(store.config.checkpoint_bytes, store.config.dirty_bytes_max // 2)
         self._flushed = self._maintained = 0.0
-        self._checkpointed = time.monotonic()
+        self._checkpointed = monotonic()
         self._writers_sync = False  # whether another thread synced the WAL during the flusher's last sleep
         self._flusher = Worker("flusher", store, self._flush)
         self._checkpointer = Worker("checkpointer", store, self._checkpoint)
@@ -95,7 +95,7 @@ class Background:
         except Exception:
             store.wal.appended.set()  # retry the sync in the next round even if nothing else is written
             raise
-        self._flushed = time.monotonic()
+        self._flushed = monotonic()
 
     def _sync(self) -> None:
         """Sync the WAL, unless that is left to checkpoints."""
@@ -113,7 +113,7 @@ class Background:
         """Sleep until `flush_interval` has passed since the last sync, or `flush_bytes` are unsynced."""
         wal, config = self.store.wal, self.store.config
         while not self._flusher.stopping.is_set():
-            now = time.monotonic()
+            now = monotonic()
             left = self._flushed + config.flush_interval - now
             if left <= 0 or wal.unsynced_bytes() >= config.flush_bytes:
                 return
@@ -129,7 +129,7 @@ class Background:
         store, config = self.store, self.store.config
         poll = BUSY_POLL_INTERVAL if 4 * store.core.dirty >= self._due_bytes else POLL_INTERVAL
         self._checkpointer.stopping.wait(min(poll, config.checkpoint_interval))
-        now = time.monotonic()
+        now = monotonic()
         # Maintenance comes first: it aborts expired backups, whose pinned pages could make the checkpoint fail.
         if now - self._maintained >= MAINTAIN:
             self._maintained = now

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -25,6 +24,7 @@ from crdtsync.storage.table.lmdb_copy import TableCopy, clean_up, free_bytes, ha
 from crdtsync.storage.table.lmdb_file import unreadable
 from crdtsync.storage.table.lmdb_kv import MAP_BYTES_MIN, ROOM_FOR_ERRORS, LmdbMap
 from crdtsync.storage.wal.disk import NO_ROOM
+from crdtsync.support.clock import monotonic
 
 FREE_MIN = 32 * MIB  # less is not worth an automatic compaction
 STEADY = 0.1  # share by which the data may change between two checks for the table to count as steady
@@ -118,8 +118,8 @@ class Compactor:
         if clean_shutdown.read_marker(file := Path(table.path)):  # without one, the next open has to verify the table
             with suppress(OSError):
                 clean_shutdown.mark_open(file, verified=True)  # the marker names the file's inode
-        deadline = time.monotonic() + READERS_WAIT
-        while has_readers(old) and time.monotonic() < deadline and not self._stopping.wait(READERS_POLL):
+        deadline = monotonic() + READERS_WAIT
+        while has_readers(old) and monotonic() < deadline and not self._stopping.wait(READERS_POLL):
             pass
         self._close_unread()
 
@@ -135,7 +135,7 @@ class Compactor:
         try:
             self._close_unread()
             wanted = self._core.config.auto_compact and not self._stopping.is_set()
-            due = wanted and self._schedule.is_due(time.monotonic(), self._table.used(), self.free_bytes())
+            due = wanted and self._schedule.is_due(monotonic(), self._table.used(), self.free_bytes())
         finally:
             self._lock.release()
         if due:
@@ -180,7 +180,7 @@ def compact_directory(path: str | os.PathLike[str]) -> Compacted:
 
 def _run(table: LmdbMap, copy: TableCopy, config: Config, stopping: threading.Event) -> Compacted:
     """Run a copy to its end. It gives up rather than take the disk space that the next WAL segments need."""
-    began, reserve = time.monotonic(), 2 * config.segment_bytes + ROOM_FOR_ERRORS
+    began, reserve = monotonic(), 2 * config.segment_bytes + ROOM_FOR_ERRORS
     if os.path.islink(table.path):
         hint = "Link the data directory instead of the file."
         raise TableFailed(f"{table.path} is a symbolic link, so it cannot be compacted.", changed=INTACT, hint=hint)
@@ -205,7 +205,7 @@ def _run(table: LmdbMap, copy: TableCopy, config: Config, stopping: threading.Ev
     except (lmdb.Error, OSError) as error:
         hint = "Check the disk, and compact again."
         raise TableFailed(f"{table.path} cannot be compacted: {error}.", changed=INTACT, hint=hint) from error
-    return Compacted(before, table.used(), round(time.monotonic() - began, 3))
+    return Compacted(before, table.used(), round(monotonic() - began, 3))
 
 
 def _disk_free(table: LmdbMap) -> int:

@@ -32,6 +32,7 @@ from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.disk import Disk
 from crdtsync.storage.wal.log import WriteAheadLog
 from crdtsync.storage.wal.record_types import payload
+from crdtsync.support.clock import monotonic
 
 Listener = Callable[[str, Sequence[bytes], bool], None]  # takes the bucket, the row keys, and whether they are local
 THROTTLE_FROM = 0.85  # share of dirty_bytes_max above which writers are slowed down
@@ -112,9 +113,9 @@ class Core:
         The lock is not fair: without a sleep, the thread that released it takes it again before a waiting writer has
         woken up. Very short slices share one sleep.
         """
-        if time.monotonic() > self._yielded_at + YIELD_EVERY and not self.has_one_thread:
+        if monotonic() > self._yielded_at + YIELD_EVERY and not self.has_one_thread:
             time.sleep(YIELD_FOR)
-            self._yielded_at = time.monotonic()
+            self._yielded_at = monotonic()
 
     # -- the row table
 

@@ -8,11 +8,11 @@ while it waits for the disk. With turns, the writers pause for those calls, and 
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from crdtsync.kernels import Writer
+from crdtsync.support.clock import monotonic
 
 # Seconds after which the writers end a checkpoint's turn. They gain nothing by ending an ordinary one, of about 0.5 s:
 # they would fill the memory, and then stall for the rest of it and for the sync.
@@ -46,7 +46,7 @@ class Turns:
     def take(self) -> None:
         """Begin the checkpoint's turn: each writer waits before its next write."""
         if self._active:
-            self._deadline = time.monotonic() + TURN_MAX
+            self._deadline = monotonic() + TURN_MAX
             self._writer.dirty_max = 0
 
     def give(self) -> None:
@@ -64,7 +64,7 @@ class Turns:
         """Return once it is the writers' turn. Call under the store's lock, which waiting releases."""
         deadline = self._deadline
         while self._writer.dirty_max != self._throttle_bytes and self._deadline == deadline:
-            if time.monotonic() < deadline:
+            if monotonic() < deadline:
                 self._changed.wait(POLL)
             else:
                 self.give()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -17,6 +16,7 @@ from crdtsync.storage.error_counter import log
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal import record_types
+from crdtsync.support.clock import monotonic
 
 T = TypeVar("T")
 LONGEST_DELAY = 0.005  # seconds by which a write is delayed just below dirty_bytes_max
@@ -155,9 +155,9 @@ class LocalWrites:
         """Block until a checkpoint has made room. Waiting releases the lock."""
         core = self._core
         core.counters["write_stalls"] += 1
-        deadline = time.monotonic() + core.config.write_stall_max
+        deadline = monotonic() + core.config.write_stall_max
         while core.dirty >= core.config.dirty_bytes_max:
-            left = deadline - time.monotonic()
+            left = deadline - monotonic()
             disk_full = isinstance(self._checkpointer.error, DiskFull)
             if disk_full or left <= 0:
                 error: EnvironmentFault = Overloaded(

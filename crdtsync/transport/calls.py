@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 import weakref
 from collections import OrderedDict
 from typing import Any
@@ -27,6 +26,7 @@ from crdtsync.errors import (
     UnsupportedByMember,
 )
 from crdtsync.security.hello import is_handshake_failure
+from crdtsync.support.clock import monotonic
 from crdtsync.transport.addresses import dial_target
 from crdtsync.transport.base import INVITED, BaseTransport, Call, Reply
 from crdtsync.transport.encryption import Encryption
@@ -71,7 +71,7 @@ class Caller:
             name=call.name,
             body=call.body,
         ).SerializeToString()
-        deadline, hosts = time.monotonic() + timeout, self._tls.hellos(address)
+        deadline, hosts = monotonic() + timeout, self._tls.hellos(address)
         while True:
             try:
                 response = pb.CallResponse.FromString(self._send(address, call.callee, hosts.pop(0), request, deadline))
@@ -87,7 +87,7 @@ class Caller:
     def _send(self, address: str, member: str, host: str, request: bytes, deadline: float) -> bytes:
         channel, is_reusable = self._take(address, member, host), False
         try:
-            response: bytes = channel.send(request, timeout=max(deadline - time.monotonic(), 0.0))
+            response: bytes = channel.send(request, timeout=max(deadline - monotonic(), 0.0))
             is_reusable = True
             return response
         except ValueError:  # `close` has closed the channel

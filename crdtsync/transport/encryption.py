@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any
@@ -36,6 +35,7 @@ from crdtsync.security.files import DATES_HINT, TlsFiles
 from crdtsync.security.hello import host_name
 from crdtsync.security.identity import ANY_NODE, EDGE, NODE, server_name
 from crdtsync.security.revocations import NodeCertificate
+from crdtsync.support.clock import monotonic
 from crdtsync.support.threads import run_in_thread
 
 aio: Any = grpc.aio
@@ -218,11 +218,11 @@ class Encryption:
 
     async def _diagnosis(self, address: str, node: str) -> Diagnosis:
         at, diagnosis = self._diagnoses.get(address, (float("-inf"), Diagnosis("fine", "")))
-        if time.monotonic() - at < DIAGNOSIS_INTERVAL:
+        if monotonic() - at < DIAGNOSIS_INTERVAL:
             return diagnosis
         material = None if self.files is None else self.files.material
         diagnosis = await run_in_thread(diagnose, address, material, self.expected(node), self._config.connect_proxy)
-        _put(self._diagnoses, address, (time.monotonic(), diagnosis))
+        _put(self._diagnoses, address, (monotonic(), diagnosis))
         if self.files is not None:
             self.files.rejections.record(address, diagnosis)
         return diagnosis

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import Any
 
 from crdtsync.errors import ConfigError, Forked
+from crdtsync.support.clock import monotonic
 from crdtsync.support.portable import patched_by_gevent
 
 log = logging.getLogger("crdtsync.transport")
@@ -39,6 +40,13 @@ class Selector(selectors.DefaultSelector):
             return []
         self._skipped = 0
         return super().select(timeout)
+
+
+class Loop(asyncio.SelectorEventLoop):
+    """An event loop whose timers keep running while an application's test freezes the time."""
+
+    def time(self) -> float:
+        return monotonic()
 
 
 class Mailbox:
@@ -107,7 +115,7 @@ def shared_mailbox() -> Mailbox:
     check_process()
     with _lock:
         if _shared is None:
-            loop = asyncio.SelectorEventLoop(Selector())
+            loop = Loop(Selector())
             loop.set_exception_handler(_log_error)
             mailbox = Mailbox(loop)
             threading.Thread(target=mailbox.run, name=LOOP_THREAD, daemon=True).start()

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from crdtsync.config import Config
+from crdtsync.support.clock import monotonic
 from crdtsync.transport.encryption import ADDRESSES_MAX
 
 log = logging.getLogger("crdtsync.transport")
@@ -37,7 +38,7 @@ class Outage:
 class Outages:
     """The current outages of one transport.  Any thread may call `status`; the rest runs on the transport's loop."""
 
-    def __init__(self, config: Config, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, config: Config, clock: Callable[[], float] = monotonic) -> None:
         self._clock = clock
         self._outages: OrderedDict[str, Outage] = OrderedDict()
         # The engine redials a missing member sooner than this.  After a longer pause the peer had dialled us, or it has

@@ -1,5 +1,6 @@
 """Nodes and clusters in an application's test that freezes the time."""
 
+import datetime
 import subprocess
 import sys
 import time
@@ -7,6 +8,7 @@ import time
 import freezegun
 import pytest
 
+import crdtsync
 from crdtsync.errors import WaitTimeout
 from crdtsync.testing import Cluster
 
@@ -54,3 +56,14 @@ def test_replication_and_timeouts_run_on_while_expiry_follows_the_clock():
 def test_an_import_during_the_freeze_leaves_nothing_behind():
     done = subprocess.run([sys.executable, "-W", "error", "-c", IMPORTS_IN_THE_FREEZE], capture_output=True, timeout=60)
     assert (done.returncode, done.stderr.decode()) == (0, "")
+
+
+def test_nodes_with_a_directory_and_a_port_store_the_frozen_time(tmp_path):
+    with freezegun.freeze_time("2020-03-01"), crdtsync.open(tmp_path, listen="127.0.0.1:0") as server:
+        record = {"at": datetime.datetime.now(datetime.UTC), "day": datetime.date.today()}
+        with crdtsync.open(None, role="edge", join=server.address) as edge:
+            edge.map("p:1").update(record)
+        assert server.get("p:1") == record
+        with server.live("select at, day from p") as live:
+            assert live.next(30) == [record]
+            assert live.next(0.05) is None

@@ -39,6 +39,7 @@ from crdtsync.storage.table.encoding import (
 from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.record_types import members_of
+from crdtsync.support.clock import monotonic
 
 SLICE = 1_000  # rows read in one hold of the snapshot's own lock
 POLL = 0.05  # seconds between checks whether a replication snapshot has been installed
@@ -157,7 +158,7 @@ class BackupSnapshot:
 
     def expire(self) -> None:
         """End the snapshot if its deadline has passed."""
-        if time.monotonic() > self._deadline:
+        if monotonic() > self._deadline:
             self.end(BackupExpired("A backup has held its snapshot of the row table for backup_time_max."))
 
     @property
@@ -196,13 +197,13 @@ class BackupSource:
         Waits up to `write_stall_max` while a replication snapshot is being installed. Raises WaitTimeout, RowDamaged,
         DiskFull, TableFailed, StoreDamaged, Closed.
         """
-        deadline = time.monotonic() + self._core.config.write_stall_max
+        deadline = monotonic() + self._core.config.write_stall_max
         while True:
             taken = self._snapshot_now()
             if not taken.unfinished:
                 return taken
             taken.close()
-            if time.monotonic() > deadline:
+            if monotonic() > deadline:
                 raise WaitTimeout("A snapshot from a peer is being installed.", hint="Try again when it is done.")
             time.sleep(POLL)
 
@@ -212,7 +213,7 @@ class BackupSource:
         # Register it under the lock, so that a checkpoint that must grow the table finds it.
         with self._checkpointer.between_checkpoints():
             core.wal.check_usable()
-            taken = BackupSnapshot(core.table.snapshot(), core.actors, time.monotonic() + core.config.backup_time_max)
+            taken = BackupSnapshot(core.table.snapshot(), core.actors, monotonic() + core.config.backup_time_max)
             core.readers.add_backup(taken)
         try:
             taken.begin()

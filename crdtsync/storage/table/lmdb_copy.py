@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import os
 import stat
-import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -26,6 +25,7 @@ from crdtsync.kernels import pairs_take
 from crdtsync.storage.table.kv import Pairs
 from crdtsync.storage.table.lmdb_file import DATABASES
 from crdtsync.storage.table.lmdb_kv import LmdbMap
+from crdtsync.support.clock import monotonic
 from crdtsync.support.portable import sync_directory
 
 STEP_SECONDS = 0.05  # a step makes commits wait this long, plus the time to copy the keys that they have touched
@@ -130,7 +130,7 @@ class TableCopy:
 
     def _copy_on(self, copy: lmdb.Environment, txn: lmdb.Transaction, databases: dict[str, Any]) -> bool:
         """Append the next entries to the copy, for the time of one step. Return whether it is complete."""
-        deadline = time.monotonic() + STEP_SECONDS
+        deadline = monotonic() + STEP_SECONDS
         for name in sorted(databases.keys() - self._complete):
             if name not in self._handles:
                 self._handles[name], self._last[name] = copy.open_db(name.encode()), b""
@@ -143,7 +143,7 @@ class TableCopy:
                     if batch:
                         self._write(copy, name, batch, [], append=True)
                         self._last[name] = batch[-1][0]
-                    if more and time.monotonic() >= deadline:
+                    if more and monotonic() >= deadline:
                         return False
             self._complete.add(name)
         return True
