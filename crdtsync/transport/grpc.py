@@ -10,6 +10,7 @@ import asyncio
 import atexit
 import itertools
 import logging
+import os
 import random
 import threading
 import weakref
@@ -52,6 +53,7 @@ DENIED = "PERMISSION_DENIED: "
 LOOP_TIMEOUT = 30.0  # seconds; opening a port takes milliseconds, and stopping at most twice link_drain_timeout
 
 _running: weakref.WeakSet[GrpcTransport] = weakref.WeakSet()
+os.register_at_fork(after_in_child=_running.clear)  # a child has no event loop to stop them on when it exits
 
 
 class GrpcTransport(BaseTransport):

@@ -144,3 +144,9 @@ def test_a_silent_peer_costs_close_timeout(server, caplog):
         edge.close()
     assert 0.2 <= time.monotonic() - began < 20
     assert "no server has confirmed (1); they are lost" in caplog.text
+
+
+@pytest.mark.long
+def test_a_forked_child_exits_without_waiting_for_the_transport_of_its_parent(tmp_path):
+    program = "node = open_node()\nif not os.fork():\n    sys.exit()\nos.wait()"
+    assert "did not respond" not in run(tmp_path, program, MEMBER)
