@@ -93,7 +93,11 @@ def salvage(table: Path) -> Salvaged:
     os.replace(new, table)
     sync_directory(table.parent)
     _clear(new)
-    log.error("%s was corrupt and has been salvaged because accept_damage is set: %s", table, result)
+    text = (
+        "%s was corrupt and has been salvaged because accept_damage is set: %d rows recovered, %d for peers to repair, "
+        "%d missing with unknown keys, %d missing that were never published"
+    )
+    log.error(text, table, result.rows, result.quarantined, result.unknown, result.forgotten)
     return result
 
 

@@ -43,7 +43,8 @@ class CountReader:
             (line, self._location(line)) for line in document.lines if not self._locations.is_ignored(line.location)
         ]
         if flow.dry_run:
-            log.info("%s (dry run) would count %s", flow.name, {(line.key, at): line.amount for line, at in lines})
+            counts = ", ".join(f"{line.amount} of {line.key} at {at}" for line, at in lines)
+            log.info("%s (dry run) would count %s", flow.name, counts or "nothing")
             return reading.finding("dry_run")
         counted = [self._count(work, document, line, location, arrival) for line, location in lines]
         records = list(dict.fromkeys(filter(None, counted)))

@@ -98,8 +98,9 @@ class MovementReader(BulkReader):
         if is_gone and self._receipts and self._receipts.is_archived(work, posted):
             return reading.finding("ignored")
         if flow.dry_run:
-            amounts = {(line.key, line.id): line.amount for line in document.lines if line.key or line.aliases}
-            log.info("%s (dry run) would post %s", flow.name, amounts)
+            named = (line for line in document.lines if line.key or line.aliases)
+            amounts = ", ".join(f"{line.amount} of {line.key} (line {line.id})" for line in named)
+            log.info("%s (dry run) would post %s", flow.name, amounts or "nothing")
             return reading.finding("dry_run")
         if posted is not None and (arrival.version, event.current) < (posted.version, posted.current):
             if arrival.version == posted.version:
