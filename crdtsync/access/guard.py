@@ -44,7 +44,7 @@ from crdtsync.access.policy import (
     scope_of,
 )
 from crdtsync.access.registry import LOCKED, TOKEN, Registry, digest_of
-from crdtsync.datatypes import cursor, gcounter, lwwregister, pncounter
+from crdtsync.datatypes import cursor, entries, gcounter, lwwregister, pncounter
 from crdtsync.errors import AccessWithdrawn, Denied, Unauthenticated, Unavailable
 from crdtsync.rows import values
 from crdtsync.security.identity import EDGE, NODE, Identity
@@ -62,7 +62,9 @@ BLOCKED = "An administrator has blocked this user."
 NO_RULES = f"The token selects no role named {LOGIN}ROLE, or lacks usable values for the claims in its rules."
 NO_CREDENTIALS = "Access control is on, and the request has no token or client certificate."
 PASS_TOKEN = "Pass a token with --token-file, connect(token=...) or the header `Authorization: Bearer TOKEN`."
-READING_WRITES = {verb.name for verb in (gcounter.ADD_AND_GET, pncounter.ADD_AND_GET, lwwregister.COMPARE_AND_SET)}
+READING_WRITES = {
+    verb.name for verb in (gcounter.ADD_AND_GET, pncounter.ADD_AND_GET, lwwregister.COMPARE_AND_SET, *entries.VERBS)
+}
 
 _guards: weakref.WeakValueDictionary[int, Guard] = weakref.WeakValueDictionary()
 _creating = threading.Lock()

@@ -8,4 +8,5 @@ merges anything itself: it is built from the row kinds whose joins `crdtsync.ker
 - Extension types: `ranked`, `ledger`, `bounded` (with `escrow`), `decimalcounter`, `sortedset`.
 - System rows, hidden from users: `expiry` (with `notices`), `cursor`, `reservations`, `rights`, `uploads`.
 - Shared rules: `removal`, `field_guard`, `features`.
+- Operations on a key of any type: `entries` has a condition for batches, and the increment of a register.
 """

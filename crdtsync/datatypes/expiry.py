@@ -149,7 +149,7 @@ def expire(txn: Txn, place: Place, payload: bytes) -> bool:
     """Set the time to live of a key or field in seconds, or clear it with None. Returns whether the scope exists."""
     seconds, scope = values.load(payload), scope_of(place)
     at = None if seconds is None else txn.now_us() + times.duration_us(seconds)
-    if not _is_visible(txn, scope):
+    if not is_visible(txn, scope):
         return False
     if at is None:
         persist(txn, scope)
@@ -158,8 +158,8 @@ def expire(txn: Txn, place: Place, payload: bytes) -> bool:
     return True
 
 
-def _is_visible(txn: Txn, scope: bytes) -> bool:
-    """Return whether a scope has a live row that has not expired."""
+def is_visible(txn: Txn, scope: bytes) -> bool:
+    """Return whether a scope, or one object in it, has a live row that has not expired."""
     now, after = txn.now_us(), b""
     while (rowkey := first_live(txn, scope, after)) is not None:
         expired = next((each for each in scopes_around(rowkey) if time_of(txn.get, each) <= now), None)

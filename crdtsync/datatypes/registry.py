@@ -13,6 +13,7 @@ from crdtsync.datatypes import (
     bounded,
     cursor,
     decimalcounter,
+    entries,
     expiry,
     flag,
     gcounter,
@@ -84,7 +85,8 @@ _ALL = (
 )
 TYPES.update((info.code, info) for info in _ALL)
 BY_NAME = {info.name: info for info in _ALL if not info.system}  # the types that users can name
-UNTYPED = {verb.name: verb for verb in (DELETE, DELETE_STEP, expiry.EXPIRE)}  # valid for any place, typed or not
+# These are valid for any place, typed or not.
+UNTYPED = {verb.name: verb for verb in (DELETE, DELETE_STEP, expiry.EXPIRE, *entries.VERBS)}
 VERBS = {verb.name: verb for info in BY_NAME.values() for verb in info.verbs} | UNTYPED
 
 

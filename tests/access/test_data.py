@@ -12,6 +12,8 @@ import crdtsync.aio
 from crdtsync.access import RESERVED_BUCKETS
 from crdtsync.access.policy import Rule
 from crdtsync.client.admin import AdminClient
+from crdtsync.datatypes import entries
+from crdtsync.datatypes.registry import everything_under
 from crdtsync.errors import ConfigError, Denied, InsecureAddress
 from crdtsync.service.watch import Visible, WatchSender
 from tests.access.conftest import Secured
@@ -223,6 +225,9 @@ def test_a_write_that_returns_the_value_also_needs_read(secured: Secured) -> Non
     for reading in (blind.pncounter("n").add, lambda: blind.lwwregister("r").compare_and_set(None, 1)):
         with pytest.raises(Denied, match="may not read"):
             reading()
+    for verb, argument in ((entries.REQUIRE, b"\xc3"), (entries.INCREMENT, 1)):
+        with pytest.raises(Denied, match="may not read"):
+            blind.bucket("default").call(verb, everything_under("n"), argument)
     assert sighted.pncounter("n").add() == 43
 
 

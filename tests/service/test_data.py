@@ -85,6 +85,9 @@ def test_every_operation_matches_its_handle_method(node: crdtsync.Node, caller: 
         operation("sortedset.discard", "ranks", argument="b"),
         operation("flag.enable", "stepwise"),
         pb.Operation(place=pb.Place(key="stepwise"), verb="delete_step", argument=pb.Value(none=True)),
+        pb.Operation(place=pb.Place(key="g"), verb="require", argument=pb.Value(boolean=True)),
+        operation("lwwregister.set", "start", argument=5),
+        pb.Operation(place=pb.Place(key="start"), verb="increment", argument=pb.Value(integer=2)),
         pb.Operation(place=pb.Place(key="g"), verb="expire", argument=pb.Value(integer=100)),
     ]
     assert {each.verb for each in operations} == set(VERBS)
@@ -94,6 +97,7 @@ def test_every_operation_matches_its_handle_method(node: crdtsync.Node, caller: 
     ]  # fmt: skip
     assert node.get_many(["sum", "ranks"]) == [2.5, [["c", 3], ["a", 3.5]]]
     assert node.ttl("g") is not None
+    assert node.get("start") == {"lwwregister": 5, "pncounter": 2}
     assert (node.gcounter("g").value, node.gset("s").value) == (3, {"one", "two", "three"})
     assert node.orset("o").value == {1, 4}
     assert (node.lwwregister("l").value, node.mvregister("v").value, node.flag("f").value) == ("v", [2.5], True)
