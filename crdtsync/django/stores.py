@@ -51,7 +51,8 @@ def _node_settings(path: str, own: Mapping[str, Any]) -> dict[str, Any]:
     caches = settings.CACHES.values() if settings.configured else ()
     merged: dict[str, Any] = {}
     for options in (own, *(each.get("OPTIONS", {}) for each in caches if _path_of(each.get("LOCATION")) == path)):
-        for name, value in options.items():
+        for name, given in options.items():
+            value = os.fspath(given) if isinstance(given, os.PathLike) else given  # such as BASE_DIR / "ca.crt"
             if name != BUCKET and merged.setdefault(name, value) != value:
                 raise ImproperlyConfigured(
                     f"The caches in {path} have different values for the option {name!r}, but they share one node. "

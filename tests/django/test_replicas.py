@@ -3,6 +3,7 @@
 import os
 import time
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -10,13 +11,14 @@ from crdtsync.config import MIB
 from crdtsync.devtools.demo.proxy import Proxy
 from crdtsync.devtools.ports import free_address
 from crdtsync.django import Cache
+from tests.security import support
 from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.slow
 
 
 class Pair:
-    """Two replicas, whose link can be cut."""
+    """Two replicas, whose TLS link can be cut."""
 
     def __init__(self, link, a, b):
         self.link, self.a, self.b = link, a, b
@@ -42,9 +44,13 @@ class Pair:
 def pair(tmp_path_factory):
     folder, first = tmp_path_factory.mktemp("replicas"), free_address()
     with Proxy(connect=True) as link:
-        common = {"connect_proxy": link.address, "reconnect_max": 0.1}
-        a = Cache(folder / "a", {"OPTIONS": {"listen": first, **common}})
-        b = Cache(folder / "b", {"OPTIONS": {"listen": free_address(), "join": [first], **common}})
+
+        def replica(name, **options):
+            files = support.settings(support.write(folder / f"{name}-tls", support.node_pair(name)))
+            options |= {setting: Path(file) for setting, file in files.items()}
+            return Cache(folder / name, {"OPTIONS": {"connect_proxy": link.address, "reconnect_max": 0.1, **options}})
+
+        a, b = replica("a", listen=first), replica("b", listen=free_address(), join=[first])
         with a.open(), b.open():
             yield Pair(link, a, b)
 
