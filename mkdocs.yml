@@ -88,6 +88,7 @@ nav:
       - The store in your programs:
           - guide/store.md
           - guide/embedding.md
+          - guide/web-services.md
           - guide/types.md
           - guide/client.md
           - guide/http-api.md
