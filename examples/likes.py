@@ -1,15 +1,16 @@
-"""A FastAPI service that counts likes, with a node embedded in each worker.
+"""A FastAPI service that counts likes and views in a directory that all its workers share.
 
-    python examples/likes.py                # a temporary server node and two workers
+    python examples/likes.py                # two workers on a temporary directory
 
-In production, run `crdtsync start` on a few machines, and give the workers their addresses and a lasting folder:
+In production, give it a lasting directory. A second replica also needs its own address and that of the first:
 
-    LIKES_JOIN=127.0.0.1:7400 LIKES_DATA=/var/lib/likes uvicorn --app-dir examples likes:app --workers 2
+    export LIKES_DATA=/var/lib/likes LIKES_LISTEN=127.0.0.1:7402 LIKES_JOIN=127.0.0.1:7401
+    uvicorn --app-dir examples likes:app --workers 4
 
-A request needs no network, so the workers go on while every server is down. Each sees the others' likes a moment later.
+Each worker sees the others' writes at once, and those of another replica a moment later. No request waits for the
+network, so both replicas keep working during a partition. docs/guide/web-services.md adds TLS for other machines.
 """
 
-import itertools
 import os
 import sys
 import tempfile
@@ -18,49 +19,51 @@ from contextlib import asynccontextmanager
 from typing import Annotated
 
 import uvicorn
-from fastapi import FastAPI, Path, Request
+from fastapi import Depends, FastAPI, Path, Request
 
-import crdtsync
-from crdtsync.errors import StoreInUse
-
-Name = Annotated[str, Path(pattern=r"^[\w-]{1,40}$")]
-
-
-def open_node(folder: str, servers: list[str]) -> crdtsync.Node:
-    """Take the first directory that is free, so that a new worker delivers what an earlier one could not."""
-    numbers = itertools.count()
-    while True:
-        try:
-            return crdtsync.open(os.path.join(folder, f"worker-{next(numbers)}"), role="edge", join=servers)
-        except StoreInUse:
-            continue
+import crdtsync.aio
+from crdtsync.aio import AsyncClient
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    with open_node(os.environ["LIKES_DATA"], os.environ["LIKES_JOIN"].split(",")) as app.state.node:
+    listen, join = os.environ.get("LIKES_LISTEN", ""), os.environ.get("LIKES_JOIN", "").split()
+    store = await crdtsync.aio.open(os.environ["LIKES_DATA"], shared=True, listen=listen, join=join)
+    async with store as app.state.store:
         yield
 
 
+async def store_of(request: Request) -> AsyncClient:
+    store: AsyncClient = request.app.state.store
+    return store
+
+
 app = FastAPI(lifespan=lifespan)
+Store = Annotated[AsyncClient, Depends(store_of)]
+Name = Annotated[str, Path(pattern=r"^[\w-]{1,40}$")]
+
+
+@app.post("/pages/{page}/views")
+async def view(store: Store, page: Name) -> int:
+    """Count a view. The counts of all replicas add up."""
+    return await store.gcounter(f"views:{page}").add(1)
 
 
 @app.get("/pages/{page}/likes")
-async def count(request: Request, page: Name) -> int:
-    node: crdtsync.Node = request.app.state.node
-    return len(node.orset(f"likes:{page}").value)
+async def count(store: Store, page: Name) -> int:
+    return await store.orset(f"likes:{page}").count()
 
 
 @app.put("/pages/{page}/likes/{user}")
-async def like(request: Request, page: Name, user: Name) -> int:
-    """A set counts a user once, even if a repeated request reaches another worker."""
-    request.app.state.node.orset(f"likes:{page}").add(user)
-    return await count(request, page)
+async def like(store: Store, page: Name, user: Name) -> int:
+    """A set counts a user once, even if a repeated request reaches another replica."""
+    await store.orset(f"likes:{page}").add(user)
+    return await count(store, page)
 
 
 def main(port: int = 8000) -> None:
-    with tempfile.TemporaryDirectory() as folder, crdtsync.open(f"{folder}/server", listen="127.0.0.1:0") as server:
-        os.environ.update(LIKES_DATA=folder, LIKES_JOIN=str(server.address))
+    with tempfile.TemporaryDirectory() as folder:
+        os.environ["LIKES_DATA"] = folder
         uvicorn.run("likes:app", port=port, workers=2, timeout_worker_healthcheck=60)
 
 
