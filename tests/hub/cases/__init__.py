@@ -21,6 +21,7 @@ in docs/design/testing.md.
 | `operator`     | answers the hub's questions, and notes what their previews have promised |
 | `laws`         | compares                                                                 |
 | `known_faults` | the expected failures.  `server_faults` has those that need a server     |
+| `symptoms`     | names the kinds of difference, by which those are recognised             |
 | `witnesses`    | requires that each of those still fails                                  |
 | `reports`      | a line for each failure                                                  |
 

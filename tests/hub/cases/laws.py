@@ -15,11 +15,6 @@ class Failure(NamedTuple):
     law: int
     text: str
 
-    def is_only(self, column):
-        """Return whether nothing is wrong but the values of this column."""
-        pattern = rf"(.* in the \w+ )?(\w+ '[\w ]+' has {column} \S+ for [^,]+(, )?)+"
-        return re.fullmatch(pattern, self.text) is not None
-
 
 def difference(expected, found):
     """Describe how one list of rows differs from another."""

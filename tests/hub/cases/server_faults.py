@@ -1,7 +1,7 @@
 """The known faults that show only on PostgreSQL or MariaDB.  Their witnesses need a server; see `known_faults`."""
 
 from tests.hub.cases.dimensions import OFFICE
-from tests.hub.cases.known_faults import REINSERTIONS, Fault
+from tests.hub.cases.known_faults import EDITS, LOST_CHILDREN, REINSERTIONS, VALUES, Fault
 
 
 def is_amid_unread_operations(setting, incident):
@@ -23,33 +23,65 @@ def is_second_unlogged(setting):
     return is_unpublished or has_no_slot(setting)
 
 
+def is_reinserted_before_swap(setting, pair):
+    return is_swapped_unread(setting) and setting.first == OFFICE and pair and pair[0] in REINSERTIONS
+
+
 SERVER_FAULTS = [
     Fault(
         "swap-doubts-reinsertion",
-        "If a table is replaced, an unread row that was deleted and inserted again passes for a restored one.",
+        "The gap of a replaced table opens before its earlier changes are read. So a row that was inserted again "
+        "passes for a loaded one, is found later, and undoes the other site's later change.",
         "shared-plain,unseen-21,swap-table,between,mariadb reinsert/edit",
-        lambda setting, pair, failure: (
-            is_swapped_unread(setting) and setting.first == OFFICE and pair and pair[0] in REINSERTIONS
-        ),
+        lambda setting, pair: is_reinserted_before_swap(setting, pair) and pair[1] not in REINSERTIONS,
+        {3: {"unlogged edit"}, 4: {*VALUES, "items.id", "items surplus", *LOST_CHILDREN}},
+    ),
+    Fault(
+        "swap-clashes-reinsertions",
+        "For the same reason, a row that both sites have inserted again clashes with itself.",
+        "shared-plain,unseen-21,swap-table,between,mariadb reinsert/reinsert",
+        lambda setting, pair: is_reinserted_before_swap(setting, pair) and pair[1] in REINSERTIONS,
+        {1: {"key letter", *VALUES}, 4: {"creation question", *(f"preview of {column}" for column in VALUES)}},
     ),
     Fault(
         "restore-undoes-later-edit",
-        "The other site's earlier insert of a row overwrites an edit that a restored database has made without a slot.",
+        "An edit that a restored database has made without a slot passes for a reverted value. The answer that keeps "
+        "the hub's records undoes it, also in the rows that the preview has no room for.",
         "shared-plain,unseen-12,restored-database,between,postgres reinsert/edit",
-        lambda setting, pair, failure: has_no_slot(setting) and pair and pair[0] in REINSERTIONS,
+        lambda setting, pair: has_no_slot(setting) and pair and pair[1] in EDITS | REINSERTIONS,
+        {3: {"unlogged edit"}, 4: VALUES},
+    ),
+    Fault(
+        "restore-undoes-later-deletion",
+        "Likewise, a row that a restored database has deleted without a slot comes back.",
+        "shared-plain,unseen-12,restored-database,between,postgres reinsert/delete",
+        lambda setting, pair: has_no_slot(setting) and pair and pair[0] in REINSERTIONS and pair[1] == "delete",
+        {4: {"items surplus"}},
     ),
     Fault(
         "unlogged-change-of-key",
-        "A change of key or a row that is inserted again merges wrongly, if no slot or publication has recorded it.",
+        "A change of key that no slot or publication has recorded misses the other site's changes of the row.",
         "shared-plain,unseen-12,restored-database,between,postgres edit/rekey",
-        lambda setting, pair, failure: (
-            is_second_unlogged(setting)
-            and (pair[1] in ("rekey", *REINSERTIONS) if pair else "dead letter" in failure.text)
-        ),
+        lambda setting, pair: is_second_unlogged(setting) and (not pair or pair[1] == "rekey"),
+        {1: {"unique letter", "reference letter"}, 4: {"items surplus", "items.id", *VALUES, *LOST_CHILDREN}},
+    ),
+    Fault(
+        "unlogged-reinsertion",
+        "A row that is inserted again loses to an earlier deletion, if no slot or publication has recorded it.",
+        "shared-plain,unseen-12,restored-database,between,postgres delete/reinsert",
+        lambda setting, pair: is_second_unlogged(setting) and pair and pair[0] == "delete" and pair[1] in REINSERTIONS,
+        {4: {"items missing"}},
+    ),
+    Fault(
+        "unlogged-insert-does-not-clash",
+        "A new row that no slot or publication has recorded is merged with the other site's row under that key.",
+        "natural-counter,set-null,unseen-12,branch,swap-table,between,sites,postgres insert/insert",
+        lambda setting, pair: is_second_unlogged(setting) and {*pair} == {"insert"} and setting.key == "natural",
+        {4: {"items.name", "items.note", "items.quantity", "start question"}},
     ),
 ]
 
 
 def server_fault_of(setting, pair, failure):
     """Return the fault that explains a failure, or None.  The pair is None if no row is to blame."""
-    return next((fault for fault in SERVER_FAULTS if fault.covers(setting, pair[1:] if pair else (), failure)), None)
+    return next((fault for fault in SERVER_FAULTS if fault.explains(setting, pair[1:] if pair else (), failure)), None)

@@ -159,7 +159,7 @@ def literal(value):
 
 
 def in_order(rows):
-    columns = ("table", "label", "name", RENAMED_COLUMN, "note", "item", "region", "id")
+    columns = ("table", "label", "name", RENAMED_COLUMN, "note", "item", "region", "id", "quantity")
     return sorted(rows, key=lambda row: str([*map(row.get, columns)]))
 
 

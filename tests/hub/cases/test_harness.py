@@ -9,10 +9,12 @@ from tests.hub.cases import __main__ as command
 from tests.hub.cases.covering import all_combinations, combinations_of, covering
 from tests.hub.cases.dimensions import Setting, is_possible
 from tests.hub.cases.expectations import FIRST, SECOND, scripts_of, single_database
-from tests.hub.cases.known_faults import FAULTS, INVISIBLE
+from tests.hub.cases.known_faults import FAULTS, INVISIBLE, fault_of
+from tests.hub.cases.laws import Failure, difference
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import COMMAND, findings_of
 from tests.hub.cases.run import run_on_sqlite
+from tests.hub.cases.server_faults import SERVER_FAULTS
 from tests.lengths import first_few
 from tests.parts.areas import ROOT
 
@@ -52,7 +54,23 @@ def test_a_case_that_no_design_can_see_has_a_row_in_the_known_limits(case):
 
 
 def test_the_known_faults_have_different_names():
-    assert len({each.name for each in [*FAULTS, *INVISIBLE]}) == len(FAULTS) + len(INVISIBLE)
+    names = [each.name for each in [*FAULTS, *INVISIBLE, *SERVER_FAULTS]]
+    assert len(set(names)) == len(names)
+
+
+def test_a_known_fault_excuses_only_its_own_symptoms():
+    setting = Setting.parse("unseen-12,lost-log,between")
+    (pair,) = few_pairs(setting, "rekey/edit")
+    item, part = {"table": "goods", "label": "old", "title": "new"}, {"table": "parts", "label": "old"}
+    undone = item | {"title": "old"}
+
+    def fault(law, found):
+        return fault_of(setting, pair, Failure(law, difference([item, part], found)))
+
+    assert fault(4, [undone, part]).name == "lost-change-of-key"
+    assert fault(5, [undone, part]) is None
+    assert fault(4, [undone]) is None
+    assert fault(4, [part]) is None
 
 
 @pytest.mark.long
