@@ -13,6 +13,7 @@ from tests.hub.cases.symptoms import symptoms_of
 REINSERTIONS = {"reinsert", "recreate"}
 EDITS = {"edit", "note", "null", "add", "upsert", "leave"}  # the operations that change a row's values
 VALUES = {"items.name", "items.note", "items.code", "items.quantity", "items.region"}  # the columns that they change
+REPEATED_VALUES = {"items.code", "items.region"}  # a re-insertion gives these the values that they had at first
 ROWS = {"items missing", "items surplus", "parts missing", "parts surplus"}
 LOST_CHILDREN = {"parts missing", "parts.item"}  # as by CASCADE, and by SET NULL
 
@@ -118,6 +119,13 @@ OF_RECOVERY = [
         {law: {"items missing", *LOST_CHILDREN} for law in (4, 5)},
     ),
     Fault(
+        "restored-hub-keeps-letter-of-child",
+        "A restored hub keeps a dead letter for a new child whose parent another site has deleted.",
+        "shared-plain,cascade,unseen-12,office,restored-hub,after,three child/delete",
+        lambda setting, pair: setting.overlaps and before_restore_of_hub(setting, pair) == {"child", "delete"},
+        {1: {"reference letter"}},
+    ),
+    Fault(
         "lost-change-of-key",
         "A change of key in a lost log passes for a deletion and a creation, which undo the other site's edit.",
         "unseen-12,lost-log,between rekey/edit",
@@ -164,8 +172,8 @@ OF_RECOVERY = [
         "lost-change-beats-reinsertion",
         "A change in a lost log undoes the other site's later re-insertion of the row, without a question.",
         "natural-plain,unseen-21,lost-log,between delete/reinsert",
-        lambda setting, pair: in_lost_log(setting, pair) in ("delete", "leave") and pair[1] in REINSERTIONS,
-        {4: {"items missing", "items.region"}},
+        lambda setting, pair: in_lost_log(setting, pair) in ("delete", *EDITS) and pair[1] in REINSERTIONS,
+        {4: {"items missing", *REPEATED_VALUES}},
     ),
     Fault(
         "lost-insert-does-not-clash",
@@ -184,7 +192,7 @@ INVISIBLE = [
         "A row is deleted and inserted again, or a value changes and changes back, and that part of the log is lost.",
         "natural-unique,unseen-21,lost-log,after edit/reinsert",
         lambda setting, pair: in_lost_log(setting, pair) in REINSERTIONS,
-        {4: {"items missing", "items.code", "items.region"}},  # a re-insertion gives the other columns new values
+        {4: {"items missing", *REPEATED_VALUES}},
     ),
 ]
 
