@@ -57,6 +57,8 @@ ADAPTERS = {
     "lmdb-msgspec": ("crdtsync.devtools.bench.adapters.registers", "LmdbValues"),
     "crdtsync-counters": ("crdtsync.devtools.bench.adapters.counters", "EmbeddedCounters"),
     "loro-counters": ("crdtsync.devtools.bench.adapters.counters", "LoroCounters"),
+    "crdtsync-shared": ("crdtsync.devtools.bench.adapters.sessions", "SharedSessions"),
+    "redis-sessions": ("crdtsync.devtools.bench.adapters.sessions", "RedisSessions"),
     "hub-postgres": ("crdtsync.devtools.bench.adapters.hubs", "PostgresToStore"),
     "hub-postgres-redis": ("crdtsync.devtools.bench.adapters.hubs", "PostgresToRedis"),
     "hub-one-way": ("crdtsync.devtools.bench.adapters.table_copies", "HubOneWay"),
