@@ -29,6 +29,7 @@ cdef class Draft:
     # Entries of `keys` from `seen` up to this one are registers in top-level fields, or lie outside any map. They
     # cannot change the type of another such register's field, so flat records need no view of them.
     cdef Py_ssize_t flat_until
+    cdef str timed_name  # a key with a deadline that `run` may write to, since request_writes.pxi has checked it
 
     def __init__(
         self, bucket, hybrid, uint64_t actor, uint64_t first, dict rows not None, dict before not None,
@@ -97,7 +98,9 @@ cdef class Draft:
                 last, fast_path = verb, verb.fast_path
                 if fast_path == SLOW_PATH and verb.name == "lwwregister.assign":
                     fast_path = BY_ASSIGNMENT
-            if fast_path == SLOW_PATH or place is None or (self.bucket.expiring and place.name in self.bucket.expiring):
+            if fast_path == SLOW_PATH or place is None:
+                break
+            if self.bucket.expiring and place.name in self.bucket.expiring and place.name is not self.timed_name:
                 break
             try:
                 if fast_path == BY_FIELDS:
@@ -169,7 +172,7 @@ cdef class Draft:
             parse_kind_of(before, LATEST, &row)
             if holds_payload(&row, payload, size):
                 return True
-        self.put(rowkey, before, register_set(self.hybrid, self.bucket.stamp_floor, before, self.actor, seq, payload, size))
+        self.put(rowkey, before, register_set(self.hybrid, self.floor(before), before, self.actor, seq, payload, size))
         self.flat_until += top_level
         return True
 
@@ -180,12 +183,19 @@ cdef class Draft:
         if place.levels and not is_live(before):
             if not fits_field(self.view(place.name, place.prefix), place.prefix, NULL):
                 return False
-        self.put(
-            rowkey, before, written(fast_path, self.hybrid, self.bucket.stamp_floor, before, self.actor, seq, argument)
-        )
+        cdef uint64_t floor = self.floor(before if fast_path == BY_VALUE else None)
+        self.put(rowkey, before, written(fast_path, self.hybrid, floor, before, self.actor, seq, argument))
         if not place.levels and self.flat_until + 1 == PyList_GET_SIZE(self.keys):
             self.flat_until += 1
         return True
+
+    cdef uint64_t floor(self, bytes register) except? 0:
+        """Return the stamp that a register's write must exceed. With a deadline, it skips the one of an expiry."""
+        cdef Image row
+        if self.timed_name is None or register is None:
+            return self.bucket.stamp_floor
+        parse_kind_of(register, LATEST, &row)
+        return max(<uint64_t>self.bucket.stamp_floor, row.latest.stamp + 1)
 
     cdef bytes get(self, bytes rowkey):
         cdef PyObject* found = PyDict_GetItemWithError(self.rows, rowkey)
@@ -337,8 +347,11 @@ cdef long long write_operations(Writer writer, str name, list operations, uint64
         writer.lock.leave()
 
 
-cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled) except? 0:
-    """Append the record that Core._commit would. Returns 0 if it is too large or does not fit in the segment."""
+cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled, bytes request=None) except? 0:
+    """Append the record that LocalWrites.commit would. Returns 0 if it is too large or does not fit in the segment.
+
+    `request` is the encoded entry of the write's request id, if it has one.
+    """
     cdef Buffer out
     cdef Py_ssize_t count = 2 * len(draft.rows), size = 64
     cdef bytes rowkey, image
@@ -346,9 +359,14 @@ cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled) e
         size += PyBytes_GET_SIZE(rowkey) + PyBytes_GET_SIZE(image) + 10
     open_buffer(&out)
     try:
-        reserve(&out, size)
-        put_byte(&out, 0x95)  # an array of five
-        put_number(&out, WRITE_FACT)
+        reserve(&out, size if request is None else size + len(request))
+        if request is None:
+            put_byte(&out, 0x95)  # an array of five
+            put_number(&out, WRITE_FACT)
+        else:
+            put_byte(&out, 0x96)
+            put_number(&out, ANSWER_FACT)
+            put_bytes(&out, text_of(request), len(request))
         put_number(&out, draft.bucket.number)
         put_number(&out, draft.actor)
         put_number(&out, draft.first + len(draft.keys) - 1)

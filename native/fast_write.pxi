@@ -11,6 +11,7 @@ cdef enum:
     BY_VALUE = 5
     BY_VALUES = 6
     WRITE_FACT = 1  # must match storage.wal.record_types
+    ANSWER_FACT = 12  # likewise
     RUN_FACT = 13
     ROW_OVERHEAD = 300  # must match storage.memtable
     ELEMENT_KEY_MAX = 65536  # must match rows.keys.ROW_KEY_MAX

@@ -236,7 +236,7 @@ cdef class SettledWriter:
         return True
 
     cdef bint confirm_update(self, int link, intent, version) except -1:
-        """`Link.answered`. `version` is that of the response, if it has one."""
+        """`own_writes.note_answer`. `version` is that of the response, if it has one."""
         cdef Row row = self.row
         cdef Py_ssize_t index
         cdef Field* field

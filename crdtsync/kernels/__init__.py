@@ -59,6 +59,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         fast_enter,
         fast_exit,
         write_batch,
+        write_request,
     )
     from crdtsync.kernels.pure.block_writer import blocks_write
     from crdtsync.kernels.pure.blocks import BlockCursor, block_head, blocks_merge
@@ -147,6 +148,13 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         row_live_dots,
         row_log_dots,
         row_payloads,
+    )
+    from crdtsync.kernels.pure.small_calls import (
+        register_response_pack,
+        register_response_read,
+        small_read_pack,
+        small_write_pack,
+        small_write_read,
     )
     from crdtsync.kernels.pure.sorting import Sorter
     from crdtsync.kernels.pure.state import BucketState, CacheState, HandleState, LayerState, PlaceState
@@ -263,6 +271,8 @@ else:
         records_pack,
         records_rows,
         records_unpack,
+        register_response_pack,
+        register_response_read,
         registers_read,
         row_cell,
         row_cell_value,
@@ -290,6 +300,9 @@ else:
         rows_unpack,
         scopes_remove,
         singles_gather,
+        small_read_pack,
+        small_write_pack,
+        small_write_read,
         table_read,
         table_records,
         table_rows,
@@ -312,6 +325,7 @@ else:
         vector_missing,
         wall_ms,
         write_batch,
+        write_request,
         write_zeros,
     )
 
@@ -438,6 +452,8 @@ __all__ = [
     "records_pack",
     "records_rows",
     "records_unpack",
+    "register_response_pack",
+    "register_response_read",
     "registers_read",
     "row_cell",
     "row_cell_value",
@@ -465,6 +481,9 @@ __all__ = [
     "rows_unpack",
     "scopes_remove",
     "singles_gather",
+    "small_read_pack",
+    "small_write_pack",
+    "small_write_read",
     "table_read",
     "table_records",
     "table_rows",
@@ -487,5 +506,6 @@ __all__ = [
     "vector_missing",
     "wall_ms",
     "write_batch",
+    "write_request",
     "write_zeros",
 ]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from hashlib import blake2b
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from msgspec.msgpack import encode
 
@@ -16,7 +16,7 @@ from crdtsync.config import Config
 from crdtsync.errors import CrdtsyncError, MembershipMisuse, StartingOver
 from crdtsync.handles.batches import CURRENT, Operation
 from crdtsync.handles.records import FAST
-from crdtsync.kernels import Places, write_batch
+from crdtsync.kernels import Places, write_batch, write_request
 from crdtsync.node.escrow import Escrow
 from crdtsync.node.holdings import Holdings
 from crdtsync.node.maintenance import Alarm
@@ -183,6 +183,9 @@ class LocalReplica:
             if self.written is not None:
                 self.written()
             return WriteOutcome(actor, seq, first=first)
+        is_served = not wait and before_commit is None  # only servers do the waiting themselves
+        if is_served and request_id and (compiled := self.apply_compiled(bucket, operations, request_id)):
+            return WriteOutcome(compiled[0], compiled[1], False, compiled[2])
         run_all = self.runner(bucket).run_all
 
         def run(txn: StoreTxn) -> WriteOutcome:
@@ -194,6 +197,17 @@ class LocalReplica:
         if request_id is None:
             return self.change(bucket, run, wait)
         return self._once(bucket, Request(request_id, digest_of(FAST.expanded(operations))), run, wait)
+
+    def apply_compiled(self, bucket: str, operations: list[Operation], request_id: str) -> tuple[int, int, Any] | None:
+        """Like `apply_batch` with `wait`=False, if the kernels can run the batch. Otherwise do nothing and return None.
+
+        It returns the outcome's actor, seq and result. It is for the threads of a server: on the main thread, a signal
+        handler could leave the write half done.
+        """
+        done = write_request(self.store.core.writer, bucket, operations, request_id)
+        if done is not None and self.written is not None:
+            self.written()
+        return done
 
     def _once(self, bucket: str, request: Request, run: Callable[[StoreTxn], WriteOutcome], wait: bool) -> WriteOutcome:
         self.check_writable()

@@ -56,7 +56,8 @@ def encode(value: Any, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX, p
     """
     kind = type(value)
     try:
-        if kind is str or kind is bytes or (kind is int and _INT_MIN <= value < _INT_END):
+        is_number = (kind is int and _INT_MIN <= value < _INT_END) or (kind is float and value > 0)
+        if kind is str or kind is bytes or is_number:
             packed = _pack(value)
         else:
             is_ready = kind is list and depth_max > 1 and _is_flat(value, bytes_max)

@@ -572,6 +572,11 @@ class Bucket(BucketState):
                 changes.append((keys[at], self.active.rows_for(keys[at]).get(keys[at], before[at]), images[at]))
         return self.summaries.detach(changes) if changes else {}
 
+    def note_deadlines(self, keys: list[bytes], images: list[bytes | None]) -> None:
+        """Index deadline rows that the compiled writer is about to install."""
+        if self.deadlines.note_rows(keys, images, self.clock):
+            self.note_system(expiry.HEAD, None)
+
     def note_system(self, rowkey: bytes, image: bytes | None) -> None:
         """Handle a change to a system row."""
         if rowkey.startswith(retirement.ROWS):

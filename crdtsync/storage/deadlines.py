@@ -103,6 +103,15 @@ class Deadlines:
                 self._note_replaced(dict(clock))
         return others
 
+    def note_rows(self, keys: list[bytes], images: list[bytes | None], clock: Clock) -> bool:
+        """Like `note`, for rows that are all deadlines. Return whether the time of the next sweep may have changed."""
+        due = self.upcoming[:1]
+        deadlines_note(self, keys, images, [0] if len(keys) == 1 else list(range(len(keys))))
+        self.used = True
+        if self.replaced:
+            self._note_replaced(dict(clock))
+        return not due or self.upcoming[:1] != due
+
     def _note_notice(self, rowkey: bytes, image: bytes | None) -> None:
         self._unread.pop(rowkey, None)
         if not self.is_swept:  # the node that ends a notice may have seen the changes in another order

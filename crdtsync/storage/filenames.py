@@ -14,9 +14,11 @@ RECEIVED = ".received-"  # prefix of the directories that hold backups uploaded 
 QUERY = "query"  # the directory of the index for SQL queries
 SOCKET = "admin.sock"  # the admin socket; left behind if the node is killed
 CALLS_SOCKET = "calls.sock"  # the socket of a shared directory; likewise
+CALLERS = "callers"  # an empty file, which the processes that share the directory lock
 
 OWN = frozenset((
-    MARKER, f"{MARKER}.new", LOCK, JOURNAL, STATE_FILE, STATE_FILE_TEMP, SOCKET, CALLS_SOCKET, QUERY, STAGE, SCRATCH,
+    MARKER, f"{MARKER}.new", LOCK, JOURNAL, STATE_FILE, STATE_FILE_TEMP, SOCKET, CALLS_SOCKET, CALLERS, QUERY, STAGE,
+    SCRATCH,
     *(TABLE + ending for ending in ("", "-lock", ".new", ".new-lock", ".damaged")),
 ))  # fmt: skip
 

@@ -57,13 +57,9 @@ class Entry(NamedTuple):
 
     @classmethod
     def unpack(cls, packed: bytes) -> Entry:
-        """Decode the output of `pack`."""
+        """Decode the compact form that is kept in memory: ENTRY, and then the result."""
         number, ms, actor, seq, digest = ENTRY.unpack_from(packed)
         return cls(number, ms, actor, seq, digest, packed[ENTRY.size :])
-
-    def pack(self) -> bytes:
-        """Return the compact form that is kept in memory."""
-        return ENTRY.pack(*self[:-1]) + self.result
 
 
 class RequestsMark(NamedTuple):
@@ -83,7 +79,7 @@ class UnsavedRequests(NamedTuple):
     def write(self, changes: Changes) -> None:
         """Add these changes to a commit. Runs without the store's lock."""
         changes.delete(REQUESTS, [NUMBER.pack(number) for number in self.gone])
-        changes.put(REQUESTS, [_row(key, Entry.unpack(packed)) for key, packed in self.entries])
+        changes.put(REQUESTS, _rows(self.entries))
 
 
 class IdempotencyTable:
@@ -92,7 +88,7 @@ class IdempotencyTable:
     def __init__(self, most: int, age_max: float) -> None:
         """Keep at most `most` ids, each for at most `age_max` seconds."""
         self._most, self._age_ms = most, int(age_max * 1000)
-        self._next = 0  # number of the next request
+        self.next_number = 0  # number of the next request
         self._held: dict[bytes, bytes] = {}
         self._order: deque[bytes] = deque()  # keys of `_held`, oldest first
         # Numbers below `_saved` are in the row table. Numbers below `_offered` are too, if their commit succeeded.
@@ -103,6 +99,10 @@ class IdempotencyTable:
 
     def __len__(self) -> int:
         return len(self._held)
+
+    def has(self, bucket: str, id: str) -> bool:
+        """Return False only if an id is new in a bucket."""
+        return f"{bucket}\0{id}".encode() in self._held
 
     def find(self, bucket: str, id: str, now_ms: int) -> Entry | None:
         """Return the entry for an id in a bucket, or None if it is unknown or has been evicted."""
@@ -118,15 +118,15 @@ class IdempotencyTable:
 
     def note(self, request: Request, bucket: str, now_ms: int, result: bytes = b"") -> list[Any]:
         """Return the WAL fields for a new request: number, bucket, id, digest, ms, and the result if there is one."""
-        fields = [self._next, bucket, request.id, request.digest, now_ms]
+        fields = [self.next_number, bucket, request.id, request.digest, now_ms]
         return [*fields, result] if result else fields
 
     def add(self, fields: list[Any], actor: int, seq: int) -> int:
         """Add a completed request unless its number is known. Return the bytes that this makes dirty."""
         number, bucket, id, digest, ms, *result = fields
-        if number < self._next:  # WAL replay of an entry that the row table already has
+        if number < self.next_number:  # WAL replay of an entry that the row table already has
             return 0
-        size = self._keep(_key(bucket, id), Entry(number, ms, actor, seq, digest, *result))
+        size = self._keep(_key(bucket, id), number, ENTRY.pack(number, ms, actor, seq, digest) + b"".join(result))
         self._pending += size
         self.trim(ms)
         return size
@@ -135,22 +135,21 @@ class IdempotencyTable:
         """Load an entry from the row table. Entries must be loaded in key order."""
         number, bucket, id, digest, ms, actor, seq, *result = value
         self._saved = self._offered = number + 1
-        self._keep(_key(bucket, id), Entry(number, ms, actor, seq, digest, *result))
+        self._keep(_key(bucket, id), number, ENTRY.pack(number, ms, actor, seq, digest) + b"".join(result))
 
     def skip(self, number: int) -> None:
         """Skip an unreadable entry of the row table. The next commit deletes it."""
         self._gone.append(number)
-        self._saved = self._offered = self._next = number + 1
+        self._saved = self._offered = self.next_number = number + 1
 
-    def _keep(self, key: bytes, entry: Entry) -> int:
+    def _keep(self, key: bytes, number: int, packed: bytes) -> int:
         if key in self._held:  # the id was reused after eviction, and the limits have been raised since
             self._order.remove(key)
             self._evict(key)
-        packed = entry.pack()
         size = len(key) + len(packed) + OVERHEAD
         self._held[key] = packed
         self._order.append(key)
-        self._next = entry.number + 1
+        self.next_number = number + 1
         self.bytes += size
         return size
 
@@ -179,7 +178,7 @@ class IdempotencyTable:
 
     def mark(self) -> RequestsMark:
         """Return the current position, for a checkpoint."""
-        return RequestsMark(self._next, self._pending)
+        return RequestsMark(self.next_number, self._pending)
 
     def unsaved(self, cut: RequestsMark) -> UnsavedRequests:
         """Return the changes that a checkpoint at `cut` must commit."""
@@ -208,9 +207,14 @@ def _key(bucket: str, id: str) -> bytes:
     return f"{bucket}\0{id}".encode()
 
 
-def _row(key: bytes, entry: Entry) -> tuple[bytes, bytes]:
-    """Return an entry's key and checksummed value in the row table."""
-    bucket, _, id = key.decode().partition("\0")
-    at = NUMBER.pack(entry.number)
-    items = [entry.number, bucket, id, entry.digest, entry.ms, entry.actor, entry.seq]
-    return at, encode_meta(at, [*items, entry.result] if entry.result else items)
+def _rows(entries: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    """Return the key and checksummed value in the row table of each entry."""
+    rows, size = [], ENTRY.size
+    for key, packed in entries:
+        bucket, _, id = key.decode().partition("\0")
+        number, ms, actor, seq, digest = ENTRY.unpack_from(packed)
+        at, items = NUMBER.pack(number), [number, bucket, id, digest, ms, actor, seq]
+        if len(packed) > size:
+            items.append(packed[size:])
+        rows.append((at, encode_meta(at, items)))
+    return rows

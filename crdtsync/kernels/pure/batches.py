@@ -40,6 +40,19 @@ def write_batch(writer: Any, name: str, operations: list[Any]) -> tuple[int, int
     return None
 
 
+def write_request(writer: Any, name: str, operations: list[Any], request_id: str) -> tuple[int, int, Any] | None:
+    """Apply a small batch with a new request id, like `transact_once` without waiting for the disk.
+
+    Besides the operations of a `Draft`, it runs a counter's `add_and_get`, sets the time to live of a key, and writes
+    to keys whose only deadline is their own and lies ahead. Returns the actor index, the seq of the last event and the
+    result of the last operation; or None if nothing has changed and the slow path is needed.
+
+    It calls Python code between the WAL and the memtable, so it is not for the main thread, where a signal handler
+    could raise in between.
+    """
+    return None
+
+
 def batch_registers(backend: Any, verb: Any, keys: Any, values: Any) -> bool:
     """Add an operation that sets an lwwregister for each key to a node's open batch, as the handles would.
 
