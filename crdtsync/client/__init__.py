@@ -15,10 +15,13 @@ shares handles, batches and values with the node, and loads neither storage nor 
 
 from __future__ import annotations
 
-from crdtsync.client.sync.bucket import RemoteBucket
-from crdtsync.client.sync.client import Client, connect
-from crdtsync.client.sync.consumer import RemoteConsumer
-from crdtsync.client.sync.watcher import RemoteWatcher
-from crdtsync.client.sync.write_stream import WriteStream
+from crdtsync.support.real_dates import real_dates
+
+with real_dates():  # a test may first connect with its time frozen
+    from crdtsync.client.sync.bucket import RemoteBucket
+    from crdtsync.client.sync.client import Client, connect
+    from crdtsync.client.sync.consumer import RemoteConsumer
+    from crdtsync.client.sync.watcher import RemoteWatcher
+    from crdtsync.client.sync.write_stream import WriteStream
 
 __all__ = ["Client", "RemoteBucket", "RemoteConsumer", "RemoteWatcher", "WriteStream", "connect"]

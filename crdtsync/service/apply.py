@@ -90,7 +90,8 @@ class Applier:
             raise Absent(values.encode(missing.args[0])) from None
         if who is not None and not answer.repeated:
             self._guard.wrote_batch(who, bucket, operations)
-        return local.token_after(bucket, answer) if answer.seq else "", answer.repeated, answer.result
+        token = local.token_after(bucket, answer) if answer.seq and not request.without_token else ""
+        return token, answer.repeated, answer.result
 
 
 def is_heavy(operations: list[Operation]) -> bool:

@@ -18,6 +18,7 @@ from crdtsync.service.interceptor import Interceptor, write
 from crdtsync.service.places import Places
 from crdtsync.service.read import QUICK_QUERIES, QueryRunner, TooManyRows
 from crdtsync.service.scan import Scan
+from crdtsync.service.shortcuts import Shortcut, Shortcuts
 from crdtsync.service.sql import Sql
 from crdtsync.service.sync_state import SyncState
 from crdtsync.service.tokens import Tokens
@@ -43,6 +44,7 @@ class Data:
         self._tokens = Tokens(node, config, calls, workers)
         self._applier = Applier(node, calls, workers, operations, self._tokens, gate)
         self._queries = QueryRunner(config, places, operations)
+        self._shortcuts = Shortcuts(node, config, calls, gate.guard.registry, operations, places, self._queries)
         self._sql = Sql(node, config, calls, workers, gate)
         self._sync_state = SyncState(node, config, calls, workers, gate)
         self._watches = Watches(node, config, calls, workers, gate)
@@ -67,6 +69,10 @@ class Data:
             "SyncState": calls.unary("Data.SyncState", self._sync_state.state),
             "SyncNow": calls.unary("Data.SyncNow", self._sync_state.sync_now),
         }
+
+    def shortcuts(self) -> dict[str, Shortcut]:
+        """Return {method name: its shortcut}."""
+        return {"Apply": self._shortcuts.apply, "Read": self._shortcuts.read}
 
     @property
     def watching(self) -> int:

@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 
 from crdtsync.access.actions import HUB_ENTITIES
 from crdtsync.config import ClusterSettings
-from crdtsync.datatypes import large_strings, lwwregister
+from crdtsync.datatypes import expiry, large_strings, lwwregister
 from crdtsync.datatypes.registry import BY_NAME, UNTYPED, VERBS
 from crdtsync.errors import BadRequest, BatchTooLarge, CrdtsyncError, ValueTooLarge
 from crdtsync.handles.batches import OPERATION_BYTES, Operation
@@ -74,7 +74,8 @@ class Operations:
         if found[2] is NONE:
             return None
         verb = found[0]
-        if head is not None and verb.takes in TAKES and verb.name not in UNTYPED and len(head) <= KEPT_BYTES_MAX:
+        is_reused = verb.name not in UNTYPED or verb is expiry.EXPIRE  # a key is deleted only once
+        if head is not None and verb.takes in TAKES and is_reused and len(head) <= KEPT_BYTES_MAX:
             if len(self._heads) >= KEPT_MAX:
                 self._heads.clear()
             self._heads[head] = verb, found[1], TAKES[verb.takes]

@@ -104,7 +104,10 @@ class QueryRunner:
 
     def _value(self, bucket: Bucket, message: pb.Place, encoder: RowEncoder, quick: bool) -> pb.Result:
         place = self._any(message)
-        rows = self._rows(bucket, place, True) if quick else bucket.rows(place)
+        return self.value_in(place, self._rows(bucket, place, True) if quick else bucket.rows(place), encoder)
+
+    def value_in(self, place: Place, rows: list[Row], encoder: RowEncoder = PACKED) -> pb.Result:
+        """Encode the value of a place, given its rows. Raises ValueTooLarge."""
         check_size(rows, self._config.message_bytes_max)
         if place.code:
             return pb.Result(value=encoder.value(place.code, rows, len(place.prefix)))

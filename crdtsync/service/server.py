@@ -117,7 +117,7 @@ class Server:
             self.admin_address = await self._listen("admin", self.config.admin, {**offered, ADMIN: admin})
         if self._local is not None:
             by_path = {f"/{ADMIN}/{name}": handler for name, handler in admin.items()}
-            await self._local.open(offered[DATA] | by_path, self.config)
+            await self._local.open(offered[DATA] | by_path, self._data.shortcuts(), self.config)
 
     async def _listen(self, what: str, address: str, offered: dict[str, dict[str, Any]]) -> str:
         """Start one gRPC server and return the address that it is bound to."""

@@ -159,7 +159,7 @@ def write_in_child(client: crdtsync.Client, answers: Any) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")  # forking with threads is what this tests
-def test_inherited_client_raises_in_a_forked_child(served: Served) -> None:
+def test_inherited_client_raises_in_a_forked_child_without_grpcs_fork_handlers(served: Served) -> None:
     with crdtsync.connect(served.address) as client:
         context = multiprocessing.get_context("fork")
         answers = context.SimpleQueue()
@@ -191,6 +191,27 @@ def test_forked_child_can_create_its_own_client(served: Served) -> None:
     arguments = [sys.executable, "-c", FORK, served.address]
     done = subprocess.run(arguments, env=variables, capture_output=True, text=True, timeout=60)
     assert done.stdout == "0 2\n", done.stderr
+
+
+PRELOAD = """
+import os, sys, crdtsync
+client = crdtsync.connect(sys.argv[1])
+for _ in range(2):
+    if not (child := os.fork()):
+        for _ in range(20):
+            client.gcounter("visits").increment()
+        sys.exit()
+    print(os.waitpid(child, 0)[1], client.gcounter("visits").value)
+"""
+
+
+@pytest.mark.long
+def test_forked_children_can_use_their_parents_client(served: Served) -> None:
+    """Each child needs request ids of its own, or the node would take the second one's writes for repeats."""
+    variables = {name: value for name, value in os.environ.items() if name != "GRPC_ENABLE_FORK_SUPPORT"}
+    arguments = [sys.executable, "-u", "-c", PRELOAD, served.address]
+    done = subprocess.run(arguments, env=variables, capture_output=True, text=True, timeout=60)
+    assert done.stdout == "0 20\n0 40\n", done.stderr
 
 
 def watch_in_child(watcher: Any, answers: Any) -> None:

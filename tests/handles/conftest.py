@@ -1,7 +1,8 @@
-"""Fixtures that run each test twice: on an embedded node, and on a remote client of a node."""
+"""Fixtures that run each test on an embedded node, on a gRPC client of a node, and on a client of its directory."""
 
 from __future__ import annotations
 
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -12,6 +13,7 @@ import pytest
 import crdtsync
 from crdtsync.clocks.tokens import open_token
 from crdtsync.clocks.vector import covers
+from crdtsync.service.local.listener import LocalListener
 
 Data = crdtsync.Node | crdtsync.Client
 DEADLINE = 30.0  # s
@@ -38,8 +40,8 @@ def reached(token: str, wanted: str) -> bool:
 class Deployment:
     """The nodes of one test, either embedded or accessed through a client."""
 
-    def __init__(self, remote: bool, stack: ExitStack) -> None:
-        self.remote, self.stack = remote, stack
+    def __init__(self, kind: str, stack: ExitStack) -> None:
+        self.kind, self.remote, self.stack = kind, kind != "embedded", stack
         self.nodes: list[crdtsync.Node] = []
         self.addresses: list[str] = []  # server addresses, in remote mode
 
@@ -49,15 +51,21 @@ class Deployment:
         self.nodes.append(node)
         if not self.remote:
             return node
+        if self.kind == "directory":  # without a session, as in a shared directory, so that the shortcuts are taken
+            directory = self.stack.enter_context(tempfile.TemporaryDirectory())
+            config = crdtsync.ServeConfig(serve="", stop_grace=0.1)
+            self.stack.enter_context(crdtsync.Server(node, config, local=LocalListener(node, directory))).start()
+            self.addresses.append(directory)
+            return self.stack.enter_context(crdtsync.connect(directory, watch_heartbeat=0.1, session="none"))
         server = self.stack.enter_context(crdtsync.serve(node, stop_grace=0.1))
         self.addresses.append(server.address)
         return self.stack.enter_context(crdtsync.connect(server.address, watch_heartbeat=0.1))
 
 
-@pytest.fixture(params=["embedded", "remote"])
+@pytest.fixture(params=["embedded", "remote", "directory"])
 def deployment(request: pytest.FixtureRequest) -> Iterator[Deployment]:
     with ExitStack() as stack:
-        yield Deployment(request.param == "remote", stack)
+        yield Deployment(request.param, stack)
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ AREAS = {
     "storage": Area(under("tests", "backup clocks datatypes kernels membership rows storage")),
     "replication": Area(under("tests", "devtools/sim replication security system/model transport")),
     "interfaces": Area(
-        under("tests", "access browser cli client daemon deploy django doctor redis service web"),
+        under("tests", "access browser cli client daemon deploy django doctor redis service sharing web"),
         servers="kubernetes redis-clients",
     ),
     "system": Area(under("tests", "system"), servers="namespaces"),

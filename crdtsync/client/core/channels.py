@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -14,6 +13,7 @@ from crdtsync.security.diagnosis import Diagnosis, diagnose
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.hello import host_name
 from crdtsync.security.identity import ANY_NODE, server_name
+from crdtsync.support.clock import monotonic
 
 SERVICE = "/crdtsync.v1.Data/"
 READY, TRANSIENT_FAILURE = 2, 3  # values of grpc.ChannelConnectivity; `core` does not import grpc
@@ -52,11 +52,11 @@ class ChannelFactory:
         created, target, names_host = self._created[node]
         if (target, names_host) != (node.target, node.names_host):
             return True
-        return node.resolved and time.monotonic() - created >= RESOLVE_INTERVAL and _state(channel) == TRANSIENT_FAILURE
+        return node.resolved and monotonic() - created >= RESOLVE_INTERVAL and _state(channel) == TRANSIENT_FAILURE
 
     def channel(self, grpc: Any, node: Node) -> Any:
         """Create a channel with `grpc`, which is that module or grpc.aio. Unix sockets never use TLS."""
-        self._created[node] = time.monotonic(), node.target, node.names_host
+        self._created[node] = monotonic(), node.target, node.names_host
         if self._files is None or node.address.startswith(UNIX):
             return grpc.insecure_channel(node.target, options(self._config))
         host = host_name(node.address) if node.names_host else ""

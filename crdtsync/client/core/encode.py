@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.datatypes.registry import TYPES
+from crdtsync.kernels import varint_encode
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import FIELD, Verb
 from crdtsync.transport.pb import data_pb2 as pb
@@ -28,35 +29,30 @@ VALUES = b"\x0a"
 
 _heads: dict[tuple[bytes, str], bytes] = {}
 _encoded: dict[tuple[bytes, str, int | None], bytes] = {}
-
-
-def varint(number: int) -> bytes:
-    """Encode an integer from 0 to 2^64 - 1."""
-    if number < 0x80:
-        return number.to_bytes(1, "little")
-    out = bytearray()
-    while number >= 0x80:
-        out.append(number & 0x7F | 0x80)
-        number >>= 7
-    out.append(number)
-    return bytes(out)
+# The encoded `type` field of a Place, for each type byte.
+TYPE_FIELDS = {b"": b""} | {code: pb.Place(type=info.name).SerializeToString() for code, info in TYPES.items()}
 
 
 def block(tag: bytes, content: bytes) -> bytes:
     """Encode a length-delimited field: text, bytes or a message."""
-    return tag + varint(len(content)) + content
+    return tag + varint_encode(len(content)) + content
 
 
 def operation(verb: Verb, place: Place, argument: Any) -> bytes:
     """Encode one operation as a field of ApplyRequest."""
+    if type(argument) is bytes and verb.takes != FIELD:  # `_argument` and its three blocks, in one step
+        head = _heads.get((place.prefix, verb.name)) or _head(verb, place)
+        value = PACKED + varint_encode(len(argument))
+        start = head + ARGUMENT + varint_encode(len(value) + len(argument)) + value
+        return OPERATIONS + varint_encode(len(start) + len(argument)) + start + argument
     if argument is not None and (type(argument) is not int or not 0 < argument <= SMALL):
-        return block(OPERATIONS, _head(verb, place) + _argument(verb, argument))
+        return block(OPERATIONS, _head(verb, place) + _argument(argument))
     encoded = _encoded.get((place.prefix, verb.name, argument))
     return encoded if encoded is not None else _cache(verb, place, argument)
 
 
 def _cache(verb: Verb, place: Place, argument: int | None) -> bytes:
-    encoded = block(OPERATIONS, _head(verb, place) + (b"" if argument is None else _argument(verb, argument)))
+    encoded = block(OPERATIONS, _head(verb, place) + (b"" if argument is None else _argument(argument)))
     if len(_encoded) >= KEPT_MAX:
         _encoded.clear()
     _encoded[place.prefix, verb.name, argument] = encoded
@@ -75,23 +71,24 @@ def _head(verb: Verb, place: Place) -> bytes:
 
 
 def _place(place: Place) -> bytes:
-    path = b"".join(block(PATH, field.encode()) for field in place.fields)
-    kind = block(TYPE, TYPES[place.code].name.encode()) if place.code else b""
-    return block(KEY, place.name.encode()) + path + kind
+    path = b"".join([block(PATH, field.encode()) for field in place.fields]) if place.fields else b""
+    key = place.name.encode()
+    return KEY + varint_encode(len(key)) + key + path + TYPE_FIELDS[place.code]
 
 
-def _argument(verb: Verb, argument: Any) -> bytes:
-    """Encode an amount, an element or payload in canonical bytes, a list of elements, or a field name."""
+def _argument(argument: Any) -> bytes:
+    """Encode an amount, a list of elements in canonical bytes, or a field name."""
     if type(argument) is int:
-        return block(ARGUMENT, INTEGER + varint(argument << 1 if argument >= 0 else ~(argument << 1)))
+        return block(ARGUMENT, INTEGER + varint_encode(argument << 1 if argument >= 0 else ~(argument << 1)))
     if type(argument) is list:
         return block(ARGUMENTS, b"".join(block(VALUES, block(PACKED, element)) for element in argument))
-    return block(ARGUMENT, block(TEXT if verb.takes == FIELD else PACKED, argument))
+    return block(ARGUMENT, block(TEXT, argument))
 
 
 def apply(bucket: str, operations: Sequence[bytes], request_id: str = "", sync: bool = False) -> bytes:
     """Encode an ApplyRequest from encoded operations."""
-    head = block(BUCKET, bucket.encode()) + (block(REQUEST_ID, request_id.encode()) if request_id else b"")
+    name, id = bucket.encode(), request_id.encode()
+    head = BUCKET + varint_encode(len(name)) + name + (REQUEST_ID + varint_encode(len(id)) + id if id else b"")
     return b"".join((head, SYNC if sync else b"", *operations))
 
 

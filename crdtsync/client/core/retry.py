@@ -14,7 +14,6 @@ import itertools
 import os
 import random
 import secrets
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -47,6 +46,7 @@ from crdtsync.errors import (
     WaitTimeout,
 )
 from crdtsync.security.hello import is_handshake_failure
+from crdtsync.support.clock import monotonic
 from crdtsync.transport.pb import data_pb2 as pb
 
 TLS_PROBLEMS = (
@@ -92,7 +92,7 @@ class Caller:
         self.session, self.counters = Session(config.session), Counters()
         self.routes = Routes(nodes, config, rng)
         self.written: set[str] = set()  # the buckets that this client has written to
-        self.now = time.monotonic
+        self.now = monotonic
         self.described: pb.DescribeResponse = pb.DescribeResponse()
         self.cluster = 0
         self.unsettled = UnsettledWrites()
@@ -105,6 +105,8 @@ class Caller:
         if self._pid != os.getpid():
             self._ids, self._numbers = secrets.token_hex(12), itertools.count(1)
             self._pid = os.getpid()
+            for node in (*self.nodes.all, *self.routes.members.values()):
+                node.identified = False
 
     def check(self) -> None:
         """Raise Closed if the client has been closed."""

@@ -147,12 +147,14 @@ def values(caller: Caller, bucket: str, places: list[Place]) -> Steps[list[Any]]
         first = yield from values(caller, bucket, places[:half])
         return first + (yield from values(caller, bucket, places[half:]))
     try:
-        return [
-            plain(result.value) if place.code else {item.type: plain(item.value) for item in result.objects.items}
-            for place, result in zip(places, results, strict=True)
-        ]
+        return [plain_in(result, place) for place, result in zip(places, results, strict=True)]
     except CrdtsyncError as error:
         raise caller.counters.refused(error) from None
+
+
+def plain_in(result: pb.Result, place: Place) -> Any:
+    """Decode one result of `values`. Raises BadFrame."""
+    return plain(result.value) if place.code else {item.type: plain(item.value) for item in result.objects.items}
 
 
 def exists(caller: Caller, bucket: str, place: Place) -> Steps[bool]:

@@ -27,6 +27,8 @@ from crdtsync.rows.txn import Verb
 if TYPE_CHECKING:
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
 
+FEW_OPERATIONS = 16  # such as a value and its deadline, which need no batch of their own
+
 
 class RemoteBucket(TypedAccessors, BulkCalls):
     """A named group of keys, with handles for all types. The first write creates it."""
@@ -66,20 +68,23 @@ class RemoteBucket(TypedAccessors, BulkCalls):
                 raise self.refused(error) from None
             return
         try:
-            conn.run(rpcs.write(conn.caller, self.name, [(verb, place, argument)], None, False))
+            conn.write(self.name, [(verb, place, argument)])
         except BatchTooLarge as error:
             remove_in_steps(self, error, (verb, place, argument))
 
     def write_all(self, operations: list[Operation]) -> None:
         """Like `write`, for operations that must be applied atomically."""
-        write_each(self, operations)
+        if CURRENT.get() is None and 0 < len(operations) <= FEW_OPERATIONS:
+            self._conn.write(self.name, operations)
+        else:
+            write_each(self, operations)
 
     def call(self, verb: Verb, place: Place, argument: Any) -> Any:
         """Run an operation and return its result. See Backend.call."""
         if is_batched(self._conn, verb):
             self.write(verb, place, argument)
             return None
-        return self._conn.apply_batch(self.name, [(verb, place, argument)]).result
+        return self._conn.write(self.name, [(verb, place, argument)])
 
     @property
     def _bulk(self) -> RemoteBucket:
@@ -110,11 +115,11 @@ class RemoteBucket(TypedAccessors, BulkCalls):
 
     def value(self, place: Place) -> Any:
         """Return a consistent read of the object's value."""
-        return self._conn.run(rpcs.value(self._conn.caller, self.name, place))
+        return self._conn.value(self.name, place)
 
     def lookup(self, places: list[Place]) -> list[dict[str, Any]]:
         """Return {type name: value} for each of these untyped places."""
-        return self._conn.run(rpcs.values(self._conn.caller, self.name, places)) if places else []
+        return self._conn.values(self.name, places) if places else []
 
     def view(self, place: Place, name: str) -> Any:
         """Return a named view of the object, or its "ttl"."""

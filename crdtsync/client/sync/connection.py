@@ -20,6 +20,7 @@ from crdtsync.client.core.retry import Caller
 from crdtsync.client.core.rpcs import WriteResult
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.batches import Operation
+from crdtsync.rows.keys import Place
 
 T = TypeVar("T")
 
@@ -97,6 +98,20 @@ class Connection(ABC):
             return time.sleep(step.seconds)
         assert type(step) is Diagnose
         return self._diagnose(step)
+
+    # -- the commonest calls, for which a driver may have a shorter way
+
+    def write(self, bucket: str, operations: list[Operation]) -> Any:
+        """Apply operations atomically, and return the result of the last."""
+        return self.run(rpcs.write(self.caller, bucket, operations, None, False)).result
+
+    def value(self, bucket: str, place: Place) -> Any:
+        """Return the value of an object."""
+        return self.run(rpcs.value(self.caller, bucket, place))
+
+    def values(self, bucket: str, places: list[Place]) -> list[Any]:
+        """Return what `rpcs.values` does."""
+        return self.run(rpcs.values(self.caller, bucket, places))
 
     # -- what the drivers implement
 

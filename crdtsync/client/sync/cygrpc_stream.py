@@ -9,13 +9,13 @@ back to a regular stream.
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from typing import Any
 
 import grpc
 
 from crdtsync.client.core.failures import CallFailed, failed
+from crdtsync.support.clock import monotonic
 
 POLL_INTERVAL = 0.05  # seconds between checks for a timed-out request or an idle stream
 Metadata = tuple[tuple[str, str], ...]
@@ -53,7 +53,7 @@ class CygrpcStream:
         # event too many would read a queue that gRPC has freed, so it is better to leak a few KB.
         self._counted = True
         self._until: float | None = None  # the deadline of the request in flight
-        self._used = time.monotonic()
+        self._used = monotonic()
         self._timed_out = False
         self._cancelled = threading.Event()
         threading.Thread(target=self._monitor, name="crdtsync-lane", daemon=True).start()
@@ -66,7 +66,7 @@ class CygrpcStream:
         self._counted = True
         if not begun:
             raise CallFailed("the stream has ended", maybe_applied=False)
-        self._until = time.monotonic() + timeout
+        self._until = monotonic() + timeout
         return self._answered()
 
     def _answered(self) -> bytes:
@@ -80,7 +80,7 @@ class CygrpcStream:
                 if kind == self._message:
                     answer: bytes | None = operation.message()
                     if answer is not None:
-                        self._until, self._used = None, time.monotonic()
+                        self._until, self._used = None, monotonic()
                         return answer
                 elif kind == self._status:
                     failure = CallFailed("no answer in time") if self._timed_out else failed(_Status(operation))
@@ -99,7 +99,7 @@ class CygrpcStream:
     def _monitor(self) -> None:
         wait = POLL_INTERVAL
         while not self._cancelled.wait(wait):
-            now, until = time.monotonic(), self._until
+            now, until = monotonic(), self._until
             wait = POLL_INTERVAL if until is None else max(0.0, min(POLL_INTERVAL, until - now))
             if until is not None and now >= until:
                 self._timed_out, wait = True, POLL_INTERVAL

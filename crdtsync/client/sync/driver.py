@@ -99,8 +99,6 @@ class SyncDriver(Connection):
             hint = "Connect after the fork, or unset GRPC_ENABLE_FORK_SUPPORT."
             raise self.caller.counters.refused(Forked(text, hint=hint))
         self._inherited.append((self._retired, self._channels, self._calls, self._lanes))
-        for node in self._channels:
-            node.identified = False
         self._start_afresh()
 
     def run(self, steps: Steps[T]) -> T:

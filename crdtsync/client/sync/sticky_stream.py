@@ -11,7 +11,6 @@ raises the same error, and a broken stream leaves the outcome of the write unkno
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 
 from google.protobuf.message import DecodeError
@@ -22,6 +21,7 @@ from crdtsync.client.core.nodes import Instance
 from crdtsync.client.sync.bidi_stream import BidiStream
 from crdtsync.client.sync.cygrpc_stream import POLL_INTERVAL, CygrpcStream
 from crdtsync.errors import ServerBusy, WaitTimeout
+from crdtsync.support.clock import monotonic
 from crdtsync.transport.pb import data_pb2 as pb
 
 METADATA = (("crdtsync-lane", "1"),)  # lets the node reject the stream, since the client can fall back
@@ -56,7 +56,7 @@ class StickyStream:
 
     def _current(self, instance: Instance) -> tuple[CygrpcStream | BidiStream | None, bool]:
         """Return the stream, opening one if it is due, or None; and whether it was just opened."""
-        now = time.monotonic()
+        now = monotonic()
         self._streak = self._streak + 1 if now - self._last < self._idle else 0
         self._last = now
         stream = self._stream

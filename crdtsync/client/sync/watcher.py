@@ -17,6 +17,7 @@ from crdtsync.client.core.watch import WatchState
 from crdtsync.client.sync.connection import Connection, Responses
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.handles import Change
+from crdtsync.support.clock import monotonic
 
 PUT_INTERVAL = 0.1  # seconds between checks whether the watcher was closed, while the thread is blocked
 
@@ -107,8 +108,8 @@ class RemoteWatcher:
         return 0.0 if self._closed else caller.backoff(1)  # a graceful end: the node is stopping
 
     def _pause(self, seconds: float) -> None:
-        until = time.monotonic() + seconds
-        while not self._closed and (left := until - time.monotonic()) > 0:
+        until = monotonic() + seconds
+        while not self._closed and (left := until - monotonic()) > 0:
             time.sleep(min(left, PUT_INTERVAL))
 
     def _put(self, received: Received) -> None:
@@ -129,13 +130,13 @@ class RemoteWatcher:
         if os.getpid() != self._process and not self._closed:
             text = "This process was forked after the watcher was made; only the parent may use it."
             raise self._conn.refused(Forked(text))
-        deadline = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else monotonic() + timeout
         while not self._current:
             if self._closed or (self._finished and self._queue.empty()):
                 self._finish()
                 return None
             try:
-                received = self._queue.get(timeout=None if deadline is None else max(0.0, deadline - time.monotonic()))
+                received = self._queue.get(timeout=None if deadline is None else max(0.0, deadline - monotonic()))
             except queue.Empty:
                 return None
             if received is not None:

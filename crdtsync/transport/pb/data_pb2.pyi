@@ -156,20 +156,22 @@ class Operation(_message.Message):
     def __init__(self, place: _Optional[_Union[Place, _Mapping]] = ..., verb: _Optional[str] = ..., argument: _Optional[_Union[Value, _Mapping]] = ..., arguments: _Optional[_Union[Values, _Mapping]] = ...) -> None: ...
 
 class ApplyRequest(_message.Message):
-    __slots__ = ("bucket", "operations", "request_id", "sync", "after", "instance")
+    __slots__ = ("bucket", "operations", "request_id", "sync", "after", "without_token", "instance")
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     SYNC_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    WITHOUT_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     bucket: str
     operations: _containers.RepeatedCompositeFieldContainer[Operation]
     request_id: str
     sync: bool
     after: str
+    without_token: bool
     instance: int
-    def __init__(self, bucket: _Optional[str] = ..., operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., request_id: _Optional[str] = ..., sync: bool = ..., after: _Optional[str] = ..., instance: _Optional[int] = ...) -> None: ...
+    def __init__(self, bucket: _Optional[str] = ..., operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., request_id: _Optional[str] = ..., sync: bool = ..., after: _Optional[str] = ..., without_token: bool = ..., instance: _Optional[int] = ...) -> None: ...
 
 class ApplyResponse(_message.Message):
     __slots__ = ("token", "repeated", "error", "result")
