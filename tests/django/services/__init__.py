@@ -1,0 +1,18 @@
+"""A Django site and a FastAPI service with the same URLs, which `test_two_replicas.py` runs.
+
+Both read their directory from SERVICE_DATA, and their node's settings from SERVICE_NODE, as JSON.
+"""
+
+import json
+import os
+
+LIMIT = 20  # requests that a rate limit admits
+HOUR = 3600
+
+
+def directory():
+    return os.environ["SERVICE_DATA"]
+
+
+def node_settings():
+    return json.loads(os.environ["SERVICE_NODE"])

@@ -1,0 +1,5 @@
+from django.core.cache import cache
+from django.core.wsgi import get_wsgi_application
+
+application = get_wsgi_application()
+cache.open()
