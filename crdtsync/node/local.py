@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from hashlib import blake2b
+from threading import current_thread, main_thread
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from msgspec.msgpack import encode
@@ -183,7 +184,7 @@ class LocalReplica:
             if self.written is not None:
                 self.written()
             return WriteOutcome(actor, seq, first=first)
-        is_served = not wait and before_commit is None  # only servers do the waiting themselves
+        is_served = not wait and before_commit is None and current_thread() is not main_thread()
         if is_served and request_id and (compiled := self.apply_compiled(bucket, operations, request_id)):
             return WriteOutcome(compiled[0], compiled[1], False, compiled[2])
         run_all = self.runner(bucket).run_all
