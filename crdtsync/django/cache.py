@@ -8,9 +8,9 @@ from typing import Any, TypeVar
 
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 
-from crdtsync.client.core.effects import Steps
 from crdtsync.client.shared import SharedStore
 from crdtsync.django.entries import PREFIX, Entries, Seconds
+from crdtsync.django.plans import Plan, run, run_async
 from crdtsync.django.stores import BUCKET, Directory
 from crdtsync.rows.keys import check_bucket
 from crdtsync.rows.times import SECONDS_MAX
@@ -55,9 +55,9 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no type annotations
 
     # -- blocking calls
 
-    def _run(self, call: Callable[..., Steps[T]], *arguments: Any) -> T:
-        connection = self.open()._conn
-        return connection.run(call(Entries(connection.caller, self._bucket), *arguments))
+    def _run(self, call: Callable[..., Plan[T]], *arguments: Any) -> T:
+        store = self.open()
+        return run(call(Entries(store.bucket(self._bucket)), *arguments), store._conn, self._bucket)
 
     def get(self, key: Any, default: Any = None, version: Version = None) -> Any:
         return self._run(Entries.get_many, {0: self._key(key, version)}).get(0, default)
@@ -99,9 +99,9 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no type annotations
     async def _open_async(self) -> SharedStore:
         return self._directory.open_store() or await run_in_thread(self.open)
 
-    async def _await(self, call: Callable[..., Steps[T]], *arguments: Any) -> T:
-        connection = (await self._open_async()).aio._conn
-        return await connection.run(call(Entries(connection.caller, self._bucket), *arguments))
+    async def _await(self, call: Callable[..., Plan[T]], *arguments: Any) -> T:
+        store = await self._open_async()
+        return await run_async(call(Entries(store.bucket(self._bucket)), *arguments), store.aio._conn, self._bucket)
 
     async def aget(self, key: Any, default: Any = None, version: Version = None) -> Any:
         return (await self._await(Entries.get_many, {0: self._key(key, version)})).get(0, default)

@@ -1,10 +1,8 @@
-"""How the entries of a cache are stored, and the calls that read and change them.
+"""How the entries of a cache are stored, and the plans that read and change them.
 
 An entry is one key of the store. Its register holds an int as it is, and any other value pickled. The entry exists
 while that register does. Increments go into a counter beside the register (see `datatypes/entries.py`), so the number
 that two replicas have both set counts once, and their increments add up.
-
-Each method is a generator of a client's effects, so the blocking and the asyncio driver can both run it.
 """
 
 from __future__ import annotations
@@ -15,13 +13,12 @@ import pickle
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from crdtsync.client.core import rpcs
-from crdtsync.client.core.effects import Steps
-from crdtsync.client.core.retry import Caller
 from crdtsync.datatypes import large_strings, lwwregister, pncounter
 from crdtsync.datatypes.entries import INCREMENT, REQUIRE
 from crdtsync.datatypes.registry import everything_under
+from crdtsync.django.plans import Exists, Plan, Read, Write
 from crdtsync.errors import ValueTooLarge
+from crdtsync.handles.base import Backend
 from crdtsync.handles.batches import Operation
 from crdtsync.handles.key_calls import expiry_of
 from crdtsync.rows import keys, values
@@ -37,46 +34,46 @@ Seconds = float | None  # an entry's time to live: None is forever, and 0 means 
 
 
 class Entries:
-    """The entries in one bucket. Keys are those of Django's `make_key`."""
+    """Makes the plans for the entries in one bucket. Keys are those of Django's `make_key`."""
 
-    def __init__(self, caller: Caller, bucket: str) -> None:
-        self._caller, self._bucket, self._limits = caller, bucket, caller.described
+    def __init__(self, limits: Backend) -> None:
+        self._limits = limits
 
-    def get_many(self, wanted: Mapping[Any, str]) -> Steps[dict[Any, Any]]:
+    def get_many(self, wanted: Mapping[Any, str]) -> Plan[dict[Any, Any]]:
         """Return {label: value} for those of {label: key} that exist."""
         places = [everything_under(self._name(key)) for key in wanted.values()]
-        found = (yield from rpcs.values(self._caller, self._bucket, places)) if places else []
+        found = (yield Read(places)) if places else []
         return {label: _value_of(it) for label, it in zip(wanted, found, strict=True) if lwwregister.NAME in it}
 
-    def has(self, key: str) -> Steps[bool]:
+    def has(self, key: str) -> Plan[bool]:
         """Return whether an entry exists."""
-        return rpcs.exists(self._caller, self._bucket, keys.top(self._name(key), lwwregister.CODE))
+        return bool((yield Exists(keys.top(self._name(key), lwwregister.CODE))))
 
-    def set_many(self, items: Mapping[str, Any], seconds: Seconds) -> Steps[list[str]]:
+    def set_many(self, items: Mapping[str, Any], seconds: Seconds) -> Plan[list[str]]:
         """Write entries, and return the keys whose values are too large. Those lose their old values too."""
         writes = {key: self._writing(key, value, seconds) for key, value in items.items()}
         yield from self._apply_each(write or _removal(self._name(key)) for key, write in writes.items())
         return [key for key, write in writes.items() if write is None]
 
-    def add(self, key: str, value: Any, seconds: Seconds) -> Steps[bool]:
+    def add(self, key: str, value: Any, seconds: Seconds) -> Plan[bool]:
         """Write an entry unless it exists or is too large, and return whether it was written."""
         write = self._writing(key, value, seconds)
         return write is not None and (yield from self._apply_if(self._name(key), False, write))
 
-    def touch(self, key: str, seconds: Seconds) -> Steps[bool]:
+    def touch(self, key: str, seconds: Seconds) -> Plan[bool]:
         """Give an entry a new time to live, and return whether it existed."""
         name = self._name(key)
         return self._apply_if(name, True, _removal(name) if seconds == 0 else [expiry_of(name, seconds)])
 
-    def delete(self, key: str) -> Steps[bool]:
+    def delete(self, key: str) -> Plan[bool]:
         """Delete an entry, and return whether it existed."""
         return self.touch(key, 0)
 
-    def delete_many(self, wanted: Iterable[str]) -> Steps[None]:
+    def delete_many(self, wanted: Iterable[str]) -> Plan[None]:
         """Delete entries."""
         return self._apply_each(_removal(self._name(key)) for key in wanted)
 
-    def increment(self, key: str, step: int) -> Steps[int]:
+    def increment(self, key: str, step: int) -> Plan[int]:
         """Add to an entry, and return its new value.
 
         Raises ValueError if it is absent, TypeError unless it and the step are ints, and CounterOverflow.
@@ -85,7 +82,7 @@ class Entries:
             raise TypeError(f"A cache entry can be incremented only by an int, not by a {type(step).__name__}.")
         try:
             if step:
-                total = yield from self._apply([(INCREMENT, everything_under(self._name(key)), check_step(int(step)))])
+                total = yield Write([(INCREMENT, everything_under(self._name(key)), check_step(int(step)))])
             else:
                 total = (yield from self.get_many({key: key}))[key]
         except KeyError:
@@ -119,30 +116,27 @@ class Entries:
             operations.append((pncounter.RESET, keys.top(name, pncounter.CODE), None))
         return operations if seconds is None else [*operations, expiry_of(name, seconds)]
 
-    def _apply(self, operations: list[Operation]) -> Steps[Any]:
-        return (yield from rpcs.write(self._caller, self._bucket, operations, None, False)).result
-
-    def _apply_if(self, name: str, exists: bool, operations: list[Operation]) -> Steps[bool]:
+    def _apply_if(self, name: str, exists: bool, operations: list[Operation]) -> Plan[bool]:
         """Apply operations if an entry exists, or if it does not, and return whether they were applied."""
         try:
-            yield from self._apply([(REQUIRE, keys.top(name, lwwregister.CODE), values.encode(exists)), *operations])
+            yield Write([(REQUIRE, keys.top(name, lwwregister.CODE), values.encode(exists)), *operations])
         except KeyError:
             return False
         return True
 
-    def _apply_each(self, writes: Iterable[list[Operation]]) -> Steps[None]:
+    def _apply_each(self, writes: Iterable[list[Operation]]) -> Plan[None]:
         """Apply the operations of several entries in few batches, without splitting those of one entry."""
         batch: list[Operation] = []
         size = 0
         for operations in writes:
             weight = sum(OPERATION_BYTES + len(argument or b"") for _, _, argument in operations)
             if batch and size + weight > self._limits.batch_bytes_max // 2:
-                yield from self._apply(batch)
+                yield Write(batch)
                 batch, size = [], 0
             batch += operations
             size += weight
         if batch:
-            yield from self._apply(batch)
+            yield Write(batch)
 
 
 def _removal(name: str) -> list[Operation]:

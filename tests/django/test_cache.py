@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 
-from crdtsync.client.core import rpcs
+from crdtsync.client.sync.local_driver import LocalDriver
 from crdtsync.config import MIB
 from crdtsync.django import Cache
 from crdtsync.errors import ConfigError, CounterOverflow, InvalidKey
@@ -68,13 +68,12 @@ def test_a_value_that_is_too_large_is_a_miss_and_takes_the_old_one_away(cache, c
 
 def test_many_keys_take_few_calls(cache, monkeypatch):
     calls = []
-    for name in ("write", "queries"):
-        original = getattr(rpcs, name)
-        monkeypatch.setattr(rpcs, name, lambda *given, original=original: calls.append(1) or original(*given))
+    exchange = LocalDriver._exchange
+    monkeypatch.setattr(LocalDriver, "_exchange", lambda *given: calls.append(given[1]) or exchange(*given))
     data = {f"key-{number}": number if number % 2 else str(number) for number in range(1000)}
     assert cache.set_many(data) == [] and cache.get_many(data) == data
     cache.delete_many(data)
-    assert cache.get_many(data) == {} and len(calls) == 4
+    assert cache.get_many(data) == {} and calls == ["Apply", "Read", "Apply", "Read"]
 
 
 def test_many_values_may_exceed_a_batch_and_a_response(cache):
