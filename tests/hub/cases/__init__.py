@@ -2,7 +2,7 @@
 
 A *setting* is one choice of table, children, timing, incident and layout.  One run of a hub has one setting, and a row
 for each *pair* of operations.  A setting with a pair is a *case*.  The hub has the file of `hub init`, and the
-databases are real.  With SQLite the clock is virtual, so a run repeats exactly.  The five laws that judge a case are
+databases are real.  With SQLite the clock is virtual, so a run repeats exactly.  The six laws that judge a case are
 in docs/design/testing.md.
 
 | module         | job                                                                      |

@@ -100,6 +100,12 @@ class Expectations:
             merged = [row for row in both if row not in start or (row in first and row in second)]
         return in_order([*(row for row in merged if row["table"] != "audit"), *audit])
 
+    def amounts(self):
+        """Return by pair the values that its counters have with neither operation, with one, and with both."""
+        states = [self.at_start(), self.alone(FIRST), self.alone(SECOND)]
+        lists = {number: results + [each[number] for each in states] for number, results in self.after(2).items()}
+        return {n: {row["quantity"] for rows in lists[n] for row in rows if "quantity" in row} for n in lists}
+
     def edits(self):
         """Return by pair the (column, value)s that the two sites have written to the texts of its old row."""
         start, first, second = self.at_start(), self.alone(FIRST), self.alone(SECOND)

@@ -73,7 +73,7 @@ OF_TWO_SITES = [
         "A counter that both sites set, by inserting its row again, moves by both differences.",
         "unseen-12 reinsert/reinsert",
         lambda setting, pair: setting.overlaps and {*pair} <= REINSERTIONS,
-        {law: {"items.quantity"} for law in (3, 4, 5)},
+        {law: {"items.quantity"} for law in (3, 4, 5, 6)},
     ),
     Fault(
         "same-unique-value",

@@ -1,4 +1,4 @@
-"""The five laws.  Each function yields (the pair's number, the law, what is wrong).  None stands for the whole run."""
+"""The six laws.  Each function yields (the pair's number, the law, what is wrong).  None stands for the whole run."""
 
 import re
 from collections import defaultdict
@@ -92,3 +92,13 @@ def changed_rows(agreed, rows):
         for number, before in pairs.items():
             if (found := rows[site].get(number, [])) != before:
                 yield number, 5, f"all had agreed, and then in the {site.name} {difference(before, found)}"
+
+
+def miscounted(amounts, site):
+    """Yield the counters of one database that have none of their pair's `amounts`."""
+    for number, rows in site.rows().items():
+        for row in rows if number in amounts else ():
+            if "quantity" in row and row["quantity"] not in amounts[number]:
+                right = " or ".join(map(str, sorted(amounts[number])))
+                wrong = f"{row['table']} {row['label']!r} has quantity {row['quantity']} for {right}"
+                yield number, 6, f"after a commit, in the {site.name} {wrong}"

@@ -14,6 +14,7 @@ from crdtsync.hub.stages.commit import checks
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store.first_copies import COPIED
 from tests.hub.cases import laws, operations, tables
+from tests.hub.cases.dimensions import RECOVERIES
 from tests.hub.cases.expectations import Expectations
 from tests.hub.cases.hubs import VirtualHubs
 from tests.hub.cases.incidents import INCIDENTS
@@ -50,6 +51,8 @@ class Run:
         self.failures, self.last_rows, self.ended_at = {}, {}, None
         self.operator = Operator(self)
         self._incident, self.expectations = INCIDENTS[setting.incident](self), Expectations(setting, pairs)
+        keeps_count = setting.extra == "counter" and setting.incident not in RECOVERIES
+        self._amounts = self.expectations.amounts() if keeps_count else {}
         self._done = 0  # of the two operations
         self._timers = []
         self._agreed = {}  # the rows of the pairs on which all databases agree, until somebody writes
@@ -152,6 +155,8 @@ class Run:
     def on_delivery(self, system):
         if self._agreed:
             self._note(laws.changed_rows(self._agreed, self._rows()))
+        if self._amounts:
+            self._note(laws.miscounted(self._amounts, self.sites[system]))
         self._incident.on_delivery(system)
 
     def _rows(self):

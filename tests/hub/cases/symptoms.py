@@ -35,7 +35,7 @@ def symptoms_of(text):
         return {f"{question[1]} question"}
     if preview := re.match(r"the preview gave (\w+):.*? (\w+) as ", text):
         return {f"preview of {_column(*preview.groups())}"}
-    differences = re.sub(r"^(unlike in the office,|all had agreed, and then) in the \w+ ", "", text)
+    differences = re.sub(r"^(unlike in the office,|all had agreed, and then|after a commit,) in the \w+ ", "", text)
     return set(map(_of_difference, differences.split(", ")))
 
 
