@@ -7,6 +7,7 @@ cdef enum:
     TAKES_VALUE = 3
     TAG_OPERATIONS = 0x12
     TAG_PLACE = 0x0A
+    TAG_KEY = 0x0A
     TAG_VERB = 0x12
     TAG_ARGUMENT = 0x1A
     TAG_INTEGER = 0x18
@@ -57,7 +58,9 @@ cdef inline bint take_tag(Span* span, unsigned char tag) noexcept:
     return True
 
 
-def operations_read(bytes data not None, dict heads not None, other, Py_ssize_t most, Py_ssize_t bytes_max):
+def operations_read(
+    bytes data not None, dict heads not None, other, Py_ssize_t most, Py_ssize_t bytes_max, Places places=None
+):
     """Split an ApplyRequest into (its other fields, its operations as (verb, place, argument))."""
     cdef Span span
     cdef const unsigned char* begin
@@ -85,7 +88,7 @@ def operations_read(bytes data not None, dict heads not None, other, Py_ssize_t 
                 if tag == TAG_OPERATIONS:
                     if number == most:
                         return None
-                    operation = operation_read(span.at, span.at + size, heads, other, bytes_max)
+                    operation = operation_read(span.at, span.at + size, heads, other, bytes_max, places)
                     number += 1
                     if operation is not None:
                         found.append(operation)
@@ -115,9 +118,10 @@ cdef inline bint is_only_argument(const unsigned char* at, const unsigned char* 
 
 
 cdef object operation_read(
-    const unsigned char* at, const unsigned char* end, dict heads, other, Py_ssize_t bytes_max
+    const unsigned char* at, const unsigned char* end, dict heads, other, Py_ssize_t bytes_max, Places places
 ):
     cdef Span span
+    cdef const unsigned char* place_end
     cdef Py_ssize_t size = 0
     cdef PyObject* known
     cdef tuple meant
@@ -125,16 +129,40 @@ cdef object operation_read(
     span.at, span.end = at, end
     if take_tag(&span, TAG_PLACE) and take_size(&span, &size):
         span.at += size
+        place_end = span.at
         if take_tag(&span, TAG_VERB) and take_size(&span, &size) and is_only_argument(span.at + size, end):
             span.at += size
             head = PyBytes_FromStringAndSize(<const char*>at, span.at - at)
             known = PyDict_GetItemWithError(heads, head)
-            if known != NULL:
-                meant = <tuple?><object>known
+            meant = <tuple?><object>known if known != NULL else None
+            if meant is None and places is not None:
+                meant = head_with_new_key(at, place_end, span.at, heads, places)
+            if meant is not None:
                 argument = argument_read(&span, meant[2], bytes_max)
                 if argument is not UNUSUAL:
                     return meant[0], meant[1], argument
     return other(PyBytes_FromStringAndSize(<const char*>at, end - at), head)
+
+
+cdef tuple head_with_new_key(
+    const unsigned char* at, const unsigned char* place_end, const unsigned char* end, dict heads, Places places
+):
+    """Parse a head that differs from a known one only in its key, or return None."""
+    cdef Span span
+    cdef Py_ssize_t size = 0
+    span.at, span.end = at, place_end
+    take_tag(&span, TAG_PLACE)
+    take_size(&span, &size)
+    if not take_tag(&span, TAG_KEY) or not take_size(&span, &size) or not is_utf8(span.at, span.at + size):
+        return None
+    cdef const char* type_field = <const char*>span.at + size
+    cdef const char* verb_field = <const char*>place_end
+    known = heads.get((type_field[: verb_field - type_field], verb_field[: end - place_end]))
+    if known is None:
+        return None
+    verb, like, takes = <tuple?>known
+    place = places.of(PyUnicode_DecodeUTF8(<const char*>span.at, size, NULL), (<PlaceState?>like).code)
+    return None if place is None else (verb, place, takes)
 
 
 cdef object argument_read(Span* span, int takes, Py_ssize_t bytes_max):

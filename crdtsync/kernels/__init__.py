@@ -153,6 +153,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         register_response_pack,
         register_response_read,
         small_read_pack,
+        small_read_read,
         small_write_pack,
         small_write_read,
     )
@@ -301,6 +302,7 @@ else:
         scopes_remove,
         singles_gather,
         small_read_pack,
+        small_read_read,
         small_write_pack,
         small_write_read,
         table_read,
@@ -482,6 +484,7 @@ __all__ = [
     "scopes_remove",
     "singles_gather",
     "small_read_pack",
+    "small_read_read",
     "small_write_pack",
     "small_write_read",
     "table_read",

@@ -37,7 +37,7 @@ class Operations:
     def __init__(self, cluster: ClusterSettings, places: Places) -> None:
         self._places, self._most = places, cluster.batch_bytes_max // OPERATION_BYTES
         self._key_max = cluster.key_bytes_max
-        self._heads: dict[bytes, tuple[Verb, Place, int]] = {}  # keyed by the encoded place and verb
+        self._heads: dict[Any, tuple[Verb, Place, int]] = {}  # see `operations_read`
         self._limits = Limits(cluster.depth_max, cluster.value_bytes_max)
         # characters that always fit: up to four bytes each, plus a header
         self._text_max = cluster.value_bytes_max // 4 - 2
@@ -64,13 +64,14 @@ class Operations:
         Return None if the request is invalid or unusually encoded; `of` then decodes it or raises the error.
         """
         try:
-            return operations_read(data, self._heads, self._other, self._most, self._limits.bytes_max)
+            return operations_read(data, self._heads, self._other, self._most, self._limits.bytes_max, self._places.top)
         except (CrdtsyncError, DecodeError):
             return None
 
     def _other(self, data: bytes, head: bytes | None) -> Operation | None:
         """Decode one operation for the kernel, when its head is not cached or its argument is not simple."""
-        found = self._operation(pb.Operation.FromString(data))
+        message = pb.Operation.FromString(data)
+        found = self._operation(message)
         if found[2] is NONE:
             return None
         verb = found[0]
@@ -78,7 +79,11 @@ class Operations:
         if head is not None and verb.takes in TAKES and is_reused and len(head) <= KEPT_BYTES_MAX:
             if len(self._heads) >= KEPT_MAX:
                 self._heads.clear()
-            self._heads[head] = verb, found[1], TAKES[verb.takes]
+            self._heads[head] = parsed = verb, found[1], TAKES[verb.takes]
+            like_any_key = self._places.top.of(message.place.key, found[1].code)  # unlike a field, or a cursor
+            if like_any_key is not None and like_any_key.prefix == found[1].prefix:
+                kind, name = pb.Place(type=message.place.type), pb.Operation(verb=message.verb)
+                self._heads[kind.SerializeToString(), name.SerializeToString()] = parsed
         return found
 
     def of(self, messages: Any) -> list[Operation]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from crdtsync import kernels
 from crdtsync.config import ClusterSettings
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import BadRequest, InvalidValue
@@ -18,6 +19,7 @@ class Places:
 
     def __init__(self, cluster: ClusterSettings) -> None:
         self._depth_max, self._key_max = cluster.depth_max, cluster.key_bytes_max
+        self.top = kernels.Places(Place, cluster.key_bytes_max, KEPT_MAX)  # makes top-level places from plain keys
         self._cache: dict[bytes, Place] = {}  # keyed by the serialized message: one lookup instead of three
 
     def of(self, message: pb.Place) -> Place:

@@ -30,7 +30,7 @@ class _UnusualEncoding(Exception):
 
 
 def operations_read(
-    data: bytes, heads: dict[bytes, ParsedHead], other: Fallback, most: int, bytes_max: int
+    data: bytes, heads: dict[Any, ParsedHead], other: Fallback, most: int, bytes_max: int, places: Any = None
 ) -> tuple[bytes, list[Any]] | None:
     """Split an ApplyRequest into (its other fields, its operations as (verb, place, argument)).
 
@@ -38,6 +38,9 @@ def operations_read(
     passed to `other(message, head)`, which returns the same triple, or None for a no-op. `head` is None unless the
     message is exactly one place, one verb and at most one argument, in this order: only then may it be cached by
     `head`. Simple values are strings and packed scalars of up to `bytes_max` bytes.
+
+    `heads` may also map (the encoded type of a top-level place, the encoded verb) to a parsed head. The compiled
+    version then uses that for any key, with a place from `places`, which is a `Places`.
 
     Returns None if the request is not in the usual encoding, or has more than `most` operations.
     """
