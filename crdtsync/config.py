@@ -10,6 +10,7 @@ from __future__ import annotations
 import difflib
 import ipaddress
 import math
+import os
 import re
 from collections.abc import Collection, Mapping
 from typing import Any, TypeVar
@@ -385,6 +386,7 @@ def make_config(settings: Mapping[str, Any]) -> Config:
     for name in ("join", "buckets"):
         if isinstance(plain.get(name), str):
             plain[name] = [plain[name]]
+    plain |= {name: os.fspath(plain[name]) for name in TLS_FILES if isinstance(plain.get(name), os.PathLike)}
     if isinstance(plain.get("cluster"), ClusterSettings):
         plain["cluster"] = msgspec.to_builtins(plain["cluster"])
     check_names(plain, Config)

@@ -4,7 +4,7 @@
 integer, as the Redis listener does: the register holds the number that was set, and the counter what was added since.
 So of concurrent sets the later wins, and increments add up. Whoever sets the register must also reset the counter.
 
-Both raise KeyError if their condition fails, which undoes the batch without being logged as a refusal.
+Both raise KeyError if their condition fails, which rolls the batch back. That is ordinary, and is not logged.
 """
 
 from __future__ import annotations

@@ -97,7 +97,7 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no type annotations
     # -- the same for asyncio. Django's own versions use a thread, and in Django 5.2 `aincr` would not be atomic.
 
     async def _open_async(self) -> SharedStore:
-        return self._directory.open_store() or await run_in_thread(self.open)
+        return self._directory.store_if_open() or await run_in_thread(self.open)
 
     async def _await(self, call: Callable[..., Plan[T]], *arguments: Any) -> T:
         store = await self._open_async()

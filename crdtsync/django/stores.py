@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import threading
 from collections.abc import Mapping
@@ -29,21 +30,27 @@ class Directory:
         self._path, self._settings = path, _node_settings(path, options)
         self._key = path, repr(sorted(self._settings.items()))
 
-    def open_store(self) -> SharedStore | None:
+    def store_if_open(self) -> SharedStore | None:
         """Return this process's store, or None if it is not open."""
         store = _stores.get(self._key)
         return None if store is None or store.closed else store
 
     def open(self) -> SharedStore:
         """Return this process's store, and open it if need be. Raises as `crdtsync.open` does."""
-        if (store := self.open_store()) is None:
+        if (store := self.store_if_open()) is None:
             with _locks.setdefault(os.getpid(), threading.Lock()):
-                store = _stores[self._key] = self.open_store() or SharedStore(self._path, self._settings)
+                store = _stores[self._key] = self.store_if_open() or SharedStore(self._path, self._settings)
         return store
 
 
 def _path_of(location: object) -> str | None:
-    return os.path.abspath(location) if location and isinstance(location, str | os.PathLike) else None
+    return _absolute(os.fspath(location)) if location and isinstance(location, str | os.PathLike) else None
+
+
+@functools.cache
+def _absolute(path: str) -> str:
+    """Resolve a path only once. Django makes a backend for each thread, and the working directory may change."""
+    return os.path.abspath(path)
 
 
 def _node_settings(path: str, own: Mapping[str, Any]) -> dict[str, Any]:

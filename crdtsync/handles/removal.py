@@ -38,7 +38,7 @@ def remove_in_steps(backend: Backend, error: BatchTooLarge, operation: Operation
 
 
 class PrefixRemoval:
-    """One call of `delete_prefix`. It counts the deleted keys, and tells an error inside its `with` block of them."""
+    """One call of `delete_prefix`. It counts the deleted keys, and adds that count to any error of its `with` block."""
 
     def __init__(self, prefix: str, everything: bool) -> None:
         """Raises InvalidKey for an invalid prefix, and for an empty one without `everything`."""

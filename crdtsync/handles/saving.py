@@ -10,10 +10,12 @@ from collections.abc import Callable, Generator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple
 
+from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes import map as map_type
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.errors import CrdtsyncError, InvalidValue
+from crdtsync.errors import BatchMisuse, CrdtsyncError, InvalidValue
 from crdtsync.handles.base import R, expiry_operations
+from crdtsync.handles.batches import CURRENT
 from crdtsync.handles.conversion import (
     class_of,
     copied,
@@ -49,6 +51,7 @@ class View(NamedTuple):
     name: str
 
 
+PLAIN_TYPES = (lwwregister.NAME, map_type.NAME)  # of the fields that are overwritten, whatever they hold
 Saving = Generator[Lookup | View, Any, "list[Operation]"]
 
 
@@ -72,11 +75,25 @@ def replacing(backend: Backend, place: Place, record: Any, ttl: Duration | None)
         raise not_a_record(place, record)
     slots = list(changed_slots(backend, place, ABSENT, new))
     held = (yield Lookup(slots)) if slots else []
+    if any(kind not in PLAIN_TYPES for each in held for kind in each):
+        _check_untouched(backend, place)
     plan = SavePlan(backend, {slot.fields: each for slot, each in zip(slots, held, strict=True)}, replaces=True)
     kept = plan.change_map(place, ABSENT, new)
     if is_object(record):
         _check_vanished(plan, place, kept, class_of(record))
     return plan.operations + (yield from _keeping_deadlines(plan, place, kept)) + expiry
+
+
+def _check_untouched(backend: Backend, place: Place) -> None:
+    """Raise BatchMisuse if the open batch has written to a key, which makes a difference to its value wrong."""
+    batch = CURRENT.get()
+    if batch is None or not batch.open or batch.bucket != getattr(backend, "name", batch.bucket):
+        return
+    if any(written.name == place.name for _, written, _ in batch.operations):
+        raise BatchMisuse(
+            f"{_named(place)} has counters or sets, and this batch has already written to its key.",
+            hint="Make `replace` the batch's first write to that key, or end the batch before it.",
+        )
 
 
 def _storable(backend: Backend, place: Place, value: Any) -> Any:
@@ -174,8 +191,8 @@ def _value_at(value: Any, path: tuple[str, ...]) -> Any:
 
 
 def _keeping_deadlines(plan: SavePlan, place: Place, *outcomes: dict[str, Any]) -> Saving:
-    """Return the operations that set the deadlines around a map again, if the plan may empty it on the way."""
-    if not plan.starts_over and not any(map(_is_hollow, outcomes)):
+    """Return the operations that restore the deadlines of a map and its parents, which it loses while it is empty."""
+    if not plan.starts_over and not any(map(_has_only_empty_maps, outcomes)):
         return []
     operations, maps = [], [top(place.name, MAP)]
     for field in place.fields:
@@ -185,5 +202,5 @@ def _keeping_deadlines(plan: SavePlan, place: Place, *outcomes: dict[str, Any]) 
     return operations
 
 
-def _is_hollow(value: Any) -> bool:
-    return isinstance(value, dict) and all(map(_is_hollow, value.values()))
+def _has_only_empty_maps(value: Any) -> bool:
+    return isinstance(value, dict) and all(map(_has_only_empty_maps, value.values()))

@@ -76,7 +76,8 @@ def status_of(error: BaseException) -> grpc.StatusCode:
 def make_error(error: BaseException, token: str = "") -> pb.Error:
     """Encode an error. An unexpected exception reveals no internal details."""
     if isinstance(error, Absent):
-        message = pb.Error(name="KeyError", message="The element is not in the set.", changed=CrdtsyncError.changed)
+        text = "The element is not in the set, or the condition of `require` or `increment` does not hold."
+        message = pb.Error(name="KeyError", message=text, changed=CrdtsyncError.changed)
         if len(error.element) <= EXTRA_MAX:
             message.argument.CopyFrom(from_payload(error.element))
         return message

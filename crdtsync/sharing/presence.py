@@ -1,4 +1,4 @@
-"""How a background process knows that a caller is left: each caller holds a shared lock on one file.
+"""How a background process knows whether any caller remains: each caller holds a shared lock on one file.
 
 Unlike a connection, the lock outlasts a kill of the node. Forked children inherit it, and the kernel frees it when the
 last process that has it ends. So a web server's idle master keeps the node alive while its workers come and go.
@@ -18,17 +18,20 @@ class Presence:
     """A caller's lock. Without the file, only the caller's connections keep the node alive."""
 
     def __init__(self, directory: str) -> None:
-        opened: list[int] = []
-        self.close = weakref.finalize(self, _close, opened)  # it does not unlock, since a child may share the lock
-        self.close.atexit = False
+        self._opened: list[int] = []
+        weakref.finalize(self, _close, self._opened).atexit = False
         with suppress(OSError):
-            opened.append(os.open(os.path.join(directory, CALLERS_FILE), os.O_RDONLY))
-            fcntl.flock(opened[0], fcntl.LOCK_SH)
+            self._opened.append(os.open(os.path.join(directory, CALLERS_FILE), os.O_RDONLY))
+            fcntl.flock(self._opened[0], fcntl.LOCK_SH)
+
+    def close(self) -> None:
+        """Give up this process's share of the lock. A parent or a child keeps its own."""
+        _close(self._opened)
 
 
 def _close(opened: list[int]) -> None:
-    for descriptor in opened:
-        os.close(descriptor)
+    while opened:
+        os.close(opened.pop())
 
 
 def is_anyone_present(directory: str) -> bool:

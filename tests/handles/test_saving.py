@@ -10,7 +10,7 @@ import pydantic
 import pytest
 
 from crdtsync import Flag, LWWRegister, ORSet, PNCounter
-from crdtsync.errors import FieldTypeError, Insufficient, InvalidKey, InvalidValue, ValueTooLarge
+from crdtsync.errors import BatchMisuse, FieldTypeError, Insufficient, InvalidKey, InvalidValue, ValueTooLarge
 
 
 def dataclass(name, /, **fields):
@@ -433,3 +433,16 @@ def test_only_records_and_classes_are_accepted(node):
         node.map("m").replace({"a": {1: 2}})
     with pytest.raises(InvalidValue), node.map("m").edit(Cart("ada")):
         pass
+
+
+def test_replace_in_a_batch_takes_no_difference_to_an_outdated_counter(node):
+    post = node.map("post")
+    post.pncounter("likes").increment(5)
+    with pytest.raises(BatchMisuse, match="already written"), node.batch():
+        post.replace({"likes": 7})
+        post.replace({"likes": 7})
+    with node.batch():
+        node.map("other").replace({"title": "a"})
+        node.map("other").replace({"title": "b"})
+        post.replace({"likes": 7})
+    assert (node.get("post"), node.get("other")) == ({"likes": 7}, {"title": "b"})

@@ -100,7 +100,8 @@ def resolve(nodes: Sequence[str]) -> tuple[list[str], list[Finding]]:
         try:
             addresses.append(address_of(node))
         except OSError as error:
-            findings.append(from_error("node", error, f"Run `crdtsync doctor {node}` as the node's user."))
+            as_user = " as the node's user" if isinstance(error, PermissionError) else ", which checks the directory"
+            findings.append(from_error("node", error, f"Run `crdtsync doctor {node}`{as_user}."))
     return addresses, findings
 
 

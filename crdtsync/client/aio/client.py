@@ -25,7 +25,7 @@ from crdtsync.client.aio.write_stream import AsyncWriteStream
 from crdtsync.client.core import feed, rpcs, spanning, sync_state
 from crdtsync.client.core.nodes import Addresses, Nodes
 from crdtsync.client.core.retry import Caller
-from crdtsync.client.local import LocalNode
+from crdtsync.client.local import DirectoryConnections
 from crdtsync.config import ConnectConfig, make_connect_config
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Item
@@ -56,14 +56,14 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
         rng = random.Random()
         caller = Caller(Nodes(addresses, config, rng), config, rng)
         if caller.nodes.directory:
-            self._use(AsyncLocalDriver(caller, LocalNode(caller.nodes.directory, config)))
+            self._use(AsyncLocalDriver(caller, DirectoryConnections(caller.nodes.directory, config)))
         else:
             from crdtsync.client.aio.driver import AsyncDriver  # which loads gRPC
 
             self._use(AsyncDriver(caller))
 
     @classmethod
-    def _of_directory(cls, caller: Caller, local: LocalNode) -> AsyncClient:
+    def _of_directory(cls, caller: Caller, local: DirectoryConnections) -> AsyncClient:
         """Return the asyncio form of a blocking client that is connected to the node of a directory."""
         client = cls.__new__(cls)
         client._use(AsyncLocalDriver(caller, local))

@@ -153,10 +153,12 @@ class Caller:
 
     def make(self, call: Call, timeout: float | None = None) -> Steps[Reply]:
         """Make a call with retries. Raises the node's error, or Unreachable, DeadlineExceeded, Denied and the like."""
-        self.check()
         attempts = Attempts(call, 0.0)
         if call.request_id:
             attempts.sent = self.unsettled.find(call.request_id)
+        if self.closed and attempts.sent is not None:
+            raise self.counters.refused(self._outcome_unknown(attempts, "the client has been closed"))
+        self.check()
         try:
             attempts.deadline = self._deadline(self.config.timeout if timeout is None else timeout)
         except DeadlineExceeded as error:

@@ -10,7 +10,7 @@ from typing import Any, Unpack
 from crdtsync.client.core import feed, rpcs, spanning, sync_state
 from crdtsync.client.core.nodes import Addresses, Nodes
 from crdtsync.client.core.retry import Caller
-from crdtsync.client.local import LocalNode
+from crdtsync.client.local import DirectoryConnections
 from crdtsync.client.sync.bucket import RemoteBucket
 from crdtsync.client.sync.connection import Connection
 from crdtsync.client.sync.consumer import RemoteConsumer
@@ -65,7 +65,7 @@ class Client(TypedAccessors, BulkCalls):
 
     def _connection(self, caller: Caller) -> Connection:
         if caller.nodes.directory:
-            return LocalDriver(caller, LocalNode(caller.nodes.directory, self.config))
+            return LocalDriver(caller, DirectoryConnections(caller.nodes.directory, self.config))
         from crdtsync.client.sync.driver import SyncDriver  # which loads gRPC
 
         return SyncDriver(caller)

@@ -154,7 +154,8 @@ def _apply(batch: Batch, bucket: Bucket) -> Any:
     try:
         retry_insufficient(batch.apply_batch, None)
     except KeyError as missing:
-        raise not_found(f"There is no element or field {missing.args[0]!r:.200} to remove.") from None
+        text = f"There is no element or field {missing.args[0]!r:.200} to remove, or a condition on it does not hold."
+        raise not_found(text) from None
     except BatchTooLarge as error:
         if len(batch.operations) > 1 or batch.request_id is not None:
             raise
