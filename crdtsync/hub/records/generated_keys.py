@@ -47,8 +47,11 @@ def has_generated_key(store: State, flow: Flow) -> bool:
 
 
 def guards_creations(store: State, reader: Flow) -> bool:
-    """Whether a creation must leave alone a row that has its key."""
-    return bool(store.rows.get(_key(reader), reads_all_rows(reader)))
+    """Return whether a creation must leave alone a row that has its key.
+
+    That row may be another record, or one that the hub has never read and that the gate has to save first.
+    """
+    return not reads_all_rows(reader) or bool(store.rows.get(_key(reader), True))
 
 
 def reads_all_rows(reader: Flow) -> bool:

@@ -6,7 +6,7 @@ from crdtsync.hub.operations import history
 from crdtsync.hub.operations.selection import Selection
 from tests.hub.clock import clock
 from tests.hub.gate.site import insert, items
-from tests.hub.gate.test_deletions import TWO_WAY
+from tests.hub.gate.test_deletions import KINDS, TWO_WAY
 from tests.hub.whole_databases.databases import has
 
 
@@ -72,6 +72,17 @@ def test_an_edit_that_was_made_in_a_one_way_copy_is_saved_when_the_flow_becomes_
     site.start(directions=TWO_WAY)
     site.await_equal()
     assert (items(site.shop), saved(site)) == ([(1, "Edited", 2)], [("1", "first copy")])
+
+
+@pytest.mark.parametrize("keys", ['where = "kind < `5`"', "backfill = false"])
+@pytest.mark.parametrize("target", KINDS)
+def test_a_row_that_a_two_way_flow_has_never_read_is_saved(site, target, keys):
+    site = site(target=target)
+    site.shop.run("INSERT INTO item VALUES (1, 'Own', 9), (2, 'Lamp 2', 2)")
+    insert(site.erp, [1, 2, 3])
+    site.start(shop=keys, directions=TWO_WAY)
+    site.await_equal()
+    assert saved(site) == [("1", "first copy")]
 
 
 def test_a_new_key_of_a_record_does_not_move_a_row_that_the_target_keeps_as_its_own(site):

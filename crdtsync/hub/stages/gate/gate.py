@@ -21,7 +21,7 @@ from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.mapping.pages import Invalid, Item, PackedItem
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.records.claims import FOREIGN, UNSURVEYED, Claim, Claims, Survey
-from crdtsync.hub.records.generated_keys import reads_all_rows
+from crdtsync.hub.records.generated_keys import keys_can_clash, reads_all_rows
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.stored import read_merged, read_version
 from crdtsync.hub.rules.identity.witnesses import Witnesses
@@ -368,7 +368,7 @@ class Gate:
         for write, row in zip(writes, _look_up(connector, self._route, writes), strict=True):
             if row is None or not (difference := self._difference(write, row)):
                 continue
-            if self._route.two_way and (self._route.reading.flow.where or self._route.reading.flow.transform):
+            if self._may_leave_out_other_records():
                 decisions.results[write.key] = Result("rejected", LEFT_OUT)
             elif not self._route.two_way and self._is_first_state(write):
                 self._decide_foreign(write, "event", row, FOREIGN, difference, decisions)
@@ -381,6 +381,11 @@ class Gate:
         answers = dict(zip(again, send([items[place] for place in again]) if again else (), strict=True))
         outcome = {place: answers.get(place) or decisions.results[items[place].write.key] for place in places}
         return [outcome.get(place, result) for place, result in enumerate(results)]
+
+    def _may_leave_out_other_records(self) -> bool:
+        """Return whether a row that a two-way flow does not select may be something else than its key's record."""
+        reader = self._route.reading.flow if self._route.two_way else None
+        return bool(reader and (reader.where or reader.transform)) and keys_can_clash(self._store, self._route)
 
     def _has_awaited_event(self, key: str) -> bool:
         """The first time, the writes wait until the log is read.  A row that has no event by then gets none."""
