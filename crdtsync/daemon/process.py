@@ -8,12 +8,10 @@ second signal, or the expiry of `stop_timeout`, exits immediately. Acknowledged 
 from __future__ import annotations
 
 import contextlib
-import gc
 import logging
 import os
 import signal
 import socket
-import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -25,6 +23,7 @@ from crdtsync.config import make_serve_config
 from crdtsync.daemon.settings.sources import Effective
 from crdtsync.daemon.shared.claim import claim
 from crdtsync.daemon.signals import Deadline, Signals, Stopped
+from crdtsync.daemon.tuning import tune_interpreter
 from crdtsync.errors import BucketLoading, StartingOver
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 from crdtsync.node.node import Node
@@ -42,8 +41,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("crdtsync.process")
 T = TypeVar("T")
 
-GC_THRESHOLD = 200_000
-SWITCH_INTERVAL = 0.001
 HUB_MEMORY_ALLOWANCE = 300 << 20
 RESYNC_POLL = 0.2  # seconds
 CLAIM_TIMEOUT = 5.0  # seconds to wait for another process that is starting or stopping in the directory
@@ -149,7 +146,7 @@ def _open(
         from crdtsync.support.allocators import tune_malloc
 
         if hub is None:
-            _tune_interpreter()
+            tune_interpreter()
             use_huge_pages()
             tune_malloc()
         redis = serve_redis(node, settings.service.redis, buckets=settings.service.redis_buckets)
@@ -212,19 +209,9 @@ def after_resync(node: Node, start: Callable[[], T]) -> T:
 
 def tune_for_hub() -> None:
     """Set up a process that runs a hub."""
-    _tune_interpreter()
+    tune_interpreter()
     # In a backlog, the next pages need at once the memory that a checkpoint has freed.
     allow_memory(HUB_MEMORY_ALLOWANCE)
-
-
-def _tune_interpreter() -> None:
-    """Set the interpreter up for a process that runs a hub, or serves Redis clients."""
-    # A page of events, or a round of requests, is many small objects that live briefly and have no cycles. With the
-    # default threshold, the garbage collector takes a quarter of the hub's time.
-    gc.freeze()
-    gc.set_threshold(GC_THRESHOLD)
-    # After each call to a socket, a thread waits this long for the GIL if another one is computing.
-    sys.setswitchinterval(SWITCH_INTERVAL)
 
 
 def _serve_web(stack: ExitStack, settings: Effective) -> tuple[Context | None, str, str]:
