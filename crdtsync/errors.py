@@ -236,7 +236,7 @@ class ExtraMissing(EnvironmentFault, ImportError):
 class StoreInUse(EnvironmentFault):
     """Another process, or another handle in this one, has the directory open."""
 
-    hint = "To use one directory in several processes, open it with shared=True in each of them."
+    hint = "Stop the other process first. Programs can use one directory together if each opens it with shared=True."
 
 
 class StoreUnavailable(EnvironmentFault):

@@ -215,7 +215,7 @@ def test_check_of_a_store_in_use_is_refused(tmp_path: Path) -> None:
     with open_node(tmp_path / "store"):
         done = crdtsync("check", str(tmp_path / "store"))
     assert done.returncode == 1
-    assert "One process per directory" in done.stderr
+    assert "shared=True" in done.stderr
 
 
 @pytest.mark.parametrize("node", ["nowhere", "no/where", "./nowhere/"])

@@ -230,7 +230,7 @@ def start_error(code: int, *arguments: str, **variables: str) -> str:
 @pytest.mark.long
 def test_start_fails_on_a_directory_in_use(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path / "a"):
-        assert "One process per directory" in start_error(1, str(tmp_path / "a"))
+        assert "shared=True" in start_error(1, str(tmp_path / "a"))
 
 
 @pytest.mark.long

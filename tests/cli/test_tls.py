@@ -81,15 +81,17 @@ def test_nothing_is_replaced_without_force(pki: Path, capsys: pytest.CaptureFixt
 
 def test_concurrent_commands_write_key_pairs_one_at_a_time(pki: Path) -> None:
     """Otherwise one command's key could end up next to the other's certificate."""
-    folder = os.open(pki, os.O_RDONLY)
-    fcntl.flock(folder, fcntl.LOCK_EX)  # simulates another command holding the lock
+    lock = os.open(pki / ".crdtsync-tls.lock", os.O_CREAT)
+    fcntl.flock(lock, fcntl.LOCK_EX)  # simulates another command holding the lock
     with ThreadPoolExecutor() as threads:
         waiting = threads.submit(make, pki, "node", "n1")
         with pytest.raises(TimeoutError):
             waiting.result(0.5)
         assert not (pki / "n1.key").exists()
-        os.close(folder)
+        (pki / ".crdtsync-tls.lock").unlink()
+        os.close(lock)
         assert waiting.result() == 0
+    assert not list(pki.glob(".*"))
     load(paths(pki, "n1"))
 
 

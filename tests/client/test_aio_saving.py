@@ -34,8 +34,8 @@ def test_on_a_client():
                     cart.lines, cart.visits = None, 0
             with pytest.raises(ZeroDivisionError):
                 async with client.batch():
-                    await visit(record, 4)
                     await record.replace(Cart({}))
+                    await visit(record, 4)
                     raise ZeroDivisionError
             assert await record["visits"] == 3
             await client.map("b").replace(Cart({1: 1}), ttl=100)

@@ -70,6 +70,7 @@ def test_the_later_set_wins_and_keeps_only_the_increments_that_it_has_not_seen(p
     pair.a.incr("number", 100)
     with pair.apart() as (a, b):
         a.set("both", "first")
+        time.sleep(0.002)  # writes are timed to the millisecond
         b.set("both", "second")
         a.set_many({"number": 10, "text": "words"})
         assert (b.incr("number"), b.incr("text")) == (101, 1)

@@ -103,7 +103,7 @@ def test_a_closed_node_is_not_served() -> None:
 def test_missing_packages_error_names_the_extra_to_install() -> None:
     code = (
         "import sys; sys.modules['grpc_health'] = None; import crdtsync\n"
-        "try: crdtsync.serve\n"
+        "try: crdtsync.serve(crdtsync.open(None))\n"
         "except crdtsync.errors.ConfigError as error: assert 'crdtsync[server]' in str(error)\n"
         "else: raise AssertionError"
     )
