@@ -7,6 +7,7 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.editor import FileEditor
+from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.operations.comparison import Comparison
 from crdtsync.hub.operations.verify import verify_own
 from crdtsync.hub.stages.inbound.backfills import Backfills
@@ -254,7 +255,13 @@ def test_a_table_returns_after_writes_on_both_sides(sites):
     both.rest()
 
 
-def test_a_person_decides_about_a_value_that_both_sides_have_edited_while_it_was_left_out(sites):
+@pytest.mark.parametrize("reports_gap", [True, False], ids=["the log reports the gap", "the log is silent"])
+def test_a_person_decides_about_a_value_that_both_sides_have_edited_while_it_was_left_out(
+    sites, monkeypatch, reports_gap
+):
+    """SQLite's connector notices that a table has returned.  Those of PostgreSQL and MySQL leave that to the hub."""
+    if not reports_gap:
+        monkeypatch.setattr(ChangeTable, "add_gap", lambda *_: None)
     both, office, branch = copied(sites, two_way=True, tables=["customer", "colour"])
     both.start(branch, tables=["colour"])
     office.run(update("customer", "Ada", city="Rome"))

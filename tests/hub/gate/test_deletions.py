@@ -45,6 +45,15 @@ def test_a_slightly_narrower_where_passes(site):
     assert not site.conflicts()
 
 
+@pytest.mark.parametrize(("system", "kind"), [("erp", "deletions"), ("shop", "removals")])
+def test_one_deletion_waits_if_its_cascade_has_many_rows(site, system, kind):
+    site = site().filled(20, reviews=True, **{system: "where = \"name != 'Sofa'\""})
+    site.shop.run("INSERT INTO review VALUES " + ", ".join(f"({id}, 1)" for id in range(101, 250)))
+    site.start(**{system: "where = \"name != 'Lamp 1'\""})
+    assert effects(site.question(kind)) == [("item", "delete", 1), ("review", "delete", 150)]
+    assert (count(site.shop), count(site.shop, "review")) == (20, 169)
+
+
 @long
 def test_a_typo_in_a_sources_where_withdraws_no_record_that_changes(site):
     site = site().filled(20, erp='where = "kind >= `0`"')

@@ -114,6 +114,22 @@ def test_rows_that_a_given_up_cascade_has_deleted_wait_for_a_person(site, kinds,
     both_have(site, counts, [(1, 1 + left, left)])
 
 
+def test_the_rows_of_a_given_up_cascade_also_wait_on_pages_after_their_parents(site, monkeypatch):
+    """PostgreSQL logs a parent before its cascade and SQLite after it, so the test deletes in PostgreSQL's order."""
+    early, late = with_notes(site)
+    early.run("INSERT INTO note (id, body, owner) VALUES (2, 'b', 1), (3, 'c', 1), (4, 'd', 1)")
+    has(late, "SELECT count(*) FROM note", [(4,)])
+    site.stop()
+    monkeypatch.setattr("crdtsync.hub.connectors.sqlite.database.PAGE_ROWS", 2)
+    drop_cascade(early)
+    deletions = (f"DELETE FROM {table}" for table in ("customer", "line", "note"))
+    late.run("PRAGMA foreign_keys = OFF", "BEGIN", *deletions, "INSERT INTO customer (name) VALUES ('bob')", "COMMIT")
+    site.start(customer="bob")
+    store = site.running.pipeline.state
+    until(lambda: len(flow_conflicts.open_conflicts(store, "deletions")) == 2, 60)
+    assert early.run("SELECT (SELECT count(*) FROM note), count(*) FROM line") == [(4, 1)]
+
+
 def test_other_deletions_pass_meanwhile(site):
     early, late = with_notes(site)
     drop_cascade(early)
