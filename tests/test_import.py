@@ -23,7 +23,7 @@ def test_import_loads_nothing_heavy() -> None:
 @pytest.mark.long
 def test_public_names_load_lazily() -> None:
     code = (
-        "import sys, crdtsync; before = 'crdtsync.node' in sys.modules; crdtsync.open;"
+        "import sys, crdtsync; before = 'crdtsync.node' in sys.modules; crdtsync.Node;"
         "print(before, 'crdtsync.node' in sys.modules, {'aio', *crdtsync.__all__} <= set(dir(crdtsync)))"
     )
     done = subprocess.run([sys.executable, "-W", "error", "-c", code], capture_output=True, text=True, check=True)

@@ -48,10 +48,11 @@ async def main() -> None:
 STAGE = """
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import unpack_edits
+from crdtsync.hub.store.links.observation import advance_to
 
 
 def alter(link: Link) -> None:
-    link.advance_to(link.version + len(link.known | link.pending))
+    advance_to(link, link.version + len(link.known | link.pending))
     link.version = 1  # rejected
     link.known["a"] = 1  # rejected
     del link.edits["a"]  # rejected

@@ -30,7 +30,7 @@ def failed(checks: list[Check]) -> list[str]:
 
 def test_group_has_every_everyday_target_as_a_ratio() -> None:
     targets = [target for each in chosen(("everyday",)) for target in each.targets]
-    assert sorted(target.id for target in targets) == ["E1", "E2", "E2", "E2", "E3", "E4", "E5", "E6", "E7"]
+    assert sorted(target.id for target in targets) == ["E1", "E2", "E2", "E2", "E3", "E4", "E5", "E6", "E7", "L1"]
     assert all(target.relative for target in targets)
 
 

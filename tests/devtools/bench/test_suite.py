@@ -65,7 +65,7 @@ def test_suite_has_every_target_with_its_goal() -> None:
         "H14": "≥ 0.9", "H17": "≥ 1", "H18": "≥ 0.7",
         "S2": "≤ 2.5", "S4": "≥ 0.8", "S5": "≥ 1", "S6": "≥ 1.2", "S7": "≤ 2", "S8": "≥ 1.5", "S9": "≥ 3",
         "S12": "≥ 1.5",
-        "Q1": "≥ 1.5", "Q3": "≥ 1", "Q4": "≥ 0.8",
+        "L1": "≤ 0.7", "Q1": "≥ 1.5", "Q3": "≥ 1", "Q4": "≥ 0.8",
     }  # fmt: skip
     assert goals == {id: [f"{goal} of the peer"] for id, goal in ratios.items()} | {
         "E2": ["≥ 2 of the peer"] * 3, "H1": ["≥ 2 of the peer", "≥ 10,000/s"], "H2": ["≤ 100 ms"],
