@@ -79,7 +79,7 @@ class Connection(ABC):
             step = next(steps)
             while True:
                 try:
-                    result = self._unary(step) if type(step) is UnaryCall else self._take(step)
+                    result = self._take(step)
                 except CallFailed as failure:
                     step = steps.throw(failure)
                 else:
