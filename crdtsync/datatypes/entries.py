@@ -2,7 +2,7 @@
 
 `require` makes the rest of its batch conditional. `increment` treats a register and the counter beside it as one
 integer, as the Redis listener does: the register holds the number that was set, and the counter what was added since.
-So of concurrent sets the later wins, and increments add up. Whoever sets the register must also reset the counter.
+The later of two concurrent sets wins, and increments add up. A caller that sets the register must reset the counter.
 
 Both raise KeyError if their condition fails, which rolls the batch back. That is ordinary, and is not logged.
 """

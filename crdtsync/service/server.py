@@ -68,7 +68,7 @@ class Server:
         self, node: Node, config: ServeConfig, on_stop: Callable[[], None] | None = None,
         local: LocalListener | None = None,
     ) -> None:  # fmt: skip
-        """With `local`, both services are also offered on the socket in the node's directory."""
+        """Set up the Data and Admin services. With `local`, offer them on the directory's socket as well."""
         check_process()
         node.local.check()
         self._node, self.config, self._on_stop = node, config, on_stop
