@@ -110,7 +110,8 @@ class Hub:
 
     def copy_directory(self):
         shutil.rmtree(self._folder / "backup", ignore_errors=True)
-        shutil.copytree(self._folder / "node", self._folder / "backup")
+        sockets = shutil.ignore_patterns("*.sock")  # a killed node leaves its socket, which holds no data
+        shutil.copytree(self._folder / "node", self._folder / "backup", ignore=sockets)
 
     def restore(self):
         """It leaves the hub stopped."""
