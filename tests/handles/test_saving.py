@@ -1,6 +1,7 @@
 """`Map.edit` and `Map.replace`, embedded and remote."""
 
 import dataclasses
+import time
 import uuid
 from decimal import Decimal
 from typing import Annotated, Any, Literal
@@ -224,8 +225,10 @@ def test_replace_repairs_an_object_that_was_removed_and_edited_apart(crdtsync_cl
     east.replace(Cart("ada", {"a": Line(1, 1)}))
     cluster.wait_converged()
     cluster.partition(0)
-    with west.edit(Cart) as changed, east.edit(Cart) as emptied:  # the change is the later write
+    with east.edit(Cart) as emptied:
         emptied.lines.clear()
+    time.sleep(0.002)  # within one millisecond, the nodes' random ids would decide which write is the later one
+    with west.edit(Cart) as changed:
         changed.lines["a"].qty = 2
     cluster.heal()
     cluster.wait_converged()
