@@ -23,6 +23,7 @@ def parse_arguments(arguments=None):
     parser.add_argument("--known", action="store_true", help="also print the failures that known faults explain")
     parser.add_argument("--combine", type=int, choices=(2, 3), default=2, help="without settings: so many choices")
     parser.add_argument("--engine", choices=KEYS_OF_ENGINE, default="sqlite", help="without settings: the databases")
+    parser.add_argument("--having", help="without settings: only those with one of these choices, as in lost-log,kill")
     parser.add_argument("--share", default="1/1", help="run only the Ith of N shares of the campaign, as in 1/2")
     return parser.parse_args(arguments)
 
@@ -35,11 +36,13 @@ def main(options):
 def run_all(options, servers):
     index, shares = map(int, options.share.split("/"))
     counts = Counter()
-    for setting in options.settings or covering(options.combine, options.engine)[index - 1 :: shares]:
+    campaign = covering(options.combine, options.engine)
+    campaign = [each for each in campaign if not options.having or {*each} & {*options.having.split(",")}]
+    for setting in options.settings or campaign[index - 1 :: shares]:
         chosen = [pair for pair in pairs_of(setting) if options.pair in (None, str(pair))]
         perform = run_on_sqlite if setting.engine == "sqlite" else servers.run
         run = perform(setting, chosen if options.alone else pairs_of(setting), print if options.trace else None)
-        counts["cases"] += len(run.pairs)
+        counts.update(cases=len(run.pairs), questions=run.operator.answered, asked_about=len(run.operator.asked))
         for finding in findings_of(run):
             if options.pair is None or finding.pair in chosen:
                 counts[finding.fault.name if finding.fault else "failed"] += 1

@@ -25,6 +25,7 @@ class Operator:
         self.asked = set()  # the pairs that an incident's question was about
         self.misled = set()  # of those, the pairs for which no answer promised the right rows
         self.other_questions = []
+        self.answered = 0  # questions of any kind
 
     def note_records(self):
         bucket = self._run.hubs.store.bucket
@@ -49,6 +50,7 @@ class Operator:
         store = self._run.hubs.store
         self.note_records()
         listed = sorted(views.conflict_log(store, status="open"), key=lambda each: not each["key"])
+        self.answered += len(listed)
         for question in [views.conflict(store, each["id"]) for each in listed]:
             answer = self._about_incident(question, truth) if question.get("incident") else self._ordinary(question)
             self._run.trace(f"{question}\n  is answered with {answer}")
