@@ -7,11 +7,15 @@ import pytest
 from crdtsync.devtools.bench import workload
 from crdtsync.devtools.bench.adapters import adapter, shop_peers
 from crdtsync.devtools.bench.adapters.shop import Sizes
+from crdtsync.devtools.bench.adapters.shop_restores import RestoredHub
 from crdtsync.devtools.bench.adapters.stock import HubLedger
+from crdtsync.devtools.bench.drivers import hub_recovery
 from tests.devtools.bench.test_everyday import failed, sample
 from tests.devtools.bench.test_hub import require
 
 EQUAL, STRUCTURE = "all tables are equal", "the indexes and foreign keys are there"
+WROTE, DELETED = "the recovery wrote no row", "the recovery deleted no row"
+WENT_BACK = "the hub has gone back to its backup"
 CASES = [(name, system) for name in ("hub-shop-copy", "hub-shop-changes") for system in workload.find(name).systems]
 CASES += [("hub-counter-copy", "hub-shop-counter"), ("hub-two-way-changes", "hub-shop-counter")]
 
@@ -53,6 +57,30 @@ def test_damaged_copy_is_noticed(system, damage, check, tmp_path, monkeypatch):
     require(system)
     monkeypatch.setattr(adapter(system), "settle", lambda self: self.target.query(damage))
     assert failed(sample("hub-shop-copy", system, tmp_path).checks) == [check]
+
+
+@pytest.mark.long
+def test_restored_hub_recovers(tmp_path):
+    require("hub-shop-restored")
+    found = sample("hub-recovery", "hub-shop-restored", tmp_path)
+    assert found.right and {EQUAL, WROTE, DELETED, WENT_BACK} <= {check.what for check in found.checks}, found.checks
+    assert found.figures.keys() == hub_recovery.UNITS.keys() and min(found.figures.values()) > 0
+
+
+@pytest.mark.long
+def test_recovery_that_touches_rows_or_follows_no_restore_is_noticed(tmp_path, monkeypatch):
+    """The databases are equal in the end, and the row that is written keeps its values."""
+    require("hub-shop-restored")
+    real = RestoredHub.recover
+
+    def recover(self):
+        real(self)
+        self.target.query("UPDATE customers SET name = name WHERE id = 7; DELETE FROM order_lines WHERE id = 7")
+        self.hub.wait_for(lambda: not self.source.query("SELECT 1 FROM order_lines WHERE id = 7"))
+
+    monkeypatch.setattr(RestoredHub, "restore", RestoredHub._stop)
+    monkeypatch.setattr(RestoredHub, "recover", recover)
+    assert failed(sample("hub-recovery", "hub-shop-restored", tmp_path).checks) == [WENT_BACK, WROTE, DELETED]
 
 
 @pytest.mark.long

@@ -32,7 +32,7 @@ MAY_BE_ZERO = {
 # These systems have `long` tests in test_hub.py.
 SLOW = {"debezium", "hub-mariadb", "hub-pgbench", "hub-one-way", "hub-settled"}
 # So have all systems of these drivers, in test_shop.py.
-SHOP_DRIVERS = {"hub_shop_copy", "hub_shop_changes"}
+SHOP_DRIVERS = {"hub_shop_copy", "hub_shop_changes", "hub_recovery"}
 
 
 @pytest.mark.parametrize("found", ALL, ids=IDS)

@@ -84,6 +84,7 @@ ADAPTERS = {
     "hub-ledger": ("crdtsync.devtools.bench.adapters.stock", "HubLedger"),
     "hub-shop-10x": ("crdtsync.devtools.bench.adapters.shop_copies", "HubLargeShop"),
     "hub-shop-two-way-10x": ("crdtsync.devtools.bench.adapters.shop_copies", "HubLargeShopTwoWay"),
+    "hub-shop-restored": ("crdtsync.devtools.bench.adapters.shop_restores", "RestoredHub"),
     "hub-shop-sites": ("crdtsync.devtools.bench.adapters.shop_sites", "ShopSites"),
     "hub-shop-sites-ranges": ("crdtsync.devtools.bench.adapters.shop_sites", "ShopSitesWithRanges"),
     "hub-far-postgres": ("crdtsync.devtools.bench.adapters.far_sites", "FarPostgres"),

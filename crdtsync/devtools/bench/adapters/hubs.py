@@ -63,7 +63,7 @@ class HubProcess:
 
     def __init__(self, directory: Path, hub_file: str, workers: int = 1, site: Sequence[str] = ()) -> None:
         """`site` has the options of an office, or of a branch, whose `hub_file` is empty. One is `--admin`."""
-        node = directory / "node"
+        self.directory = node = directory / "node"
         command = [sys.executable, "-P", "-m", "crdtsync", "start", str(node), "--metrics=", "--log-level=warning"]
         if hub_file:
             (directory / "hub.toml").write_text(hub_file)

@@ -212,6 +212,19 @@ class PostgresShop(Shop):
         """Return the number of rows of each table and a sum of their hashes, ids included."""
         return [self.query(f"SELECT count(*), sum(hashtextextended(t::text, 0)) FROM {name} t")[0] for name in TABLES]
 
+    def sizes(self) -> Sizes:
+        """Count the rows of each table."""
+        return Sizes(*(self.query(f"SELECT count(*) FROM {name}")[0][0] for name in TABLES))
+
+    def transaction_id(self) -> int:
+        """Return the id of a new transaction, for `written_since`."""
+        return int(self.query("SELECT txid_current()")[0][0])
+
+    def written_since(self, transaction_id: int) -> list[tuple[Any, ...]]:
+        """Return the table and id of each row that a later transaction has written, even with the values it had."""
+        later = (f"SELECT '{name}', id FROM {name} WHERE xmin::text::bigint > {transaction_id}" for name in TABLES)
+        return self.query(f"{' UNION ALL '.join(later)} ORDER BY 1, 2")
+
     def close(self) -> None:
         self._connection.close()
         self.server.close()

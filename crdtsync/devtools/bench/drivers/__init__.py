@@ -50,6 +50,7 @@ DRIVERS = {
     "hub_many_tables": "crdtsync.devtools.bench.drivers.hub_many_tables",
     "hub_shop_copy": "crdtsync.devtools.bench.drivers.hub_shop_copy",
     "hub_shop_changes": "crdtsync.devtools.bench.drivers.hub_shop_changes",
+    "hub_recovery": "crdtsync.devtools.bench.drivers.hub_recovery",
     "hub_balances": "crdtsync.devtools.bench.drivers.hub_balances",
     "hub_busy_sites": "crdtsync.devtools.bench.drivers.hub_busy_sites",
     "hub_sites": "crdtsync.devtools.bench.drivers.hub_sites",
