@@ -13,9 +13,9 @@ from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify
+from crdtsync.hub.recovery import gaps
 from crdtsync.hub.safety.verification import passes, verifier
 from crdtsync.hub.stages.core import signals
-from crdtsync.hub.stages.inbound import gaps
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.histogram import Histogram

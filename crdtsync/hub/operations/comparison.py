@@ -27,9 +27,9 @@ from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.rows import doubtful_updates, unechoed_updates
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
-from crdtsync.hub.stages.edits.recovery import doubtful_updates, unechoed_updates
 from crdtsync.hub.store.links.edit import Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State

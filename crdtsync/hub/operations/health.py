@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.recovery.doubted_counts import HELD_LEVELS
 from crdtsync.hub.stages.merge import level_conflicts
-from crdtsync.hub.stages.merge.doubted_counts import HELD_LEVELS
 from crdtsync.hub.store.logs import cursors, metrics, verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.histogram import Histogram

@@ -10,8 +10,8 @@ from crdtsync.hub.operations import incidents
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.letter_causes import shown_key
 from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.recovery.undated import UNDATED
 from crdtsync.hub.stages.merge import level_conflicts, starts
-from crdtsync.hub.stages.merge.undated import UNDATED
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
 

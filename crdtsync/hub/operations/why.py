@@ -21,10 +21,10 @@ from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.doubted_counts import HELD
 from crdtsync.hub.spec import QUERY, STORE, Field, location_field
 from crdtsync.hub.stages.merge import starts
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
-from crdtsync.hub.stages.merge.doubted_counts import HELD
 from crdtsync.hub.stages.merge.lost_updates import is_number, lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state

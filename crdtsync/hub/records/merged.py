@@ -135,7 +135,7 @@ class Merged(Published):
     deleted_at: Time = NEVER
     store_edits: dict[str, Edit] = {}  # made through the ordinary API, and the corrections of counters
     # RULE: an open mark and its row in the queue change in one batch.  A field that it holds is updated nowhere.
-    # The mark of a stock level that only waits for a comparison has no row; see `merge/doubted_counts.py`.
+    # The mark of a stock level that only waits for a comparison has no row; see `recovery/doubted_counts.py`.
     conflicts: dict[str, ConflictMark] = {}
     # RULE: a decision replaces only the edits that the hub had read by then.
     decisions: dict[str, Decision] = {}

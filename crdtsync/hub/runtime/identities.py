@@ -13,10 +13,10 @@ from contextlib import closing, suppress
 from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.actions import deliver_all
+from crdtsync.hub.recovery import restored_hub
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.stages.core import restores
 from crdtsync.hub.stages.core.identity_guard import QUOTA_SECONDS, Guard
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import REST, Worker, WorkerContext
@@ -111,7 +111,7 @@ class Watcher:
 
     def _run(self, worker: Worker) -> Steps[None]:
         updates = self._pipeline.stats.updates
-        restores.release(self._pipeline, self._system, self._has_read_until, self._deliver_all)
+        restored_hub.release(self._pipeline, self._system, self._has_read_until, self._deliver_all)
         if self._guard is not None:
             self._watch(self._guard, is_last=False)
         worker.succeeded()

@@ -16,6 +16,7 @@ from crdtsync.hub.config.derived import partitioned_sources
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.recovery.doubted_counts import HELD_LEVELS
 from crdtsync.hub.runtime import counters, link_follower, requests
 from crdtsync.hub.runtime.concurrency import Concurrency
 from crdtsync.hub.spec import STORE, Flow
@@ -24,7 +25,6 @@ from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
-from crdtsync.hub.stages.merge.doubted_counts import HELD_LEVELS
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import idle_refresh_seconds

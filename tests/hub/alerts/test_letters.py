@@ -7,8 +7,8 @@ from crdtsync.hub.connector import Result
 from crdtsync.hub.connectors.webhook_objects import DISABLED_AT
 from crdtsync.hub.kit.masking import without_values
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.recovery.restored_hub import RESTORED
 from crdtsync.hub.runtime.alerts.watcher import present_alerts
-from crdtsync.hub.stages.core.restores import RESTORED
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.tasks.lifecycle import alerts

@@ -2,8 +2,8 @@
 
 import pytest
 
+from crdtsync.hub.recovery.gaps import Gaps
 from crdtsync.hub.safety.verification.verifier import Verifier
-from crdtsync.hub.stages.inbound.gaps import Gaps
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 

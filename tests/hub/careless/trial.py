@@ -4,8 +4,8 @@ import threading
 import time
 from contextlib import contextmanager
 
+from crdtsync.hub.recovery.undated import UNDATED
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
-from crdtsync.hub.stages.merge.undated import UNDATED
 from tests.hub.careless.administrator import Administrator
 from tests.hub.careless.application import Application
 from tests.hub.careless.mistakes import Mistakes

@@ -7,7 +7,8 @@ import pytest
 from crdtsync.hub.operations import remembered, views
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reconcile import Reconciler
-from crdtsync.hub.safety.verification import loads, verifier
+from crdtsync.hub.recovery import loads
+from crdtsync.hub.safety.verification import verifier
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from crdtsync.hub.stages.gate import allowances
 from tests.hub.clock import clock

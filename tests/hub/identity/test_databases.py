@@ -12,9 +12,9 @@ from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.recovery.gaps import SCANNED_AHEAD
+from crdtsync.hub.recovery.restored_hub import RESTORED
 from crdtsync.hub.rules.identity import known
-from crdtsync.hub.stages.core.restores import RESTORED
-from crdtsync.hub.stages.inbound.gaps import SCANNED_AHEAD
 from tests.hub.helpers import ready, until
 from tests.hub.identity.support import all_conflicts, confirm, conflicts, questions, until_healthy
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, errors, hub_file, until_names

@@ -6,7 +6,7 @@ import pytest
 
 import crdtsync
 from crdtsync.hub.operations import actions
-from crdtsync.hub.stages.core.restores import RESTORED
+from crdtsync.hub.recovery.restored_hub import RESTORED
 from tests.hub.helpers import flow, ready, until
 from tests.hub.identity.support import all_conflicts, server, until_healthy
 

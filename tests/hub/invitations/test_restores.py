@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
+from crdtsync.hub.recovery.restored_hub import OUTDATED
 from crdtsync.hub.rules.presence import is_away
-from crdtsync.hub.stages.core.restores import OUTDATED
 from crdtsync.hub.store.state import OPEN_CONFLICTS
 from tests.hub.clock import clock
 from tests.hub.helpers import until

@@ -4,7 +4,7 @@ import pytest
 
 from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnector
 from crdtsync.hub import Unavailable
-from crdtsync.hub.stages.inbound import gaps
+from crdtsync.hub.recovery import gaps
 from tests.hub.losses.site import execute, flow, rows
 
 FLOWS = flow("erp") + flow("branch", extra="explicit_deletes_max = 1")

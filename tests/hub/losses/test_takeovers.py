@@ -9,7 +9,7 @@ import pytest
 from crdtsync import Node, errors
 from crdtsync.devtools.hub_sim.systems import Cache
 from crdtsync.hub.kit.terms import Term
-from crdtsync.hub.stages.core.restores import RESTORED
+from crdtsync.hub.recovery.restored_hub import RESTORED
 from crdtsync.hub.stages.gate.gate import Gate
 from crdtsync.hub.stages.outbound.backlog import ChangedRows
 from crdtsync.hub.stages.outbound.delivery import Interrupted

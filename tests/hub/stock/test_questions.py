@@ -7,7 +7,7 @@ import pytest
 
 from crdtsync.errors import DiskFull
 from crdtsync.hub.operations import views
-from crdtsync.hub.stages.core.restores import RESTORED
+from crdtsync.hub.recovery.restored_hub import RESTORED
 from crdtsync.hub.store import state
 from tests.hub.stock.shop import Webshop
 from tests.hub.stock.test_locations import FIELDS, MIRROR, WAREHOUSE, levels

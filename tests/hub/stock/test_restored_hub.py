@@ -6,8 +6,8 @@ import pytest
 
 import crdtsync
 from crdtsync.hub.operations import actions
-from crdtsync.hub.stages.core.restores import RESTORED
-from crdtsync.hub.stages.merge.doubted_counts import HELD_LEVELS
+from crdtsync.hub.recovery.doubted_counts import HELD_LEVELS
+from crdtsync.hub.recovery.restored_hub import RESTORED
 from crdtsync.hub.store import state
 from tests.hub.helpers import ready, rows, until
 from tests.hub.identity.support import until_healthy

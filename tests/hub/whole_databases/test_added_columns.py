@@ -3,8 +3,8 @@
 import pytest
 
 from crdtsync.hub.connectors.sqlite import SQLite
+from crdtsync.hub.recovery.gaps import Gaps
 from crdtsync.hub.safety.verification.verifier import Verifier
-from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.tasks.lifecycle import conditions
 from tests.hub.clock import clock

@@ -8,9 +8,9 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.recovery.gaps import Gaps
 from crdtsync.hub.rules.migrations.helper_tables import is_helper
 from crdtsync.hub.runtime.plan import plan
-from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from tests.cli.running import call

@@ -18,7 +18,7 @@ from crdtsync.hub.kit import codec
 from crdtsync.hub.records.ledger_reads import is_counted
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.stages.merge.doubted_counts import is_in_doubt
+from crdtsync.hub.recovery.doubted_counts import is_in_doubt
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State, accounts_prefix

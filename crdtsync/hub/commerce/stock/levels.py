@@ -11,8 +11,8 @@ from crdtsync.hub.connector import Result
 from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_at, level_at_count, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.doubted_counts import is_in_doubt
 from crdtsync.hub.rules.extension import Levels
-from crdtsync.hub.stages.merge.doubted_counts import is_in_doubt
 from crdtsync.hub.store.links.edit import Snapshot
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.links.link import Link

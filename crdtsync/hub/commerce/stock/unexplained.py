@@ -20,12 +20,12 @@ from crdtsync.hub.mapping.offers import spread
 from crdtsync.hub.records.ledger_reads import counted_at, level_at, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Post, Work
+from crdtsync.hub.recovery.doubted_counts import HELD, HELD_LEVELS, doubts_about
+from crdtsync.hub.recovery.restored_hub import is_before_recovery
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import is_before_recovery
 from crdtsync.hub.stages.inbound.rereads import fetch
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.merge import level_conflicts
-from crdtsync.hub.stages.merge.doubted_counts import HELD, HELD_LEVELS, doubts_about
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats

@@ -25,7 +25,6 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `referrers`  | reports the rows whose references have followed a renamed record     |
 | `former_keys` | finds the records whose own keys hold such a record's former key   |
 | `columns`    | reads and replaces single columns of packed events                   |
-| `restores`   | tells a new row from a lost one that had its id                      |
 | `first_pairs` | sets a table up again after a restore to before its set-up          |
 | `writing`    | translates writes, and gives ids to new rows                         |
 | `locating`   | translates only the keys of writes, for locks and look-ups           |

@@ -14,8 +14,8 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.recovery.reused_ids import likeness
 from crdtsync.hub.rules.ids.keys import as_id
-from crdtsync.hub.rules.ids.restores import likeness
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions

@@ -14,9 +14,10 @@ from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import Column, one_look
+from crdtsync.hub.recovery import reused_ids
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.rules.identity.checks import known_connector
-from crdtsync.hub.rules.ids import apis, first_pairs, origins, restores, twins
+from crdtsync.hub.rules.ids import apis, first_pairs, origins, twins
 from crdtsync.hub.rules.ids.checks import obstacle
 from crdtsync.hub.rules.ids.doubts import Doubts, Undecided
 from crdtsync.hub.rules.ids.equal_ids import EqualIds, gets_equal_ids
@@ -434,7 +435,7 @@ class Tables:
             if name == self._origins(entity).first or is_earlier or other._has_marks(entity):
                 other.pairs(entity)
                 if other._has_rows(entity):
-                    restores.require_keys_of_newcomers(self._store, other.local[entity])
+                    reused_ids.require_keys_of_newcomers(self._store, other.local[entity])
                 found += [databases.reader(other)] if other._has_had_rows(entity) else []
         return found
 

@@ -27,8 +27,9 @@ from crdtsync.hub.kit.row_locks import Holders, Locked, RowLocks
 from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.mapping.pages import chunks
+from crdtsync.hub.recovery import reused_ids
 from crdtsync.hub.rules.extension import RowMatcher, extension_of
-from crdtsync.hub.rules.ids import origins, restores
+from crdtsync.hub.rules.ids import origins
 from crdtsync.hub.rules.ids.assigned_ids import assign_ids
 from crdtsync.hub.rules.ids.at_once.translation import DrawnIds, Translation
 from crdtsync.hub.rules.ids.locating import locate
@@ -111,13 +112,13 @@ class Translator(Connector):
             if is_first or page.gaps:
                 tables = list(self._unsearched_tables())
                 if self._pair_unlogged_newcomers(tables):
-                    yield Page(gaps=[Gap(restores.NEWCOMERS, "restored")])  # so that verification starts again
+                    yield Page(gaps=[Gap(reused_ids.NEWCOMERS, "restored")])  # so that verification starts again
                 for table in tables:
-                    restores.note_search(self._store, table)
+                    reused_ids.note_search(self._store, table)
             is_first = False
 
     def _unsearched_tables(self) -> Iterator[IdColumns]:
-        return (table for table in self._tables.local.values() if restores.needs_search(self._store, table))
+        return (table for table in self._tables.local.values() if reused_ids.needs_search(self._store, table))
 
     def _pair_unlogged_newcomers(self, tables: list[IdColumns]) -> bool:
         found = False
@@ -129,7 +130,7 @@ class Translator(Connector):
                 definition = self._inner.catalogue().table(table.flow.resource)
                 keys = definition.unique_keys if definition else ()
                 unique = {key[0] for key in keys if len(key) == 1} - {table.id, *table.references}
-                found |= restores.pair_unlogged_newcomers(self._config, self._store, pairs, both, unique)
+                found |= reused_ids.pair_unlogged_newcomers(self._config, self._store, pairs, both, unique)
         return found
 
     def _logged(self, page: Page) -> list[Event]:
@@ -140,10 +141,10 @@ class Translator(Connector):
             if pairs.spelling.is_plain:
                 origins.note_highest_id(self._store, entity, highest)
             table = self._tables.local[entity]
-            kinds = restores.setbacks(self._store, table, page.gaps)
+            kinds = reused_ids.setbacks(self._store, table, page.gaps)
             if pairs.table is not None and (kinds or self._store.rows.get(WENT_BACK + table.reader)):
                 both = list(zip(page.events, events, strict=True))
-                if restores.pair_newcomers(self._config, self._store, pairs, kinds, both):
+                if reused_ids.pair_newcomers(self._config, self._store, pairs, kinds, both):
                     events = self._reader.logged(page.events).events
             if (matcher := self._matcher(entity)) is not None:
                 matcher.meet(page.events, self._adding_pairs, is_log=True)

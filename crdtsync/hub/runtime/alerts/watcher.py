@@ -9,13 +9,13 @@ import msgspec
 from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import heartbeats, status
+from crdtsync.hub.recovery.restored_hub import is_before_recovery
 from crdtsync.hub.runtime.alerts.causes import Causes
 from crdtsync.hub.runtime.alerts.forecasts import forecast
 from crdtsync.hub.runtime.alerts.gauges import reported_gauges
 from crdtsync.hub.runtime.alerts.sampler import Sampler
 from crdtsync.hub.runtime.alerts.sender import Attempt, Sender
 from crdtsync.hub.runtime.alerts.unusual import Warnings, unusual_flows
-from crdtsync.hub.stages.core.restores import is_before_recovery
 from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.logs import trends
 from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings, save_early_warnings

@@ -15,15 +15,12 @@ the background within a budget.  After a gap, one runs at once and at full speed
 | `schedule`       | when a flow's next pass is due                                      |
 | `timing`         | how it waits for the changes that are in flight                     |
 | `late_changes`   | finds those that a record's version does not show                   |
-| `unmerged_edits` | waits for the office before a restored branch is compared           |
 | `source_pass`    | judges the mismatches of a system that the hub reads                |
 | `target_pass`    | those of a system that it only writes to                            |
 | `passes`         | what the two share                                                  |
 | `repairs`        | takes in missed edits, and has records delivered again              |
 | `attempts`       | remembers the differences that a repair has not cured               |
 | `questions`      | asks a person, and remembers the answer                             |
-| `loads`          | how long the rows that a load has left out may still come           |
-| `rollbacks`      | tells an older dump from a reload or a migration                    |
 | `tally`          | counts what a pass finds                                            |
 
 After a gap, a failover or a restore:

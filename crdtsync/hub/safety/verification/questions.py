@@ -20,8 +20,8 @@ from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery.loads import Load
 from crdtsync.hub.rules.migrations.models import load_model
-from crdtsync.hub.safety.verification.loads import Load
 from crdtsync.hub.spec import STORE, HubConfig
 from crdtsync.hub.stages.gate import allowances, cascades
 from crdtsync.hub.store import state

@@ -14,8 +14,8 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.reverted import EARLIER_VALUES_MAX
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.edits.restores import EARLIER_VALUES_MAX
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import corrections, gaps, observation, pending_writes
@@ -72,7 +72,7 @@ class Repairs:
         """Note what the system has as no edit, so that the hub's values stay and are written back."""
         pipeline, flow = self._pipeline, self._side.flow
         if self._side.route.two_way and any(each.event is None for each in mismatches):
-            pipeline.state.rows.put(state.WENT_BACK + flow.name, pipeline.clock.time())  # see `rules/ids/restores.py`
+            pipeline.state.rows.put(state.WENT_BACK + flow.name, pipeline.clock.time())  # see `recovery/reused_ids.py`
         self._rewind(mismatches)
         self.queue(each.key for each in mismatches)
 
@@ -129,7 +129,8 @@ class Repairs:
         """Have a person asked about each stock level of a restored table that its record is not known to have had.
 
         It may be a count since the restore, which the hub's side of the table's question would discard.  It may also
-        be older than the change log, so `merge/doubted_counts.py` never just takes it.  Returns whether there are any.
+        be older than the change log, so `recovery/doubted_counts.py` never just takes it.
+        Returns whether there are any.
         """
         route, has_any = self._side.route, False
         for some in chunks(mismatches if route.exact and self._ledgers else (), RECORDS_AT_ONCE):

@@ -14,15 +14,15 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.rules.ids.restores import has_lost_row
+from crdtsync.hub.recovery import forgotten_increments
+from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
+from crdtsync.hub.recovery.reused_ids import has_lost_row
+from crdtsync.hub.recovery.rollbacks import LoadedTable
+from crdtsync.hub.recovery.unmerged_edits import await_merges
 from crdtsync.hub.rules.migrations import refills
-from crdtsync.hub.safety.verification.forgotten_rows import deleted_since_backup
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass
 from crdtsync.hub.safety.verification.questions import Questions
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
-from crdtsync.hub.safety.verification.rollbacks import LoadedTable
-from crdtsync.hub.safety.verification.unmerged_edits import await_merges
-from crdtsync.hub.stages.edits import forgotten_increments
 from crdtsync.hub.stages.edits.removals import Removals
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
@@ -189,7 +189,7 @@ class SourcePass(Pass):
     def _may_have_reused_ids(self, mismatches: list[Mismatch]) -> bool:
         """Whether a row was listed under the key of a lost record, and the stream has since found it to be a new one.
 
-        A restore or a load sets a counter back, and only the log shows the insert.  See `rules/ids/restores.py`.
+        A restore or a load sets a counter back, and only the log shows the insert.  See `recovery/reused_ids.py`.
         """
         gap, config = self._job.gap, self._job.pipeline.config
         if not is_local(config, self._flow.entity):

@@ -15,6 +15,7 @@ from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery.restored_hub import why_writes_wait
 from crdtsync.hub.safety.verification.late_changes import LateChanges
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
 from crdtsync.hub.safety.verification.schedule import Purpose, Schedule
@@ -24,7 +25,6 @@ from crdtsync.hub.safety.verification.target_pass import TargetPass
 from crdtsync.hub.safety.verification.timing import Timing
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import why_writes_wait
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.inbound.log_waits import LogWait

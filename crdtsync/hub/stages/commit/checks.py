@@ -25,8 +25,8 @@ from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.settled import Settled
 from crdtsync.hub.records.shared_links import SHARED, SharedLink
 from crdtsync.hub.records.work import Layout, Work
+from crdtsync.hub.recovery.doubted_counts import HELD
 from crdtsync.hub.stages.commit.rows import PackedRows, Part, Updates, field_names
-from crdtsync.hub.stages.merge.doubted_counts import HELD
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import invariants as link_invariants
 from crdtsync.hub.store.links.link import Link

@@ -13,13 +13,13 @@ from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.recovery import restored_hub
 from crdtsync.hub.rules.identity import checks, judgement, known
 from crdtsync.hub.rules.identity.judgement import Verdict
 from crdtsync.hub.rules.identity.known import Known
 from crdtsync.hub.rules.identity.questions import Question
 from crdtsync.hub.rules.identity.relocation import note_relocation
 from crdtsync.hub.rules.identity.witnesses import Witnesses
-from crdtsync.hub.stages.core import restores
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats
@@ -167,7 +167,7 @@ class Guard:
         # A standby's position may be behind what its predecessor had confirmed, and a running stream's is.
         is_at_rest = self._passed_at is None and pipeline.layouts.standing.alone and pipeline.config.partition is None
         if counter > before.counter or (found.is_past_position and is_at_rest):
-            restores.note_restore(pipeline, system, self._witnesses.state_time)
+            restored_hub.note_restore(pipeline, system, self._witnesses.state_time)
         if verdict.kind == "doubt":
             log.warning("%s has moved to %s, as a person has confirmed", system, judgement.describe(found))
             note_relocation(pipeline.config, self._store, system, before, found)
@@ -183,7 +183,7 @@ class Guard:
     def _verify(self, kind: GapKind, reason: str) -> None:
         """`kind` is for the flows that read."""
         for flow in self._flows:
-            restores.verify_at_once(self._pipeline, flow, kind if flow.inbound else "lost", reason)
+            restored_hub.verify_at_once(self._pipeline, flow, kind if flow.inbound else "lost", reason)
 
     def _look_for_lost_writes(self) -> None:
         """A restart may have been a restore to just the hub's position in the log, which neither that nor a mark shows.

@@ -15,14 +15,11 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `filters`              | notes that a row has left the flow's `where`, or is back          |
 | `overlaps`             | tells apart the rows of a system that have one key for a while    |
 | `reused_keys`          | recognises a new row under a deleted record's key in a backfill   |
-| `recovery`             | marks what a gap of the log has hidden, for the merge to compare  |
 | `echoes`               | dates the writes that the hub knows only from their echoes        |
-| `forgotten_increments` | casts doubt on a counter whose changes may have cancelled out     |
 | `defaults`             | dates a column's default so that it loses to a user's value       |
 | `returning_fields`     | keeps an echo from hiding an edit of a field that was left out    |
 | `openings`             | separates a sum's value at the start from the changes of it       |
 | `slow_reads`           | leaves out of a poll what the hub has replaced since it began     |
-| `restores`             | leaves what a restore or a load may have reverted to verification |
 | `settled`              | a compiled shortcut for settled records                           |
 | `aliases`              | finds records by a system's own ids, for events that carry no key |
 """

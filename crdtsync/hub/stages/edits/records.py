@@ -18,8 +18,11 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery import forgotten_increments
+from crdtsync.hub.recovery.reverted import Restores
+from crdtsync.hub.recovery.rows import Recovery
 from crdtsync.hub.rules.privacy.screen import Screen
-from crdtsync.hub.stages.edits import cascades, echoes, forgotten_increments, reused_keys, slow_reads
+from crdtsync.hub.stages.edits import cascades, echoes, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.filters import Filter
@@ -27,10 +30,8 @@ from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.keys import KeyReader
 from crdtsync.hub.stages.edits.openings import Openings
 from crdtsync.hub.stages.edits.overlaps import Overlaps
-from crdtsync.hub.stages.edits.recovery import Recovery
 from crdtsync.hub.stages.edits.reinsertions import Reinsertions
 from crdtsync.hub.stages.edits.removals import Removals
-from crdtsync.hub.stages.edits.restores import Restores
 from crdtsync.hub.stages.edits.returning_fields import returning_fields
 from crdtsync.hub.stages.edits.settled import SettledEdits
 from crdtsync.hub.store.links import assumptions, corrections, pending_writes

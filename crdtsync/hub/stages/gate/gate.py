@@ -24,10 +24,10 @@ from crdtsync.hub.records.claims import FOREIGN, UNSURVEYED, Claim, Claims, Surv
 from crdtsync.hub.records.generated_keys import keys_can_clash, reads_all_rows
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.stored import read_merged, read_version
+from crdtsync.hub.recovery.restored_hub import is_before_recovery, why_writes_wait
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.rules.privacy.screen import Level, Screen
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import is_before_recovery, why_writes_wait
 from crdtsync.hub.stages.gate.addresses import holds_records
 from crdtsync.hub.stages.kept.keeper import Keeper
 from crdtsync.hub.store import state

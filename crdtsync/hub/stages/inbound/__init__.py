@@ -11,7 +11,6 @@
 | `intake`      | runs a page through the stages                                      |
 | `express`     | a compiled shortcut through them, for a database's rows and changes |
 | `own_effects` | recognises the unmarked changes that the hub itself has caused      |
-| `gaps`        | notes what a log has missed, and holds back a burst of deletions    |
 | `lost_deliveries` | tells a lost log from a restore that has removed deliveries     |
 | `log_waits`   | lets a task wait until other databases' logs have been read         |
 | `restarts`    | knows of a restart of the server that the stream has yet to meet    |

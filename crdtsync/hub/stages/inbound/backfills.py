@@ -19,9 +19,9 @@ from crdtsync.hub.kit.cycles import parents_first
 from crdtsync.hub.kit.page_sizes import events_at_once
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.joining import Joining
+from crdtsync.hub.recovery.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker
-from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.inbound.restarts import Restarts

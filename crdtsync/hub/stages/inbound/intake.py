@@ -14,6 +14,7 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.mapping.pages import EXTREME, Origin
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.gaps import Gaps
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -22,7 +23,6 @@ from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.edits.stage import find_edits, reader_for
 from crdtsync.hub.stages.inbound.arrivals import arrivals_of, date_lost_changes
 from crdtsync.hub.stages.inbound.express import Express, Taken
-from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.stages.inbound.other_writers import OtherWriters
 from crdtsync.hub.stages.inbound.own_effects import AddedNulls, MoveEffects
 from crdtsync.hub.stages.inbound.quarantine import Quarantine

@@ -6,9 +6,9 @@ import math
 from collections.abc import Iterable
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.recovery.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
-from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 

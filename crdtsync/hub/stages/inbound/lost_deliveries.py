@@ -1,7 +1,7 @@
 """Finds out whether a database that has lost its log has also lost deliveries that it had answered.
 
 A connector cannot see a restore that has removed only changes which its stream had not read.  After a mere loss of the
-log, `edits/recovery.py` would take the absence of those deliveries for edits, and revert the other databases.
+log, `recovery/rows.py` would take the absence of those deliveries for edits, and revert the other databases.
 """
 
 from __future__ import annotations

@@ -13,12 +13,12 @@ from collections.abc import Iterator
 from crdtsync.hub.config.flow_groups import DATABASES
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.recovery.gaps import Gaps
 from crdtsync.hub.rules.migrations.lost_keys import OutdatedCascade
 from crdtsync.hub.rules.migrations.tracker import Tracker
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
-from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.stages.inbound.routine_deletions import transaction_of
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.tasks.lifecycle import conditions

@@ -25,8 +25,8 @@ from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.reused_ids import likeness
 from crdtsync.hub.rules.ids.former_copies import History, Row, is_alike
-from crdtsync.hub.rules.ids.restores import likeness
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys

@@ -13,11 +13,11 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.recovery.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.inbound.backfills import Backfills
-from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.stages.inbound.inbox import InboxReader
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.partitioned import ParcelReader
@@ -227,7 +227,7 @@ class Source:
     def take_verified(self, flow: Flow, events: list[Event]) -> None:
         """As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.
 
-        After the hub's restore, a database's rows may be edits from its lost time; see `edits/recovery.py`.
+        After the hub's restore, a database's rows may be edits from its lost time; see `recovery/rows.py`.
         """
         self.tracker.require_noted(flow, events)
         gap = verifications.open_gap(self._pipeline.state, flow.name)

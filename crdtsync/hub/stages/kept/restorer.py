@@ -8,9 +8,9 @@ from contextlib import closing
 from msgspec.structs import replace
 
 from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.recovery.restored_hub import why_writes_wait
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import why_writes_wait
 from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.stages.kept import jobs, pages
 from crdtsync.hub.stages.kept.attempt import Attempt

@@ -10,8 +10,6 @@ One node at a time merges, so nodes never fight over a field.
 | `conflicts`         | the conflict log, and the conflicts that wait for a person          |
 | `creations`         | conflicts about a key that two databases have both generated        |
 | `starts`            | conflicts about a counter that had different values at the start    |
-| `undated`           | conflicts about edits whose order the hub cannot tell               |
-| `counter_totals`    | the totals that a counter may have after a gap                      |
 | `lost_updates`      | counts concurrent edits, and keeps the amounts that a number lost   |
 | `counter_questions` | asks whether such a number is a counter                             |
 | `oversold`          | conflicts about a counter's total that a database refuses           |
@@ -29,7 +27,6 @@ One node at a time merges, so nodes never fight over a field.
 | `place_reunion`     | joins their notes of the keys under which a system has the records  |
 | `publishing`        | gives a changed record a version, and its entries in the change log |
 | `totals`            | a stock with locations, and their total                             |
-| `doubted_counts`    | conflicts about a level that may be a count or the hub's own write  |
 | `tied_movements`    | conflicts about a sale in the second of a count                     |
 | `level_conflicts`   | conflicts about a shop's unexplained stock level                    |
 """

@@ -21,11 +21,11 @@ from crdtsync.hub.records.ledger_reads import LONG_AGO, counted_at, is_counted, 
 from crdtsync.hub.records.merged import Winner, is_parking_key
 from crdtsync.hub.records.record import FirstCount, PostedMovement, Record, Source
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.doubted_counts import DoubtedCounts, doubts_about
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge import tied_movements
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.stages.merge.conflicts import Conflicts
-from crdtsync.hub.stages.merge.doubted_counts import DoubtedCounts, doubts_about
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN
 from crdtsync.hub.store.logs.change_log import Movement

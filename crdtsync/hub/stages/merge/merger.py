@@ -14,6 +14,7 @@ from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key, next_version
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.undated import UndatedEdits
 from crdtsync.hub.spec import POLICIES, STORE, HubConfig
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.stages.merge.conflicts import Conflicts
@@ -29,7 +30,6 @@ from crdtsync.hub.stages.merge.remote_edits import take_remote_edits
 from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
-from crdtsync.hub.stages.merge.undated import UndatedEdits
 from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
 from crdtsync.hub.store.links.link import Link

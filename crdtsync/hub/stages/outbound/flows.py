@@ -20,10 +20,10 @@ from crdtsync import errors
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.recovery.restored_hub import why_writes_wait
 from crdtsync.hub.rules.privacy.dependents import Dependents
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import why_writes_wait
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.backlog import flows_with_position

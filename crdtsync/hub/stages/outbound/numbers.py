@@ -22,9 +22,9 @@ from typing import NamedTuple
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.connector import Connector, Gap
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Fenced, Sender
+from crdtsync.hub.recovery import restored_hub
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core import restores
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.inbound.source import Source
@@ -232,7 +232,7 @@ class Numbers:
 
     def _report_mismatch(self, worker: Worker) -> None:
         if (mismatch := self._stored.mismatch) == "unknown":
-            restores.note_restore(self._pipeline, self._system, worker.context.witnesses.state_time)
+            restored_hub.note_restore(self._pipeline, self._system, worker.context.witnesses.state_time)
         elif mismatch:
             gap = Gap(GONE_BACK.format(system=self._system), "failover")
             self._source.gaps.note(gap, is_backfilled=False, read_until=self._pipeline.clock.time())

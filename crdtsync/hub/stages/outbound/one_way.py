@@ -20,9 +20,9 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.settled import MARK
 from crdtsync.hub.records.stored import read_merged, read_published, read_version
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.restored_hub import VERSION_FLOOR
 from crdtsync.hub.rules.privacy.dependents import Dependents
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import VERSION_FLOOR
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.items import compiled_builder, item_for
 from crdtsync.hub.stages.outbound.resends import Resends

@@ -19,12 +19,12 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged, with_unmerged_edits
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.reverted import note_unseen_fields
 from crdtsync.hub.rules.extension import Levels, extension_of
 from crdtsync.hub.rules.privacy.dependents import Dependents
 from crdtsync.hub.rules.privacy.screen import Level, Withheld
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.aliases import note_aliases
-from crdtsync.hub.stages.edits.restores import note_unseen_fields
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.merge import oversold
 from crdtsync.hub.stages.outbound import ignored_values

@@ -21,8 +21,8 @@ from crdtsync.hub.connectors.http.steps import Attempt, parse_step_call
 from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.pages import Invalid, Item, Plan
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.restored_hub import is_before_recovery
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import is_before_recovery
 from crdtsync.hub.stages.outbound.delivery import FlowParts
 from crdtsync.hub.stages.outbound.dues import Due, Requests
 from crdtsync.hub.stages.outbound.failures import Failures

@@ -19,9 +19,9 @@ from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.mapping.pages import Invalid, chunks
 from crdtsync.hub.records.merged import Merged, is_parking_key
 from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.recovery.restored_hub import is_before_recovery, why_writes_wait
 from crdtsync.hub.spec import Step
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import is_before_recovery, why_writes_wait
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.derived import records
 from crdtsync.hub.stages.derived.waiting import completeness

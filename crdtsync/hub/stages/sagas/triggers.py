@@ -31,9 +31,9 @@ from crdtsync.hub.kit import codec, expressions
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.recovery.restored_hub import is_before_recovery
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import is_before_recovery
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.sagas.pruning import may_be_pruned
 from crdtsync.hub.stages.sagas.runs import Run

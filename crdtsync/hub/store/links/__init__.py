@@ -31,7 +31,7 @@ These have the operations.  Each is a function that takes the link as its first 
 Only this package changes a link.  For all other code, mypy makes its fields read-only (tests/link_ownership.py).
 
 A link's invariants are beside its fields, and `invariants.py` checks those that a stored link shows.
-`stages/edits/recovery.py` has the rules for a gap, and these hold always:
+`recovery/rows.py` has the rules for a gap, and these hold always:
 
 - A late snapshot is inserted into the history, since dropping it lets the wrong edit win.  Two different snapshots with
   one version cause a fresh read.

@@ -1,4 +1,4 @@
-"""Notes in a link what a gap in its system's log has hidden.  `stages/edits/recovery.py` decides when that applies."""
+"""Notes in a link what a gap in its system's log has hidden.  `recovery/rows.py` decides when that applies."""
 
 from __future__ import annotations
 

@@ -26,9 +26,9 @@ from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import letters, status, verify, views
+from crdtsync.hub.recovery.undated import UNDELETED
 from crdtsync.hub.rules.ids.first_pairs import WENT_BACK
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
-from crdtsync.hub.stages.merge.undated import UNDELETED
 from crdtsync.hub.store.state import State
 
 CONNECTION_FAULTS = ("lost response", "failed commit", "outage")

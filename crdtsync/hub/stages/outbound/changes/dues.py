@@ -19,8 +19,8 @@ from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.pages import Item, Plan
 from crdtsync.hub.records.merged import VERSION_STEP
 from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.recovery.restored_hub import VERSION_FLOOR
 from crdtsync.hub.stages.core.lock import FairLock
-from crdtsync.hub.stages.core.restores import VERSION_FLOOR
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.changes.items import ChangeItems
 from crdtsync.hub.stages.outbound.changes.progress import Progress, Refusal

@@ -12,7 +12,7 @@ from typing import Any
 
 from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged
 from crdtsync.hub.records.stored import changed_since, read_merged, read_published
-from crdtsync.hub.stages.core.restores import is_before_recovery
+from crdtsync.hub.recovery.restored_hub import is_before_recovery
 from crdtsync.hub.stages.outbound.ordered.window import Share, surviving_pages
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import UNKNOWN

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.unmerged import is_merged
+from crdtsync.hub.recovery.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.safety.verification.passes import Job
-from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.tasks.steps import Steps
 
 LOOK_SECONDS = 0.5

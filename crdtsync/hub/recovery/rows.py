@@ -5,7 +5,7 @@ left the table out.  A field is *hidden* from then until its row has shown it on
 
 - A delivery that was answered is in the row, even if its echo is lost.  So a return to the earlier value is an edit.
 - A hidden value that agrees with the record is no edit.
-- Any other hidden difference is an edit with the mark FOUND.  `merge/undated.py` compares it with the other sides.
+- Any other hidden difference is an edit with the mark FOUND.  `undated.py` compares it with the other sides.
 - For a restored hub, an update is a side in each hidden field, since it may have taken a forgotten delivery back.
 - An echo shows the whole row, so its hidden differences are left for the next update or for verification.
 """

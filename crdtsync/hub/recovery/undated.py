@@ -1,6 +1,6 @@
 """Compares the sides of a field after a gap, and asks a person where more than one may have moved on.
 
-`edits/recovery.py` marks the edits that only a row has shown.  Such a value was there by its time, but may be older.
+`recovery/rows.py` marks the edits that only a row has shown.  Such a value was there by its time, but may be older.
 
 - A side whose value another system has replaced is only behind.
 - An edit that a log shows after that time wins, and so does a found value whose system had all others.
@@ -18,9 +18,9 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.flow_conflicts import result
 from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.recovery.counter_totals import DoubtedCounter
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
-from crdtsync.hub.stages.merge.counter_totals import DoubtedCounter
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, policy_of
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, REPLACING, is_dated
 from crdtsync.hub.store.links.link import Link

@@ -131,7 +131,7 @@ class Restores:
         if link.known.get(name, UNKNOWN) in (value, UNKNOWN):
             return False
         if self._route.two_way and self._route.rules.policies.get(name) == "sum":
-            return False  # a sale can lead to an earlier total too, so `recovery.py` marks the change instead
+            return False  # a sale can lead to an earlier total too, so `rows.py` marks the change instead
         if name in link.reverted_digests and link.reverted_digests[name] == state.digest(value):
             return True
         is_unseen = link.synced <= self._since or name in link.versions or name in link.pending
