@@ -12,7 +12,7 @@ from cpython.datetime cimport (
 from cpython.float cimport PyFloat_AS_DOUBLE
 from cpython.list cimport PyList_GET_ITEM
 from cpython.long cimport PyLong_AsLongLongAndOverflow
-from cpython.mem cimport PyMem_Free, PyMem_Realloc
+from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject, PyObject_GenericSetAttr, PyObject_TypeCheck, PyTypeObject
 from cpython.ref cimport Py_INCREF, Py_XDECREF, Py_XINCREF
 from cpython.tuple cimport PyTuple_GET_ITEM
@@ -78,3 +78,4 @@ include "hub_postgres_arrays.pxi"
 include "hub_redis.pxi"
 include "hub_mysql.pxi"
 include "hub_ids.pxi"
+include "hub_verification.pxi"

@@ -171,10 +171,7 @@ cdef class Express:
     cdef bytes packed_data(self, event):
         """None if it has a value that cannot be stored."""
         data = self.events.get(event, DATA)
-        try:
-            return data if type(data) is bytes else self.codec.pack(data)
-        except (TypeError, ValueError):
-            return None
+        return data if type(data) is bytes else packed_or_none(self.codec, data)
 
     cdef bytes entry(self, Lane lane, kind, Snapshot snapshot, outcome, bytes packed):
         """The packed `event_log.Entry`."""
@@ -194,3 +191,10 @@ cdef class Express:
             return taken(&out)
         finally:
             close_buffer(&out)
+
+
+cdef bytes packed_or_none(Codec codec, data):
+    try:
+        return codec.pack(data)
+    except (TypeError, ValueError):
+        return None

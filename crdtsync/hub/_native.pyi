@@ -297,6 +297,28 @@ class LedgerRows:
         self, key: str, row: bytes, movements: list[Any], level: int, counted: float, changes: list[Any]
     ) -> bytes | None: ...
 
+@final
+class Agreement:
+    def __new__(
+        cls,
+        codec: Codec,
+        unpack: Callable[[bytes], Any],
+        link: str,
+        shared_links: SharedLinks,
+        columns: ColumnReader | None,
+        read_fields: Callable[[str, Event], bytes | None],
+        may_differ: bool,
+    ) -> Self: ...
+    def unclear(
+        self, records: list[tuple[str, Event]], rows: list[bytes | None], link_rows: list[bytes | None]
+    ) -> list[tuple[str, Event]]: ...
+
+@final
+class HashSet:
+    def __contains__(self, value: int, /) -> bool: ...
+    def add(self, value: int) -> None: ...
+
+def packed_keys(columns: ColumnReader, events: list[Event]) -> list[str | None]: ...
 def mysql_result_rows(
     data: bytes, columns: int, sequence: int, packer: MySQLColumns | None = None
 ) -> tuple[list[tuple[bytes | None, ...] | bytes], int]: ...

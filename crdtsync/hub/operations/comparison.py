@@ -13,16 +13,17 @@ from functools import cached_property
 from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
-from xxhash import xxh3_64_digest
+from xxhash import xxh3_64_intdigest
 
 from crdtsync.hub.commerce.orders.deleted import is_recent_and_open, may_show_deletions
 from crdtsync.hub.connector import Connector, Event
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.kit.spelling import plain_form, split_key
-from crdtsync.hub.operations.listing import Known, Listed, Listing
+from crdtsync.hub.operations.listing import Known, Listed, Listing, digest_of
 from crdtsync.hub.operations.omissions import Omissions
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.operations.sides import Difference, Records, Side
+from crdtsync.hub.operations.sides import Difference, Records, Side, StoredRows
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.places import Places
@@ -60,24 +61,22 @@ class Vanished(NamedTuple):
 
 
 class KeySet:
-    """A set that takes eight bytes for each key, by keeping only its hash."""
+    """This set keeps only a hash of each key, so that it takes a few bytes for each."""
 
     def __init__(self) -> None:
-        self._buckets: dict[bytes, bytearray] = defaultdict(bytearray)
+        self._hashes = compiled.native.HashSet() if compiled.AVAILABLE else set[int]()
         self.repeats = Counter[str]()  # how often a key was added again
 
     def update(self, keys: Iterable[str]) -> None:
         for key in keys:
-            bucket = self._buckets[(digest := xxh3_64_digest(key.encode()))[:2]]
-            if digest in bucket:
+            if (digest := xxh3_64_intdigest(key.encode())) in self._hashes:
                 self.repeats[key] += 1
             else:
-                bucket += digest
+                self._hashes.add(digest)
 
     def absent(self, keys: list[str]) -> list[str]:
         """Those of the keys that it lacks."""
-        digests, buckets = map(xxh3_64_digest, map(str.encode, keys)), self._buckets
-        return [key for key, digest in zip(keys, digests, strict=True) if digest not in buckets.get(digest[:2], b"")]
+        return [key for key in keys if xxh3_64_intdigest(key.encode()) not in self._hashes]
 
 
 class Comparison:
@@ -143,11 +142,12 @@ class Comparison:
             self._on_step(True)
 
     def _compare_page(self, page: Listed) -> list[Mismatch]:
-        self._seen.update(page.keys)
+        self._seen.update(keys := page.keys)
         self.read += len(page.records) + len(page.keyless)
         self.keyless += len(page.keyless)
         self._omissions.count(page.records)
-        mismatches, has_doubts = self._compare(page.records, self._omissions)
+        rows = self.side.stored_rows(self._store, keys)
+        mismatches, has_doubts = self._compare(page.records, rows, self._omissions)
         if not self.side.flow.inbound:
             self._strangers.update(plain_form(each.key) for each in mismatches if not each.merged.version)
         self.unjudged += page.strays
@@ -155,19 +155,19 @@ class Comparison:
         has_agreed = not (mismatches or has_doubts or page.keyless or page.strays)
         self._all_skipped, self._all_agreed = False, self._all_agreed and has_agreed
         if page.range is not None:
-            page.range.agreed = has_agreed
+            page.range.agreed, page.range.rows_digest = has_agreed, digest_of(rows)
         return mismatches
 
     def compare(self, records: list[tuple[str, Event]]) -> list[Mismatch]:
         """Compare records that were read from the system with the store as it is now."""
-        return self._compare(records, None)[0]
+        return self._compare(records, self.side.stored_rows(self._store, [key for key, _ in records]), None)[0]
 
-    def _compare(self, records: Records, omissions: Omissions | None) -> tuple[list[Mismatch], bool]:
+    def _compare(self, records: Records, rows: StoredRows, omissions: Omissions | None) -> tuple[list[Mismatch], bool]:
         """Also return whether any record has an unsent edit or lacks a field."""
         side, found, has_doubts = self.side, [], False
         for key, _ in records if self._unsent else ():
             self._unsent.pop(key, None)
-        unclear = side.not_plainly_equal(self._store, records)
+        unclear = side.not_plainly_equal(self._store, records, rows)
         states = side.states(self._store, [key for key, _ in unclear])
         for (key, event), (merged, link) in zip(unclear, states, strict=True):
             if merged.erased and self._is_window:

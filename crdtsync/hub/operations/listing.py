@@ -18,10 +18,9 @@ from crdtsync.hub.connector import Connector, Event, Range
 from crdtsync.hub.kit.connector_faults import check_page, check_range
 from crdtsync.hub.kit.data_versions import data_version
 from crdtsync.hub.mapping.pages import Invalid
-from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.operations.sides import Side, StoredRows
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.partitions.keys import own_events
-from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.store.state import State
 
@@ -37,7 +36,7 @@ class KnownRange:
     checksum: str = ""
     agreed: bool = False  # set by the comparison
     packed_keys: bytes = b""
-    rows_digest: int = 0  # of the store's rows
+    rows_digest: int = 0  # of the store's rows with which it was compared; set by the comparison
     is_full: bool = False  # the system has cut it short
     data_version: str = ""  # of the system, before the range was last read
 
@@ -112,7 +111,7 @@ class Listing:
         version = data_version(self._connector.catalogue(), self._store.clock) if has_catalogue else ""
         while index < len(ranges):
             known, asked = ranges[index], self._store.clock.time()
-            may_skip = known.agreed and (self.is_store_unchanged or self._rows_digest(known.keys) == known.rows_digest)
+            may_skip = known.agreed and (self.is_store_unchanged or self._has_same_rows(known))
             checksum = known.checksum if may_skip else ""
             # A record that is new to the hub is never taken for missing without a read.
             if checksum and self.is_store_unchanged and version and version == known.data_version:
@@ -137,19 +136,19 @@ class Listing:
         keys = page.keys
         packed_keys = zlib.compress("\0".join(keys).encode(), 1) if keys else b""
         size = len(keys) + len(page.keyless)
-        return KnownRange(end, size, checksum, False, packed_keys, self._rows_digest(keys))
+        return KnownRange(end, size, checksum, False, packed_keys)
 
-    def _rows_digest(self, keys: list[str]) -> int:
-        rows = self._store.rows.packed(state.merged_prefix(self._side.flow.entity), keys)
-        return xxhash.xxh3_64_intdigest(b"\0".join([row or b"" for row in rows]))
+    def _has_same_rows(self, known: KnownRange) -> bool:
+        return digest_of(self._side.stored_rows(self._store, known.keys)) == known.rows_digest
 
     def _keyed(self, events: list[Event], asked: float) -> Listed:
         page = Listed(asked)
-        for event in own_events(self._side.route, events):
+        events = list(own_events(self._side.route, events))
+        for key, event in zip(self._side.packed_keys(events), events, strict=True):
             if event.deleted:
                 continue
             try:
-                page.records.append((self._side.key(event), event))
+                page.records.append((key or self._side.key(event), event))
             except Invalid as error:
                 if not self._side.leaves_out(event):
                     page.keyless.append(str(error))
@@ -158,6 +157,10 @@ class Listing:
         located = self._side.located(self._store, page.records)
         page.records, page.strays = located, len(page.records) - len(located)
         return page
+
+
+def digest_of(rows: StoredRows) -> int:
+    return xxhash.xxh3_64_intdigest(b"\0".join([row or b"" for row in rows]))
 
 
 def _joined(ranges: list[KnownRange]) -> list[KnownRange]:

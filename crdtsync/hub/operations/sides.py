@@ -17,20 +17,20 @@ from crdtsync.hub.commerce.orders.stage import missed_elements
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit import codec, expressions
+from crdtsync.hub.kit import codec, compiled, expressions
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.kit.equality import equal, equal_fields
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.kit.spelling import originals
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same, seconds_of
+from crdtsync.hub.mapping.stage import FlowMapping
 from crdtsync.hub.operations.unsent_edits import UnsentEdits
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.places import Places
-from crdtsync.hub.records.settled import Creation, Settled
 from crdtsync.hub.records.shared_links import SharedLinks
 from crdtsync.hub.records.spellings import Spellings
-from crdtsync.hub.records.stored import is_settled, load_published, read_published
+from crdtsync.hub.records.stored import load_published, read_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen, Withheld
 from crdtsync.hub.stages.outbound.ignored_values import has_false_form
@@ -41,6 +41,7 @@ from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.state import State
 
 Records = list[tuple[str, Event]]  # a system's, with their keys
+StoredRows = list[bytes | None]  # of some records in the store, still packed
 ELEMENTS_NAMED_MAX = 10  # of one list in a document
 NOW_SECONDS = 120  # a time this close to the present was taken from the clock
 ZONES_SECONDS = 15 * 3600  # and one without a time zone may be local
@@ -115,6 +116,11 @@ class Side:
             raise Invalid(f"The record has no key: `{self.flow.key}` is missing or empty.")
         return key
 
+    def packed_keys(self, events: list[Event]) -> Sequence[str | None]:
+        """Return the key of each event that shows it without being decoded, and None for those that need `key`."""
+        columns = FlowMapping(self.route.mapper).columns if self.flow.inbound else None
+        return [None] * len(events) if columns is None else compiled.native.packed_keys(columns, events)
+
     def keyed(self, store: State, events: list[Event]) -> Records:
         """Return the events that show a record, with its key."""
         records = []
@@ -164,33 +170,29 @@ class Side:
         records = load_published(store, self.flow.entity, keys)
         return [key for key, record in zip(keys, records, strict=True) if record.exists or record.values]
 
-    def not_plainly_equal(self, store: State, records: Records) -> Records:
-        """Those that need `differences`.  Most records are settled, and show that they agree without being expanded."""
-        if self.writer is not None and self.writer.flow.restriction is not None:  # they may be withheld
-            return records
-        keys = [key for key, _ in records]
-        rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
-        link_rows, shared = store.rows.packed(self.route.link_prefix, keys), SharedLinks(store.rows, self.flow.entity)
-        return [
-            (key, event)
-            for (key, event), row, link_row in zip(records, rows, link_rows, strict=True)
-            if row is None or link_row is not None or not is_settled(row) or not self._agrees(key, event, row, shared)
-        ]
+    def stored_rows(self, store: State, keys: list[str]) -> StoredRows:
+        return store.rows.packed(state.merged_prefix(self.flow.entity), keys)
 
-    def _agrees(self, key: str, event: Event, row: bytes, shared: SharedLinks) -> bool:
-        settled, name = Settled.unpack(row), self.flow.link
-        if all(link.name != name for link in settled.links):
-            shared.add_to(settled)
-        link = next((link for link in settled.links if link.name == name), None)
-        if link is None or link.pending or link.creation not in (Creation.NONE, Creation.DONE):
-            return False
-        if (self.writer is not None or self._unsent.are_possible) and (link.differs or link.lacks):
-            return False
+    def not_plainly_equal(self, store: State, records: Records, rows: StoredRows) -> Records:
+        """Return those that need `differences`.  Most records are settled, and agree without being expanded."""
+        may_be_withheld = self.writer is not None and self.writer.flow.restriction is not None
+        if may_be_withheld or not (records and compiled.AVAILABLE):
+            return records
+        mapper, shared = self.route.mapper, SharedLinks(store.rows, self.flow.entity)
+        columns = None if mapper.fields.personal else FlowMapping(mapper).columns  # it does not encrypt
+        may_differ = self.writer is None and not self._unsent.are_possible
+        agreement = compiled.native.Agreement(
+            codec.COMPILED, codec.unpack, self.flow.link, shared, columns, self._packed_fields, may_differ
+        )
+        return agreement.unclear(records, rows, store.rows.packed(self.route.link_prefix, [key for key, _ in records]))
+
+    def _packed_fields(self, key: str, event: Event) -> bytes | None:
+        """Return a row's fields as the hub would store them, unless they are invalid or filtered out."""
         try:
-            values, known = self.values(event), link.known(settled.values)
-            return values is not None and equal_fields(self.route.mapper.fields.comparable(key, values, known), known)
+            values = self.values(event)
+            return None if values is None else codec.pack(self.route.mapper.fields.comparable(key, values))
         except (Invalid, ValueError):
-            return False
+            return None
 
     def expects(self, merged: Merged, link: Link) -> bool:
         """Whether the system should have the record."""
@@ -321,7 +323,7 @@ class DocumentSide(Side):
         self._lists = lists
         self._missed: dict[str, list[Difference]] = {}  # by key, those of its elements, as of its last comparison
 
-    def not_plainly_equal(self, store: State, records: Records) -> Records:
+    def not_plainly_equal(self, store: State, records: Records, rows: StoredRows) -> Records:
         work = Work(store)
         for key, event in records:
             self._missed.pop(key, None)
@@ -407,10 +409,9 @@ class Target(Side):
             records = list(map(screen.view, keys, records))
         return [(each, Link()) for each in records]
 
-    def not_plainly_equal(self, store: State, records: Records) -> Records:
+    def not_plainly_equal(self, store: State, records: Records, rows: StoredRows) -> Records:
         if self.flow.restriction is not None:
             return records
-        rows = store.rows.packed(state.merged_prefix(self.flow.entity), [key for key, _ in records])
         return [(key, event) for (key, event), row in zip(records, rows, strict=True) if not self._has(event, row)]
 
     def _has(self, event: Event, row: bytes | None) -> bool:

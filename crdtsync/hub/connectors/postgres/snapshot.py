@@ -75,7 +75,7 @@ class Snapshot:
         yield from (Page() for _ in self._await_horizon())
         if not self._resumable:  # an interrupted scan starts again
             for rows in self._pager.read_by_cursor(self._values, self._size, self._rows, self._order_sql, PAGE_ROWS):
-                yield Page(self._events(rows, packs=True), total=total)
+                yield Page(self._events(rows), total=total)
             return
         last, is_full = position if position and list(position) == self._order else None, True
         while is_full:
@@ -83,7 +83,7 @@ class Snapshot:
             if not is_full:
                 self._require_all_rows()
             last = self._key(rows[-1]) if rows else last
-            yield Page(self._events(rows, packs=True), last, total)
+            yield Page(self._events(rows), last, total)
             if is_full and not self._source.outbox:
                 self._advance_horizon()
 
@@ -122,7 +122,7 @@ class Snapshot:
         rows, is_full = self._pager.read(f"{self._columns}, {self._hash}", page, RANGE_ROWS)
         end = self._key(rows[-1]) if is_full else last
         checksum = self._checksum(len(rows), sum(int(row[-2]) for row in rows))
-        return Range(end and [self._layout(self._order), end], checksum, self._events([row[:-2] for row in rows]))
+        return Range(end and [self._layout(self._order), end], checksum, self._events(rows))
 
     def _layout(self, names: Sequence[str]) -> int:
         return zlib.crc32(ascii([(name, self.table.columns[name].type) for name in names]).encode())
@@ -162,9 +162,9 @@ class Snapshot:
         for reason in hidden_rows(self._db, self.table, self._flow, self._flows):
             raise Unavailable(reason)
 
-    def _events(self, rows: list[Any], *, packs: bool = False) -> list[Event]:
+    def _events(self, rows: list[Any]) -> list[Event]:
         version = 0 if self._offset is None else version_at(self._horizon.safe, self._offset)
-        found = self._share.confirm(self._source.scanned(rows, version) if packs else self._source.read(rows, version))
+        found = self._share.confirm(self._source.scanned(rows, version))
         for event in found if self._source.outbox else ():
             event.id = ""  # an outbox is replayed in full: skipping a row that was streamed would let an older one win
         return found
