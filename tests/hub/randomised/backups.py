@@ -1,18 +1,28 @@
 """What an administrator does with a database's own tools: dumps, restores, and the removal of a log."""
 
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 
+from tests.hub.clock import clock
 from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
 from tests.hub.servers import mysql, postgres
 
+DUMP_ATTEMPTS = 5
+
 
 def dump(site):
-    """Return a backup of the whole database, with the hub's tables."""
+    """Return a backup of the whole database, with the hub's tables.
+
+    A server's dump fails if the hub drops or renames a table that it has listed, so it is repeated.
+    """
     if site.kind == SQLITE:
         path = site.database.path.with_suffix(".backup")
         _copy_file(site.database.path, path)
         return path
+    for _ in range(DUMP_ATTEMPTS - 1):
+        with suppress(AssertionError):
+            return site.server.dump(_name(site))
+        clock.sleep(1)
     return site.server.dump(_name(site))
 
 

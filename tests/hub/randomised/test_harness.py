@@ -1,20 +1,23 @@
 """The parts of the randomised test that could weaken it unnoticed."""
 
+from concurrent.futures import ThreadPoolExecutor
 from itertools import combinations
 from unittest.mock import Mock
 
 import pytest
 
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
-from tests.hub.randomised import rows, test_servers, test_virtual_time
+from tests.hub.clock import clock
+from tests.hub.randomised import backups, rows, test_servers, test_virtual_time
 from tests.hub.randomised.column_types import AMOUNT, ID, TAG
 from tests.hub.randomised.events.preparation import MIGRATIONS
 from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.incidents import Incidents
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.schema import Column, Table
-from tests.hub.randomised.setups import CHANCES, EXCLUSIONS, KINDS, SQLITE, Setup
+from tests.hub.randomised.setups import CHANCES, EXCLUSIONS, KINDS, POSTGRES, SQLITE, Setup
 from tests.hub.randomised.shrinking import shrunk
+from tests.hub.randomised.trial import trial_of
 
 SCHEMA = {
     "tree": Table(
@@ -127,3 +130,25 @@ def test_shrinking_keeps_only_the_steps_that_a_failure_needs():
     whole = Plan.with_events(0, None, ["write"] * 40)
     *_, last = shrunk(whole, lambda plan: {2, 17, 30} <= {step.number for step in plan.steps})
     assert last == whole.only({2, 17, 30})
+
+
+@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.parametrize("reader", ["backup", "comparison"])
+def test_pg_dump_may_meet_a_table_that_is_being_dropped(reader, postgres_server, tmp_path):
+    plan = Plan(1, Setup((POSTGRES,) * 2), ())
+    with trial_of(plan, tmp_path, lambda _: postgres_server, 30) as trial, ThreadPoolExecutor() as pool:
+        copy = trial.sites[1]
+        for statement in "CREATE TABLE old (size int)", "BEGIN", "DROP TABLE old":
+            copy.run(statement)
+        result = pool.submit(backups.dump, copy) if reader == "backup" else pool.submit(trial.wrong_databases)
+        try:
+            clock.until(lambda: copy.run("SELECT 1 FROM pg_locks WHERE NOT granted"), 30)
+        finally:
+            copy.run("COMMIT")
+        if reader == "backup":
+            assert b"dump complete" in result.result()
+        else:
+            (sentence,) = result.result()
+            assert "cannot be compared" in sentence and "does not exist" in sentence
+            assert trial.wrong_databases() == []

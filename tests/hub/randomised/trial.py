@@ -4,6 +4,7 @@ import itertools
 import json
 import re
 from contextlib import ExitStack, contextmanager
+from subprocess import CalledProcessError
 
 from tests.hub.clock import clock
 from tests.hub.randomised import catalogues, commands, dialects, rows, subsets
@@ -312,6 +313,8 @@ class Trial:
             yield from self._differences_of_schemas()
         except ERRORS as error:  # the hub has dropped a table since it was listed
             yield f"the schemas cannot be compared: {str(error).splitlines()[0]}"
+        except CalledProcessError as error:  # the same, in pg_dump
+            yield f"the schemas cannot be compared: {error.stderr}"
 
     def _differences_of_schemas(self):
         divided = self.subsets.tables
