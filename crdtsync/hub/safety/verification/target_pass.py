@@ -6,6 +6,8 @@ from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.safety.verification.passes import Job, Pass
 from crdtsync.hub.store.logs.verifications import has_unread_cascade
 from crdtsync.hub.tasks.steps import Steps
@@ -29,6 +31,7 @@ class TargetPass(Pass):
             if len(extras) > DELETIONS_MAX:
                 yield from self._delete(extras)
             yield from self._rest(asked_system=True)
+        self._move_undeletable([each.key for each, _ in extras])
         yield from self._delete(extras)
         self.tally.records -= self.tally.foreign
         yield from self._forget_departed()
@@ -91,6 +94,21 @@ class TargetPass(Pass):
             self._claims.drop(key for key, (merged, _) in states if not merged.version)
             yield from self._rest(asked_system=False)
 
+    def _move_undeletable(self, extras: list[str]) -> None:
+        """Repeat a lost change of key in place, if the target has refused to delete the row under the old key.
+
+        Other rows may refer to one of its unique values.  Then it can neither go nor make room for its successor.
+        """
+        route, refused = self._side.route, self.repairs.refused_writes() if extras else set()
+        for key in refused.intersection(extras) if route.moves_rows and self._flow.repair else ():
+            with self._job.pipeline.work() as work:
+                work.atomic, places, present = True, Places(work, route), _present_key(work, self._flow.entity, key)
+                if present is None or present == key or places.is_moving(key) or places.is_moving(present):
+                    continue
+                if self._comparison.unlisted([present]):
+                    places.relocate(present, key)
+            self.repairs.queue([present])
+
     def _delete(self, extras: list[tuple[Mismatch, float]]) -> Steps[None]:
         """It empties the list."""
         for delivered_until in {until for _, until in extras}:
@@ -123,6 +141,17 @@ class TargetPass(Pass):
                 uncertain.append(each)
         self.repairs.deliver([each for each in uncertain if self._may_repair(each)])
         self._deliver_again(certain)
+
+
+def _present_key(work: Work, entity: str, key: str) -> str | None:
+    """Follow the renames of the record that has had a key.  Return None if it has been deleted."""
+    passed = set[str]()
+    while not (merged := work.record(entity, key).merged).exists:
+        if merged.moved is None or key in passed:  # a parked record points back
+            return None
+        passed.add(key)
+        key = merged.moved.key
+    return key
 
 
 def _is_extra(mismatch: Mismatch) -> bool:

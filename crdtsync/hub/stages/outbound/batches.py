@@ -243,12 +243,17 @@ class Batches:
         """Store the positions that have to move together."""
 
     def cures(self, dues: Dues) -> Iterator[Piece]:
-        """A batch of the dead letters that may be cured by now.  It is written before the iterator goes on."""
+        """Yield a batch of the dead letters that may be cured by now.  It is written before the iterator goes on.
+
+        A forced write is forced again.  No change stands behind it, so an ordinary plan may find nothing to write.
+        """
         if (retries := self._retries) is None or not (waiting := retries.take(list(dues))):
             return
         piece, has_cured = Piece(is_retry=True), False
         for each, keys in waiting.items():
-            (piece.forced if each.route.two_way else piece.repeats)[each.flow.name] = keys
+            for key in keys:
+                by_flow = piece.forced if each.route.two_way or each.failures.is_forced(key) else piece.repeats
+                by_flow.setdefault(each.flow.name, []).append(key)
         yield piece
         assert piece.batch is not None
         for each, keys in waiting.items():

@@ -68,6 +68,11 @@ class Failures:
                 yield letter["key"]
         self.may_be_cured = found or self._additions > 0
 
+    def is_forced(self, key: str) -> bool:
+        """Return whether the record's letter is about a forced write, such as a repair."""
+        letter = self._store.rows.get(state.DEAD_LETTERS + dead_letters.delivery_id(self._flow, key), {})
+        return bool(letter.get("forced"))
+
     def lettered(self) -> list[str]:
         """The keys of the records with a letter of any kind."""
         letters = self._store.rows.items(self._prefix) if self.any else ()
@@ -117,11 +122,12 @@ class Failures:
             reason += " The hub keeps trying, since the cause may pass."
             self.may_be_cured, self._additions = True, self._additions + 1
             if known is not None and (known["reason"], known["payload"]) == (reason, payload):
-                work.early[state.DEAD_LETTERS + id] = known | {"attempts": attempts}
+                work.early[state.DEAD_LETTERS + id] = known | {"attempts": attempts, "forced": write.forced}
                 return
         log.warning("%s: %s:%s is dead letter %s: %s", flow.name, flow.entity, key, id, reason)
         self.any = True
         letter |= {"reason": reason, "attempts": attempts, "payload": payload, "curable": curable}
+        letter["forced"] = write.forced
         work.early[state.DEAD_LETTERS + id] = letter
 
     def scrub(self, message: str, *items: Item) -> str:
