@@ -23,6 +23,8 @@ from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import is_dated, moved, total
+from crdtsync.hub.store.links.marks import Basis
+from crdtsync.hub.store.logs.lost_time import RESTORED
 
 LOST = state.ROOT + "lost/"  # + entity/key: by field, the amount that its value lacks
 COUNTS = state.ROOT + "concurrent/"  # + entity: by field, the number of merges that have met concurrent edits
@@ -80,11 +82,9 @@ class LostUpdates:
         if not lacks_steps and not (amount := self._lost_amount(record, name, before)):
             return
         candidates = candidates_of(record.merged, editors, name)
-        if (
-            len(candidates) < 2
-            or not is_dated(candidates[-2].time)
-            or (amount is None and not (name in record.cause.forked or _overlap(*candidates[-2:])))
-        ):
+        if len(candidates) < 2 or not all(_is_first_hand(work, editors, name, one) for one in candidates[-2:]):
+            return
+        if amount is None and not (name in record.cause.forked or _overlap(*candidates[-2:])):
             return
         if not record.merged.held(name):
             self._conflicts.log(record, name, spec, candidates, candidates[-1])
@@ -133,6 +133,17 @@ class LostUpdates:
         for name in names:
             if name in counts or len(counts) < COLUMNS_MAX:
                 counts[name] = counts.get(name, 0) + 1
+
+
+def _is_first_hand(work: Work, editors: list[Editor], name: str, edit: Candidate) -> bool:
+    """Return whether an edit is a change of its own, which cannot have reached the record in another way too.
+
+    A hub that has lost its state meets a forgotten delivery twice: as the original, and as an echo in another system.
+    The number changes only once, and the other time would pass for a lost update.
+    """
+    mark = next((each.marks.get(name) for each in editors if each.link == edit.link), None)
+    is_reported = mark is None or mark.time != edit.time or mark.basis is Basis.REPORTED
+    return is_reported and is_dated(edit.time) and edit.time > (work.cached(RESTORED) or 0)
 
 
 def _overlap(rival: Candidate, last: Candidate) -> bool:
