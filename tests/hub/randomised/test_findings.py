@@ -9,11 +9,9 @@ from tests.hub.randomised import backups, catalogues, commands, verdicts
 from tests.hub.randomised.events.file_changes import give_map
 from tests.hub.randomised.known_faults import (
     ECHO_UNREAD,
-    FALSE_COUNTER,
     FALSE_LOSS,
     REPLACED_BEFORE_GAP,
     REUSED_ID,
-    UNDONE_KEY_CHANGE,
     expected,
 )
 from tests.hub.randomised.plan import Plan
@@ -232,6 +230,78 @@ def test_a_new_row_under_a_freed_key_keeps_its_null_in_spite_of_a_default(start,
     assert rows_of(trial, "SELECT price FROM item WHERE name = 'lamp'") == [[(None,)]] * 2
 
 
+@pytest.mark.parametrize("action", ["CASCADE", "SET NULL", "RESTRICT"])
+@pytest.mark.parametrize("referenced", ["name", "code"])
+def test_a_copy_that_is_restored_to_before_a_change_of_key_is_repaired(start, referenced, action):
+    reference = f"REFERENCES shelf ({referenced}) ON UPDATE CASCADE ON DELETE {action}"
+    trial = start(
+        "CREATE TABLE shelf (name text PRIMARY KEY, code text NOT NULL UNIQUE)",
+        f"CREATE TABLE item (name text PRIMARY KEY, shelf text {reference})",
+        "INSERT INTO shelf VALUES ('top', 'a')",
+        f"INSERT INTO item SELECT 'lamp', {referenced} FROM shelf",
+        is_two_way=False,
+        starts_two_way=False,
+    )
+    source, copy = trial.sites
+    backup = backups.dump(copy)
+    for name in "middle", "low":
+        source.run(f"UPDATE shelf SET name = '{name}'")
+        clock.sleep(3)
+    backups.restore(copy, backup, in_place=False)
+    clock.sleep(60)
+    query = f"SELECT item.name, shelf.* FROM shelf LEFT JOIN item ON shelf = shelf.{referenced}"
+    assert rows_of(trial, query) == [[("lamp", "low", "a")]] * 2
+    assert trial.dead_letters() == []
+
+
+@pytest.mark.parametrize("writers", [[0], [1], [0, 1], [1, 0], [1, 2], [2, 1, 0]], ids=str)
+def test_changes_that_restored_nodes_read_again_are_no_lost_updates(start, writers):
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 0)", sites=3, has_nodes=True)
+    clock.sleep(5)
+    trial.sites[writers[0]].run("UPDATE item SET price = 1")
+    clock.sleep(3)
+    trial.hub.back_up()
+    for writer in writers:
+        clock.sleep(5)
+        trial.sites[writer].run("UPDATE item SET price = price + 1")
+    clock.sleep(3)
+    trial.hub.restore()
+    trial.start_hub()
+    assert rows_of(trial, "SELECT price FROM item") == [[(1 + len(writers),)]] * 3
+    assert not trial.hub.conflicts()
+
+    trial.hub.stop()
+    for site in trial.sites[:2]:
+        site.run("UPDATE item SET price = price + 1")
+    trial.start_hub()
+    clock.sleep(SETTLING_SECONDS)
+    assert [each["kind"] for each in trial.hub.conflicts()] == ["counter"]
+
+
+@expected(FALSE_LOSS)
+@pytest.mark.parametrize("incident", ["restored hub", "lost log"])
+def test_a_deletion_whose_echo_is_lost_is_no_loss_when_a_table_without_a_key_is_copied_again(start, incident):
+    trial = start("CREATE TABLE note (words text)", "INSERT INTO note VALUES ('kept')")
+    source, copy = trial.sites
+    copy.run("INSERT INTO note VALUES ('gone'), ('gone')")
+    clock.sleep(3)
+    trial.hub.back_up()
+    clock.sleep(3)
+    copy.run("DELETE FROM note WHERE words = 'gone'")
+    clock.virtual.run_until(lambda: source.run("SELECT * FROM note") == [("kept",)], 5)
+    if incident == "lost log":
+        trial.hub.stop()
+        backups.remove_log(source, "source")
+    else:
+        clock.sleep(3)
+        trial.hub.restore()
+    trial.start_hub()
+    clock.sleep(SETTLING_SECONDS)
+    source.run("ALTER TABLE note ADD size int DEFAULT 1")
+    assert rows_of(trial, "SELECT * FROM note") == [[("kept", 1)]] * 2
+    assert trial.dead_letters() == []
+
+
 def test_the_removal_of_the_hub_leaves_nothing_in_a_copy_that_was_two_way(start):
     trial = start("CREATE TABLE shelf (id integer PRIMARY KEY, name text)", "INSERT INTO shelf VALUES (1, 'top')")
     copy = trial.sites[1]
@@ -266,7 +336,6 @@ TIMED_PLANS = [
         7017,
         Setup((SQLITE,) * 2, is_virtual=True, has_incidents=True, has_nodes=True),
         "agree back_up_hub agree restore_hub",
-        marks=expected(FALSE_COUNTER),
         id="false counter",
     ),
     pytest.param(
@@ -288,7 +357,6 @@ TIMED_PLANS = [
         "write agree work write write agree start_readers work kill_and_start_hub work kill_and_start_hub agree "
         "answer_to_keep kill_hub write_in_source add_primary_key write start_hub write_steadily agree start_readers "
         "work kill_and_start_hub work contend kill_and_start_hub agree back_up_database work work restore_database",
-        marks=expected(UNDONE_KEY_CHANGE),
         id="undone key change",
     ),
 ]

@@ -93,8 +93,9 @@ class Undelivered:
     def _reversal(self, key: str, merged: Merged, own: Link, model: Link, starts: dict[str, Any]) -> Write | None:
         """Return the write that gives the row what its source has had, where this copy has changed that."""
         flow, mapper = self._flow, self._route.mapper
-        # A deletion that came after the migration has found no row without a key, so only its echo counts.
-        existed = model.exists or (flow.is_keyless and bool(model.known.get(EXISTS)))
+        # A deletion that came after the migration has found no row without a key, so only its echo counts, or a
+        # verification that has missed the row.
+        existed = model.exists or (flow.is_keyless and bool(model.known.get(EXISTS)) and not model.is_absent)
         names = (name for name in merged.values if not model.has(name, merged.values[name]))
         authors = {name: merged.winners[name].system for name in names if name in merged.winners}
         edited = {name for name, system in authors.items() if system == flow.system}
