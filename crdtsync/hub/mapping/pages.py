@@ -39,7 +39,7 @@ class Origin(Struct, frozen=True):
     attempts: int = 0  # of a dead letter that is replayed
     filling: frozenset[str] = frozenset()  # flows whose first backfill since their mapping changed is not complete
     replaced: Replaced | None = None  # since they were asked for; see `edits/slow_reads.py`
-    follows_failure: bool = False  # the stream has yet to reach the time at which this node took over from a failed one
+    follows_failure: bool = False  # the hub may have lost its notes of the writes that they show, as with a failed node
 
 
 class ReusedKey(Struct, frozen=True):

@@ -11,6 +11,7 @@ from crdtsync.hub.config.ids import holds_rows, is_local
 from crdtsync.hub.connector import Event, Write
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
+from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
@@ -23,7 +24,6 @@ from crdtsync.hub.rules.migrations import refills
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass
 from crdtsync.hub.safety.verification.questions import Questions
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
-from crdtsync.hub.stages.edits.removals import Removals
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.logs.verifications import Question
@@ -379,7 +379,9 @@ class SourcePass(Pass):
         writer = self._side.writer
         if writer is None or not writer.flow.has_subset or self._questions.is_restore:
             return False
-        return Removals(self._side.route).explains_absence(Work(self._job.pipeline.state), mismatch.link)
+        gap, link = self._job.gap, mismatch.link
+        may_be_removed = link.is_removed or (not link.was_deleted_by_hub and gap is not None and gap.at_takeover)
+        return may_be_removed and Members(self._job.pipeline.state, self._flow.system).is_divided(self._flow.entity)
 
     def _take_removals(self, removed: dict[str, Vanished]) -> Steps[None]:
         for events in self._comparison.deletions(removed):

@@ -19,7 +19,7 @@ time, and still beats another database's default.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from crdtsync.hub.config.ids import column_of
@@ -45,7 +45,6 @@ from crdtsync.hub.store.links.edit import (
 )
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
-from crdtsync.hub.store.logs import verifications
 
 BOOLEANS = {"TRUE": True, "FALSE": False}
 CLOCKS = ("CURRENT_TIMESTAMP", "CURRENT_DATE")
@@ -62,7 +61,7 @@ class Defaults:
     def assume_in_returned_columns(self, work: Work, record: Record, link: Link, row: Mapping[str, Any]) -> None:
         """Keep the default of a lost column that a person has added again from replacing the record's value.
 
-        Call it during a gap, before the row is compared.  `schema/tables/lost_columns.py` has emptied the known value.
+        Call it before the row is compared.  `schema/tables/lost_columns.py` has emptied the known value.
         """
         flow = self._flow
         model = model_in(work.cached, flow.system, flow.resource) if flow.table_like and link.exists else None
@@ -87,23 +86,13 @@ class Defaults:
         )
         return {name for name in blank if self._route.rules.policies.get(name, "lww") == "lww"}
 
-    def date_as_found(self, work: Work, record: Record, link: Link, echo: Arrival, names: set[str]) -> None:
+    def date_as_found(self, record: Record, link: Link, names: Iterable[str]) -> None:
         """Date the edits of such fields as if a scan had found them."""
         for name in names:
             _mark_as_first_value(record, link, name)
-        self._backdate_filled(work, record, link, echo, list(names))
 
-    def backdate(
-        self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str], *, is_baseline: bool
-    ) -> None:
-        """Call it with the edits that were just found in the link's row."""
-        if is_baseline or arrival.event.own:
-            self._backdate_inserted(work, record, link, arrival, edited)
-        if self._writer is not None and self._route.exact and not (arrival.event.own or EXISTS in edited):
-            self._backdate_filled(work, record, link, arrival, edited)
-
-    def _backdate_inserted(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> None:
-        """For a backfill, or the echo of an insert."""
+    def backdate_inserted(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> None:
+        """Date the defaults among the edits that a backfill, or the echo of an insert, has brought."""
         creation = record.merged.winners.get(EXISTS)
         creator = self._readers.get(creation.system) if creation and record.merged.exists else None
         if creation is None or creator is None or EXISTS in edited or not self._route.exact:
@@ -124,8 +113,13 @@ class Defaults:
             elif not is_copy and _is_constant_default(column, value):
                 _mark_as_first_value(record, link, name)
 
-    def _backdate_filled(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> None:
-        """For the first values of a column that a migration has added to a known row."""
+    def backdate_filled(
+        self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str], *, may_be_unlogged: bool
+    ) -> None:
+        """Date the first values of a column that a migration has added to a known row.
+
+        They `may_be_unlogged` until every row has been read since the migration.  A later value is an edit.
+        """
         for name in (link.edits.keys() & edited) - link.written.keys():
             edit, policy = link.edits[name], self._route.rules.policies.get(name, "lww")
             if edit.after != NEVER or edit.old is not None or edit.value is None or policy != "lww":
@@ -137,19 +131,14 @@ class Defaults:
             is_filled = edit.time <= INITIAL and _is_copy(link) and self._had_column_before(work, name, added_at)
             value = arrival.event.data.get(column.name)
             may_be_default = _may_be_default(column, value, link.created_at, arrival.origin.received)
-            may_be_unlogged = not may_be_default and self._has_lacked_triggers(work, column)
-            if may_be_default and self._yields_to_original(work, record, link, name):
+            lacked_triggers = may_be_unlogged and column.dialect == "sqlite"  # while it altered the table
+            if may_be_unlogged and may_be_default and self._yields_to_original(work, record, link, name):
                 _mark_in_copy(record, link, name, column, value)
-            elif may_be_unlogged and self._replaces_default(work, record, name, value):
+            elif lacked_triggers and not may_be_default and self._replaces_default(work, record, name, value):
                 after = record.merged.time_of(name)
                 corrections.date_edit(link, name, max(edit.time, just_after(after)), after=after)
             elif is_filled or _is_constant_default(column, value):
                 _mark_as_first_value(record, link, name)
-
-    def _has_lacked_triggers(self, work: Work, column: Column) -> bool:
-        """Return whether SQLite has just altered the table, in place or by a rebuild."""
-        gap = verifications.open_gap(work.state, self._flow.name)
-        return column.dialect == "sqlite" and gap is not None and (gap.is_log_whole or gap.is_replaced)
 
     def _replaces_default(self, work: Work, record: Record, field: str, value: Any) -> bool:
         """Return whether the record has only the default of a migration or its insert, and the value is another."""
@@ -164,13 +153,10 @@ class Defaults:
         return _is_constant_default(column, merged.values.get(field))
 
     def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
-        """Return whether the hub has copied the row from one in which only a user can have left the field NULL.
-
-        The migration's gap stays open until every filled row has been read.  A value that appears later is an edit.
-        """
+        """Return whether the hub has copied the row from one in which only a user can have left the field NULL."""
         creation = record.merged.winners.get(EXISTS)
         creator = self._readers.get(creation.system) if creation and _is_copy(link) else None
-        if creation is None or creator is None or verifications.open_gap(work.state, self._flow.name) is None:
+        if creation is None or creator is None:
             return False
         column, added_at = _added_column(work, creator, field)
         # A column that the hub adds is NULL in the rows that its table already has.

@@ -24,8 +24,6 @@ from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
-from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.lost_time import lost_since
 
 
 class KeyReader:
@@ -188,8 +186,6 @@ class KeyReader:
             return Located([])
         if event.own or self._is_repeat(work, reading.arrival):
             return Located([])
-        if place.awaits and event.type == "update" and verifications.open_gap(work.state, self._route.flow.name):
-            return Located([])  # the gap may hide the hub's move.  Verification looks that up, and then reads the row
         if not self._route.moves_rows:  # a system that cannot report renames has followed this one
             work.flush()
             self._leave_behind(work, place.location)
@@ -323,16 +319,12 @@ class KeyReader:
 
         The hub has then delivered this change of key already, and the row would collide with its own copy.
         """
-        if lost_since(work.state.rows, self._route.flow.name):
-            copied = {Basis.ECHOED, Basis.FOUND}
-        elif arrival.origin.follows_failure:
-            copied = {Basis.ECHOED}
-        else:
+        if not arrival.origin.follows_failure:
             return False
         record = work.record(self._entity, key)
         links = (work.link(record, prefix) for prefix in work.entity(self._entity).layout.links)
         bases = {link.basis(EXISTS, edit.time) for link in links if (edit := link.edits.get(EXISTS)) and edit.value}
-        return record.merged.exists and bool(bases) and bases <= copied
+        return record.merged.exists and bool(bases) and bases <= {Basis.ECHOED, Basis.FOUND}
 
     def _without_rename(self, work: Work, reading: Reading, record_key: str, key: str, *, is_plain: bool) -> Located:
         """Delete the record under the old key, and create one under the new, unless another system has deleted it.

@@ -26,8 +26,6 @@ from crdtsync.hub.store.links.edit import (
     time_of,
 )
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.lost_time import lost_since
 
 ONLY_CHANGES_COUNT = (*ACCUMULATING, "ledger")
 
@@ -55,7 +53,7 @@ class Reinsertions:
         if is_own:  # the hub's upsert of a row that was just deleted must not undo the deletion
             return False
         if earlier is None:
-            if not self._replaces_row(work, link, arrival):
+            if not self._replaces_row(link, arrival):
                 return False
             earlier = link.pack(self._rules.policies)
             observation.observe(link, self._rules, {EXISTS: False}, arrival.version, arrival.time)
@@ -66,16 +64,16 @@ class Reinsertions:
         observation.advance_to(restored, link.version)
         return competes
 
-    def _replaces_row(self, work: Work, link: Link, arrival: Arrival) -> bool:
+    def _replaces_row(self, link: Link, arrival: Arrival) -> bool:
         """Return whether the log inserts a row that exists, as it does for SQLite's INSERT OR REPLACE."""
         event, origin, flow = arrival.event, arrival.origin, self._flow
         if not (self._competes and origin.kind == "stream" and event.type == "insert" and link.known.get(EXISTS)):
             return False
         may_be_another_row = flow.is_keyless or event.previous or event.shares_key
         may_be_known = flow.name in origin.filling or arrival.version <= link.version
-        return not (may_be_another_row or may_be_known or verifications.open_gap(work.state, flow.name))
+        return not (may_be_another_row or may_be_known)
 
-    def was_counted_early(self, work: Work, link: Link, arrival: Arrival) -> bool:
+    def was_counted_early(self, link: Link, arrival: Arrival) -> bool:
         """Return whether `repeat_edits` has to follow an event in which the link has found no edit.
 
         A row without a key is counted as the table has it now, so its first event shows the result of its last.  At
@@ -84,7 +82,7 @@ class Reinsertions:
         if not (self._flow.is_keyless and self._competes and arrival.is_logged_edit):
             return False
         is_latest = arrival.version >= link.version and EXISTS not in link.pending
-        return is_latest and lost_since(work.state.rows, self._flow.name) > 0
+        return is_latest and arrival.origin.follows_failure
 
     def repeat_edits(self, link: Link, rules: Rules, snapshot: Snapshot, changed: list[str], time: Time) -> list[str]:
         """Make edits of the values that the insertion has not `changed`.  Returns all edited fields."""

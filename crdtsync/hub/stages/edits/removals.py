@@ -14,13 +14,14 @@ from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.store.links import assumptions, gaps, observation
-from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
+from crdtsync.hub.store.links import assumptions, observation
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 
 
-def _is_elsewhere(record: Record, link: Link) -> bool:
+def is_elsewhere(record: Record, link: Link) -> bool:
+    """Return whether the hub has removed the row from this system, while its record lives on."""
     return link.is_removed and not link.known.get(EXISTS) and record.merged.exists
 
 
@@ -41,12 +42,12 @@ class Removals:
         if arrival.version < link.version:
             return False
         if snapshot[EXISTS] and not (arrival.event.own and link.is_removed):
-            if _is_elsewhere(record, link):
+            if is_elsewhere(record, link):
                 assumptions.pass_over(link, self._counted(record, snapshot, arrival))
             return False
         members = Members(work.state, self._flow.system)
         if not snapshot[EXISTS]:
-            if not (members.is_divided(record.entity) and self._is_removal(work, link, arrival)):
+            if not (members.is_divided(record.entity) and self._is_removal(link, arrival)):
                 return False
             observation.take_removal(link, arrival.version)
         elif members.outside(record.entity, [record.key]):  # a reference was cleared, so that a cycle of rows can go
@@ -66,37 +67,12 @@ class Removals:
         values = row | record.merged.values if is_entered else row
         return {name: values[name] for name in row if self._route.rules.policies.get(name) == "sum"}
 
-    def _is_removal(self, work: Work, link: Link, arrival: Arrival) -> bool:
+    def _is_removal(self, link: Link, arrival: Arrival) -> bool:
         if link.is_removed:  # the application may also finish a removal that was refused or withheld
             return not arrival.is_logged_edit or link.refused.get(EXISTS) is False or not link.known.get(EXISTS)
         if arrival.is_logged_edit or link.was_deleted_by_hub:
             return False
-        return arrival.may_be_unknown_write or self._may_have_forgotten_writes(work)
-
-    def explains_absence(self, work: Work, link: Link) -> bool:
-        """Return whether a row that verification does not find counts as removed, so that nothing is deleted."""
-        may_be_removed = link.is_removed or (not link.was_deleted_by_hub and self._may_have_forgotten_writes(work))
-        return may_be_removed and Members(work.state, self._flow.system).is_divided(self._flow.entity)
-
-    def _may_have_forgotten_writes(self, work: Work) -> bool:
-        gap = verifications.open_gap(work.state, self._flow.name)
-        return gap is not None and (gap.at_takeover or gap.state_time > 0)
-
-    def note_forgotten_return(self, work: Work, record: Record, row: Snapshot, arrival: Arrival) -> None:
-        """Note an unanswered insert if the hub has put a removed row back, and lost both its note and the echo.
-
-        `recovery.py` then compares the row with its record.  A key that the application chooses may have been used
-        again, so such a row has to have the record's values.
-        """
-        link, merged, event = work.link(record, self._route.link_prefix), record.merged, arrival.event
-        is_logged_insert = event.type == "insert" and arrival.origin.kind != "scan"
-        if event.own or is_logged_insert or arrival.version < link.version or not _is_elsewhere(record, link):
-            return
-        values = {name: value for name, value in fields_of(row).items() if name in merged.values}
-        if self._may_have_forgotten_writes(work) and (
-            self._flow.has_local_ids or values.items() <= merged.values.items()
-        ):
-            gaps.assume_return(link, values, merged.time_of(EXISTS))
+        return arrival.may_be_unknown_write or arrival.origin.follows_failure
 
     def take_back_return(self, work: Work, record: Record, arrival: Arrival) -> None:
         """Mark a row as removed again if the application's change comes before the echo of the hub's insert.
@@ -106,19 +82,15 @@ class Removals:
         link = work.link(record, self._route.link_prefix)
         if not link.is_returning or arrival.event.own or _is_backfill(arrival) or arrival.version < link.version:
             return
-        gap = verifications.open_gap(work.state, self._flow.name)
-        if gap is None or not gap.has_unknown_writes or link.has_refused_creation:
-            observation.take_removal(link, link.version)
-            record.dirty[self._route.link_prefix] = self._route.rules
+        observation.take_removal(link, link.version)
+        record.dirty[self._route.link_prefix] = self._route.rules
 
     def check_key(self, work: Work, record: Record, row: Snapshot, arrival: Arrival) -> None:
         """Raise Invalid if the application has used a key again, whose row it had entered and cannot see any more."""
         route, link, values = self._route, work.link(record, self._route.link_prefix), record.merged.values
-        if arrival.event.own or arrival.origin.attempts or not _is_elsewhere(record, link) or EXISTS not in link.edits:
+        if arrival.event.own or arrival.origin.attempts or not is_elsewhere(record, link) or EXISTS not in link.edits:
             return
-        if arrival.origin.baseline and (_is_backfill(arrival) or verifications.open_gap(work.state, self._flow.name)):
-            return  # it may be from before its removal, as in a restored database
-        if keys_can_clash(work.state, route):
+        if row[EXISTS] and not _is_backfill(arrival) and keys_can_clash(work.state, route):
             lost = [name for name in row if route.rules.policies.get(name) == "sum" and row[name] != values.get(name)]
             warning = f" That replaces its {', '.join(lost)} with the record's total, so then repeat its changes."
             raise Invalid(

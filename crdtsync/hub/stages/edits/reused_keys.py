@@ -14,7 +14,6 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import EXISTS, NEVER
-from crdtsync.hub.store.logs import verifications
 
 
 def note_free_key(work: Work, route: Route, record: Record, arrival: Arrival) -> None:
@@ -28,7 +27,6 @@ def note_free_key(work: Work, route: Route, record: Record, arrival: Arrival) ->
 
 
 def _has_linked_all_rows(work: Work, route: Route) -> bool:
-    """A former copy has no links, and a restore or a failover may have left rows without theirs."""
-    holder, gap = decisions.holder_of(work.state, route.flow), verifications.open_gap(work.state, route.flow.name)
-    is_in_doubt = gap is not None and (gap.at_takeover or gap.state_time > 0 or gap.may_have_gone_back)
-    return holder.was_read_completely and holder.copy is None and not is_in_doubt
+    """A former copy has no links."""
+    holder = decisions.holder_of(work.state, route.flow)
+    return holder.was_read_completely and holder.copy is None

@@ -20,7 +20,6 @@ from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.stages.merge.policies import is_plain
 from crdtsync.hub.store.links.edit import IGNORED, moved
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import PackedChange, PackedCreation
 
 if TYPE_CHECKING:
@@ -52,9 +51,6 @@ class SettledEdits:
         if records.settled is None or self._route.flow.dry_run:
             return None
         if records.layout.own_link and self._validator.needed:  # `Work.exists` would miss the page's new records
-            return None
-        gap = verifications.open_gap(work.state, self._route.flow.name)
-        if gap and (self.is_two_way or gap.may_have_gone_back or (gap.hides_edits and len(records.layout.links) > 1)):
             return None
         for key in self._unusual_keys(work, records):
             records.record(key)  # the routine leaves expanded records alone

@@ -3,16 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.mapping.pages import Finding, Invalid, Reading
+from crdtsync.hub.mapping.pages import Finding, Invalid, Origin, Reading
 from crdtsync.hub.mapping.validation import Validator
 from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.rules.extension import BulkReader, Reader, Shortcut, extension_of
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.edits.filters import Filter
 from crdtsync.hub.stages.edits.records import RecordReader
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import SettledReader
+
+
+@runtime_checkable
+class OffersShortcut(Protocol):
+    def shortcut(self, work: Work, origin: Origin) -> SettledReader | None: ...
 
 
 def reader_for(config: HubConfig, route: Route, all_routes: Mapping[str, Route], connector: Connector) -> Reader:
@@ -56,7 +65,12 @@ def _find_until_flushed(readings: Sequence[Reading], readers: Mapping[str, Reade
 def _shortcut(reader: Reader, flow: str, readings: Sequence[Reading], work: Work) -> Shortcut | None:
     if isinstance(reader, BulkReader):
         return reader.begin(work, [reading for reading in readings if reading.flow.name == flow])
-    return reader.shortcut(work, readings[0].arrival.origin) if isinstance(reader, RecordReader) else None
+    return shortcut_of(reader, work, readings[0].arrival.origin)
+
+
+def shortcut_of(reader: Reader, work: Work, origin: Origin) -> SettledReader | None:
+    """Return the compiled routine that a reader of records offers for a page, if any."""
+    return reader.shortcut(work, origin) if isinstance(reader, OffersShortcut) else None
 
 
 def _load(records: EntityWork, readings: list[Reading]) -> None:

@@ -27,6 +27,7 @@ from crdtsync.hub.rules.extension import Reader
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.commit.batches import BATCH_BYTES
 from crdtsync.hub.stages.edits.records import RecordReader
+from crdtsync.hub.stages.edits.stage import shortcut_of
 from crdtsync.hub.stages.inbound.arrivals import CLOCK_AHEAD_MAX
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import PAGE_BYTES_MAX
@@ -74,8 +75,10 @@ class Express:
         }
         self._streamed_columns = {resource: way.columns for resource, way in self._streamed.items()}
 
-    def take(self, work: Work, events: list[Event], origin: Origin, page_id: str) -> Taken:
-        """Apply as many of the events as it can."""
+    def take(
+        self, work: Work, events: list[Event], origin: Origin, page_id: str, readers: Mapping[str, Reader]
+    ) -> Taken:
+        """Apply as many of the events as it can.  `readers` are those for this page, by flow."""
         ways, columns = self._ways_for(origin)
         if not ways or origin.follows_failure or type(events) is not list:
             return Taken(range(len(events)))
@@ -90,7 +93,8 @@ class Express:
             if not lane.are_all_new:
                 records.load(lane.keys)
             records.load_maps(lane.edited_keys)
-            lane.reader, lane.may_overtake = way.reader.shortcut(work, origin), way.reader.may_be_overtaken(work)
+            lane.reader = shortcut_of(readers[way.flow.name], work, origin)
+            lane.may_overtake = way.reader.may_be_overtaken(work)
             if origin.baseline:
                 _hold_creations(records, way.flow, are_all_new=lane.are_all_new)
         left = express.take(events, f"{page_id}-")

@@ -15,6 +15,7 @@ from crdtsync.hub.mapping.pages import EXTREME, Origin
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.gaps import Gaps
+from crdtsync.hub.recovery.reader import RecoveringReaders
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -57,6 +58,7 @@ class Intake:
                 each.flow.name: reader_for(config, each, pipeline.routes, connector) for each in self.routes
             }
             self._dates_rows = connector.coarse_versions  # a shop's rows have the time of their last change
+        self._recovering = RecoveringReaders(self._readers, pipeline.routes)
         self._page_reader = extension_of(config).page_reader(config, self.routes, self._readers)
         self._mappings = [
             FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._page_reader.flows
@@ -118,8 +120,9 @@ class Intake:
                 has_moves = origin.kind == "stream" and self._move_effects.look_at(events)
                 has_cascades = origin.kind == "stream" and self._changed_keys.look_at(events)
                 is_resuming = self.resumption.is_under_way
+                readers = self._recovering.for_page(work)
                 express = None if has_moves or has_cascades or is_resuming else self._express
-                taken = express.take(work, events, origin, page_id) if express else Taken(range(len(events)))
+                taken = express.take(work, events, origin, page_id, readers) if express else Taken(range(len(events)))
                 rest = [events[number] for number in taken.left]
                 seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.left)
@@ -135,7 +138,7 @@ class Intake:
                 self._added_nulls.leave_out(work, readings)
                 if is_resuming:
                     self.resumption.link_copied_rows(work, readings)
-                findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
+                findings = self._page_reader.finish(work, arrivals, find_edits(readings, readers, work))
                 self._other_writers.report(work, findings)
                 summaries = summarise(arrivals, findings)
                 self._quarantine.update(work, events, origin, dict(zip(taken.left, summaries, strict=True)))
