@@ -32,6 +32,10 @@ log = logging.getLogger("crdtsync.process")
 
 # Until the hub runs and sets its own. With the default, collections take a tenth of the time that its modules load in.
 LOADING_GC_THRESHOLD = 1_000_000
+RETURNING = (
+    "The office knows this database as {system}. The new node exchanges what has changed at either place since the "
+    "former one was last heard. Where the logs leave a row in doubt, it waits for `crdtsync hub conflicts`."
+)
 
 
 @click.command("start", cls=SettingsCommand)
@@ -57,7 +61,8 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     With --http HOST:PORT it also serves the web console, the JSON API, metrics and health checks.
 
     With --invite and --database it joins an office as a site, and runs the hub beside that database. It only dials the
-    office, and opens no port. Later starts need no token, and --database only if the URL has a password.
+    office, and opens no port. Later starts need no token, and --database only if the URL has a password. The
+    database may have rows: those of a shop that has traded on its own, or of a site that has lost its directory.
 
     With --hub FILE --workers N, it and N-1 child processes divide the hub's partitions among them.
 
@@ -122,6 +127,7 @@ def load_settings(
     from crdtsync.daemon.sites import directory as site_files
 
     token, url = take_secret(flags, "invite"), take_secret(flags, "database")
+    force, yes = flags.pop("force", False), flags.pop("yes", False)
     given = gather_settings(config, flags)
     name = next((each.value for each in reversed(given) if each.name == "directory" and not each.problem), "")
     if not name:
@@ -134,10 +140,17 @@ def load_settings(
     if token:
         from crdtsync.daemon.sites.joining import join
 
-        site = join(directory, token, url, hub_file, given)
+        site, arrival = join(directory, token, url, hub_file, given, force=force)
+        if arrival == "returning":
+            say(RETURNING.format(system=site.system))
     if site is not None:
         settings = site_files.node_settings(directory, site, given)
-        return settings, site_files.hub_config(site, url, hub_file, insecure=settings.config.insecure)
+        own = site_files.hub_config(site, url, hub_file, insecure=settings.config.insecure)
+        if site.needs_review:
+            from crdtsync.cli.site_review import review
+
+            review(directory, site, settings.config, own, yes=yes)
+        return settings, own
     if url:
         raise click.UsageError(f"--database is for a site, and none has joined in {directory}. Pass --invite too.")
     settings = effective(given)

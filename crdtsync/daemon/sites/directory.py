@@ -35,6 +35,7 @@ class Membership(msgspec.Struct):
     url: str = ""  # likewise.  Empty if it has a secret
     insecure: bool = False
     hub_file: str = ""  # the absolute path of its own
+    needs_review: bool = False  # it has joined with rows, and its hub may not start before their plan is accepted
 
 
 def load(directory: Path) -> Membership | None:
@@ -58,6 +59,10 @@ def write(directory: Path, files: dict[str, bytes], *, replaces: bool = True) ->
             write_atomically(directory / FOLDER / name, replaces, methodcaller("write", data))
     finally:
         locked.close()
+
+
+def save(directory: Path, site: Membership) -> None:
+    write(directory, {MEMBERSHIP: msgspec.json.encode(site)})
 
 
 def node_settings(directory: Path, site: Membership, given: list[Given]) -> Effective:

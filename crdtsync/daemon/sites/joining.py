@@ -15,7 +15,9 @@ from crdtsync.daemon.sites import directory as files
 from crdtsync.daemon.sites.directory import Membership
 from crdtsync.daemon.sites.messages import ADOPTION_SECONDS, Offer, Refusal, Request
 from crdtsync.errors import ConfigError, InvitationRefused
-from crdtsync.hub.schema.setup.site_database import SiteDatabase, check_database
+from crdtsync.hub.schema.setup.site_admission import STILL_VALID, Arrival
+from crdtsync.hub.schema.setup.site_contents import Contents
+from crdtsync.hub.schema.setup.site_database import SiteDatabase, check_database, describe_database
 from crdtsync.security.invitations import Token, new_key, signing_request
 from crdtsync.storage.directory import TABLE, check_marker
 from crdtsync.transport.enrolment import call_office
@@ -23,14 +25,17 @@ from crdtsync.transport.enrolment import call_office
 NEW_DIRECTORY = "A site joins with a new directory. To start this one as it is, leave the invitation out."
 
 
-def join(directory: Path, text: str, url: str, hub_file: Path | None, given: list[Given]) -> Membership:
+def join(
+    directory: Path, text: str, url: str, hub_file: Path | None, given: list[Given], *, force: bool = False
+) -> tuple[Membership, Arrival | None]:
     """Use the invitation in `text`, unless the directory has used it already.  `given` are the user's settings.
 
+    It also returns what the office has made of the database, if it was asked.  `force` is that of `admit`.
     Raises InvitationRefused, Unreachable, ConfigError, Rejected and OSError.
     """
     token, before = Token.decode(text), files.load(directory)
     if before is not None and before.invitation == token.id:
-        return before
+        return before, None
     _check(token, given)
     config = files.node_settings(directory, Membership(token.site, token.id, token.address), given).config
     if not (url := url or (before.url if before else "")):
@@ -41,7 +46,7 @@ def join(directory: Path, text: str, url: str, hub_file: Path | None, given: lis
     key_file = directory / files.FOLDER / files.KEY
     has_key = key_file.exists()
     key = key_file.read_bytes() if has_key else new_key()
-    request = Request(signing_request(key), database.type)
+    request = Request(signing_request(key), database.type, force=force)
 
     offer = _ask(token, request, config)
     if (has_node or before is not None) and not offer.is_known:
@@ -49,16 +54,29 @@ def join(directory: Path, text: str, url: str, hub_file: Path | None, given: lis
     own_file = str(hub_file.absolute()) if hub_file else before.hub_file if before else ""
     site = Membership(
         token.site, token.id, token.address, offer.system, offer.bucket, offer.cluster,
-        database.type, database.url_to_keep, insecure, own_file,
+        database.type, database.url_to_keep, insecure, own_file, before is not None and before.needs_review,
     )  # fmt: skip
     if not has_node:
-        check_database(files.hub_config(site, url), offer.shared)
+        request.contents = describe_database(files.hub_config(site, url), offer.shared, offer.renames)
+        offer = _ask(token, request, config)
+        site = replace(site, system=offer.system, needs_review=offer.arrival == "with rows")
+        _check_database(site, url, request.contents, offer)
 
     files.write(directory, {} if has_key else {files.KEY: key}, replaces=False)
     offer = _ask(token, replace(request, accepts=True), config)
     granted = {files.AUTHORITIES: offer.authorities, files.CERTIFICATE: offer.certificate.encode()}
     files.write(directory, granted | {files.MEMBERSHIP: msgspec.json.encode(site)})
-    return site
+    return site, offer.arrival
+
+
+def _check_database(site: Membership, url: str, contents: Contents, offer: Offer) -> None:
+    if offer.arrival is None and contents.has_own_rows:
+        raise InvitationRefused(
+            "This database has rows, and the office's release takes only a site with an empty one.",
+            hint=f"Upgrade the office, and repeat this command. {STILL_VALID}",
+        )
+    if offer.arrival != "returning":  # such a one may have migrations to catch up on
+        check_database(files.hub_config(site, url), offer.shared)
 
 
 def _check(token: Token, given: list[Given]) -> None:
@@ -74,7 +92,7 @@ def _check(token: Token, given: list[Given]) -> None:
 
 
 def _ask(token: Token, request: Request, config: Config) -> Offer:
-    seconds = config.join_timeout + (ADOPTION_SECONDS if request.accepts else 0)
+    seconds = config.join_timeout + (ADOPTION_SECONDS if request.accepts or request.contents else 0)
     body = call_office(token, msgspec.msgpack.encode(request), config, seconds)
     try:
         answer: Offer | Refusal = msgspec.msgpack.decode(body, type=Offer | Refusal)

@@ -6,6 +6,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from crdtsync.hub.schema.setup.site_admission import Arrival
+from crdtsync.hub.schema.setup.site_contents import Contents
+from crdtsync.hub.spec import Naming
 from crdtsync.hub.store.sites import DatabaseType, SharedFile
 
 ADOPTION_SECONDS = 60.0  # for which the office waits until its hub has the site
@@ -15,6 +18,8 @@ class Request(Struct):
     signing_request: bytes
     type: DatabaseType
     accepts: bool = False  # otherwise the site only asks what it would get
+    contents: Contents | None = None  # of its database, once it knows the tables.  A site that has a node sends none
+    force: bool = False  # see `admit`
 
 
 class Refusal(Struct, tag=True):
@@ -30,3 +35,5 @@ class Offer(Struct, tag=True):
     is_known: bool  # the site has accepted with this key before
     authorities: bytes  # the office's tls_ca
     certificate: str = ""  # once it accepts
+    arrival: Arrival | None = None  # if the request has had contents.  Release 0.6.0 ignores those
+    renames: list[Naming] = []  # in the office's database whose tables the site gets

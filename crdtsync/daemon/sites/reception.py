@@ -12,8 +12,11 @@ from crdtsync.daemon.sites.messages import ADOPTION_SECONDS, Offer, Refusal, Req
 from crdtsync.errors import ConfigError, InvitationRefused
 from crdtsync.hub import Hub, HubConfig
 from crdtsync.hub.config.added import with_additions
+from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.config.sites.office import shared_part
 from crdtsync.hub.kit.waiting import looks
+from crdtsync.hub.runtime.removal import returns
+from crdtsync.hub.schema.setup.site_admission import STILL_VALID, Arrival, admit
 from crdtsync.hub.store import sites
 from crdtsync.hub.store.sites import Site
 from crdtsync.node.calls import Answering
@@ -23,6 +26,7 @@ from crdtsync.transport.base import ENROL
 log = logging.getLogger("crdtsync.hub")
 
 CERTIFICATES_MAX = 4  # that the registry keeps of one site
+ABSENCE_SECONDS = 10.0  # for which the office waits to lose contact with a node that is to be replaced
 
 
 def receive_sites(hub: Hub) -> Answering:
@@ -57,10 +61,11 @@ class Reception:
         site = sites.load(self._store, name)
         if site is None or site.state == "removed" or site.invitation != id:
             raise InvitationRefused(f"The invitation for {name} has been withdrawn, or replaced by a later one.")
-        if site.state == "joined" and not has_key_of(request.signing_request, site.certificates[-1]):
+        if site.state == "joined" and not (site.is_unused or _has_key(site, request)):
             raise InvitationRefused(
                 f"The invitation has been used: {name} has joined with another directory.",
-                hint=f"If that is lost or was not yours, run at the office: crdtsync hub remove FILE --site {name}",
+                hint=f"If that is lost, run `crdtsync hub invite {name}` at the office, and use the new token with the "
+                f"same database. If it was not yours, run there: crdtsync hub remove FILE --site {name} --force",
             )
         if site.state == "joined" and site.type != request.type:
             raise InvitationRefused(f"{name} has joined with a {site.type} database.", hint="Pass that one's URL.")
@@ -68,24 +73,51 @@ class Reception:
 
     def _offer(self, invited: Site, request: Request) -> Offer:
         authority = load_authority(self._tls.paths.tls_ca)
-        site, certificate = replace(invited, state="joined", type=request.type), ""
-        shared = shared_part(self._file_with(site))
+        site, arrival = self._admitted(invited, request)
+        is_replacing = invited.state == "joined" and invited.is_unused and arrival == "returning"
+        if is_replacing:
+            self._require_absence(site.name)
+        shared, certificate = shared_part(self._file_with(site)), ""
         if request.accepts:
             if sites.load(self._store, site.name) != invited:  # the check of a large file takes seconds
                 raise InvitationRefused(f"The invitation for {site.name} has just been withdrawn or replaced.")
+            if is_replacing:
+                returns.retire_node(self._store, site.name)
             certificate = site_certificate(authority, site.name, request.signing_request)
-            sites.save(self._store, replace(site, certificates=(*site.certificates, certificate)[-CERTIFICATES_MAX:]))
+            certificates = (*(() if is_replacing else site.certificates), certificate)[-CERTIFICATES_MAX:]
+            with self._store.bucket.batch(sync=True):
+                if request.contents is not None and arrival == "returning":
+                    returns.resume(self._store, site.system, request.contents)
+                sites.save(self._store, replace(site, certificates=certificates, is_unused=False))
             log.info("The site %s has accepted its invitation.", site.name, extra={"notice": True})
-        cluster = msgspec.structs.asdict(self._hub.node.config.cluster)
+        cluster, is_known = msgspec.structs.asdict(self._hub.node.config.cluster), _has_key(invited, request)
         return Offer(
-            site.system,
-            self._store.name,
-            cluster,
-            shared,
-            invited.state == "joined",
-            self._tls.material.ca,
-            certificate,
-        )
+            site.system, self._store.name, cluster, shared, is_known, self._tls.material.ca, certificate, arrival,
+            stored_namings(self._store, site.source),
+        )  # fmt: skip
+
+    def _admitted(self, invited: Site, request: Request) -> tuple[Site, Arrival | None]:
+        """Return the site's entry as it would be once it has joined.  Raises InvitationRefused."""
+        site, arrival = replace(invited, type=request.type), None
+        if request.contents is not None:
+            site, arrival = admit(self._hub.config, self._store, site, request.contents, force=request.force)
+        is_stranger = invited.state == "joined" and not _has_key(invited, request)
+        if is_stranger and arrival != "returning" and (arrival or request.accepts):
+            raise InvitationRefused(
+                f"{site.name} has joined with another directory, and this is not the database that it has used.",
+                hint=f"Pass that one's URL. To go on with this one, run `crdtsync hub remove FILE --site {site.name} "
+                "--force` at the office, and invite the site again.",
+            )
+        return replace(site, state="joined"), arrival
+
+    def _require_absence(self, name: str) -> None:
+        """Raise InvitationRefused if the site's node stays in contact.  Two nodes must not run one database."""
+        for _ in looks(ABSENCE_SECONDS, clock=self._store.clock):
+            member = self._hub.node.status(count_lag=False)["members"].get(name)
+            if member is None or member["state"] != "member" or member["absent"]:
+                return
+        hint = f"Stop it, or wait a minute if its machine has just failed. Then repeat this command. {STILL_VALID}"
+        raise InvitationRefused(f"The former node of {name} is still in contact with the office.", hint=hint)
 
     def _file_with(self, site: Site) -> HubConfig:
         """Return the file that the hub would run.  Raises InvitationRefused if it could not."""
@@ -106,3 +138,8 @@ class Reception:
         for _ in looks(ADOPTION_SECONDS, clock=self._store.clock):
             if system in sites.load_file(self._store).sites:
                 return
+
+
+def _has_key(site: Site, request: Request) -> bool:
+    """Return whether the site has accepted with this key before."""
+    return site.state == "joined" and has_key_of(request.signing_request, site.certificates[-1])

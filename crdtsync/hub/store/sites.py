@@ -35,6 +35,7 @@ class Site(msgspec.Struct, frozen=True):
     expires: float = 0.0  # when that invitation does
     certificates: tuple[str, ...] = ()  # in PEM, the latest last.  All have the same public key
     system: str = ""  # its name, or NAME_2 and so on, so that it inherits nothing from an earlier system
+    is_unused: bool = False  # no node has accepted the invitation yet
 
 
 class SharedFile(msgspec.Struct):

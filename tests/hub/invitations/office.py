@@ -66,13 +66,13 @@ class Office(ExitStack):
     def site(self, name="leeds"):
         return sites.load(self.store, name)
 
-    def join(self, token, name="leeds", url="", hub_file=None):
+    def join(self, token, name="leeds", url="", hub_file=None, **options):
         """Do what `crdtsync start` does before it opens the node.  With `url=None`, it has no --database."""
         url = f"sqlite:///{self.folder / name}.db" if url == "" else url
         flags = {"invite": token, "invite_file": None, "database": url, "database_file": None}
-        return load_settings(None, hub_file, flags | {"directory": str(self.folder / name)})
+        return load_settings(None, hub_file, flags | options | {"directory": str(self.folder / name)})
 
-    def run_site(self, token, name="leeds", url="", hub_file=None):
-        settings, config = self.join(token, name, url, hub_file)
+    def run_site(self, token, name="leeds", url="", hub_file=None, **options):
+        settings, config = self.join(token, name, url, hub_file, **options)
         node = self.enter_context(Node(self.folder / name, settings.config))
         return self.enter_context(crdtsync.hub.run(node, config))

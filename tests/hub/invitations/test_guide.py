@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 import signal
 from contextlib import ExitStack
 from pathlib import Path
@@ -21,7 +22,8 @@ ADDRESS = "127.0.0.1:7400"
 def test_two_sites(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     tables, sale = (block.splitlines() for block in re.findall(r"```sql\n(.*?)```", GUIDE, re.S))
-    *set_up, start_office, invite, join, restart, status = re.findall(r"^crdtsync (.*)", GUIDE, re.M)
+    commands = re.findall(r"^crdtsync (.*)", GUIDE, re.M)
+    *set_up, start_office, invite, join, restart, status, invite_again, rejoin = commands
     erp, till = SQLite(tmp_path / "erp.db"), SQLite(tmp_path / "leeds.db")
     erp.run(*tables)
     with ExitStack() as stack:
@@ -33,11 +35,15 @@ def test_two_sites(tmp_path, monkeypatch):
             process.wait_for(READY)
             return process
 
+        def token_of(invitation):
+            command, file = invitation.replace(ADDRESS, office.addresses["peers"]).split(" > ")
+            Path(file).write_text(token := succeed(*shlex.split(command)).out)
+            return token
+
         for command in set_up:
             succeed(*shlex.split(command))
         office = start(start_office.replace(ADDRESS, "127.0.0.1:0"), CRDTSYNC_SERVE="127.0.0.1:0")
-        command, file = invite.replace(ADDRESS, office.addresses["peers"]).split(" > ")
-        Path(file).write_text(token := succeed(*shlex.split(command)).out)
+        token_of(invite)
         leeds = start(join)
         assert list(leeds.addresses) == ["admin"]
         has(till, "SELECT name, quantity FROM stock", [("Tea", 100)])
@@ -48,6 +54,14 @@ def test_two_sites(tmp_path, monkeypatch):
         for each in (erp, till):
             has(each, "SELECT quantity FROM stock", [(94,)])
         assert "leeds" in succeed(*shlex.split(status)).out
+
+        leeds.end(signal.SIGKILL)
+        shutil.rmtree("leeds")
+        erp.run(*sale), till.run(*sale)
+        token = token_of(invite_again)
+        leeds = start(rejoin)
+        for each in (erp, till):
+            has(each, "SELECT quantity FROM stock", [(88,)])
 
         leeds.end(signal.SIGKILL), office.end()
         assert start(restart, CRDTSYNC_INVITE=token, CRDTSYNC_DATABASE=till.url).name == "leeds"

@@ -94,7 +94,7 @@ def test_a_wrong_database_or_a_closed_port_leaves_the_token_valid(office):
             f"mariadb://till:hunter22@{closed}/erp": "Cannot read the tables",
             f"sqlite:///{office.folder}/missing/till.db": "missing",
             f"sqlite:///{office.file}": "not a database",
-            office.database.url: "has rows",
+            office.database.url: "the hub has as the system erp",
         }.items():
             assert "hunter22" not in is_refused(office, token, words, url=url)
     office.join(token)
@@ -121,7 +121,7 @@ def test_an_interrupted_join_can_be_repeated(office, monkeypatch, step):
 def test_a_second_invitation_is_only_for_the_same_site(office):
     office.join(office.invite())
     first, token = office.site(), office.invite()
-    is_refused(office, token, "has been used", name="other")
+    is_refused(office, token, "not the database that it has used", name="other")
     with pytest.raises(InvitationRefused, match="has another node"):
         office.join(office.invite("york"))
     office.join(token, url=None)

@@ -60,7 +60,8 @@ def invite(
     Run it on the office's machine, with --node DIR. The node needs TLS, and its authority's ca.key beside its tls_ca.
     The site then runs `crdtsync start DIR --invite TOKEN --database URL`. Its node is trusted, and holds all records.
 
-    A new invitation replaces an earlier one for NAME. For a site that has joined, --where applies at once.
+    A new invitation replaces an earlier one for NAME. For a site that has joined, --where applies at once. A site that
+    has lost its directory uses the new token with a new directory and the same database.
     """
     from msgspec.structs import replace
 
@@ -75,12 +76,12 @@ def invite(
     site = entry_for(store, name, where, source, {status["node"], *members})
     address = _address(status, address)
     token = new_token(load_authority(status["tls"]["ca_file"]), name, address, status["node"], expires)
-    sites.save(store, replace(site, invitation=token.id, expires=token.expires))
+    sites.save(store, replace(site, invitation=token.id, expires=token.expires, is_unused=True))
     end = dt.datetime.fromtimestamp(token.expires, dt.UTC)
     row = {"site": name, "token": token.encode(), "address": address, "expires": end.isoformat()}
     Printer(output).one(row, [row["token"]])
     if site.state == "joined":
-        say(f"{name} has joined already. It needs this token only for a new certificate or a new address.")
+        say(f"{name} has joined already. It needs this token only for a new certificate, address or directory.")
     say(f"This token lets {name} join at {address}, once, until {end:%Y-%m-%d %H:%M} UTC. Keep it secret. At the site:")
     say("  crdtsync start DIR --invite TOKEN --database URL")
     for note in notes_about(store, site):

@@ -70,6 +70,12 @@ def _nodes(remote: Remote, stack: ExitStack) -> list[Any]:
 
 def _lines(found: Row) -> Iterator[str]:
     yield safe(_basis(found))
+    yield from detail_lines(found)
+    yield from ("", *_email_lines(found), _summary(found))
+
+
+def detail_lines(found: Row) -> Iterator[str]:
+    """Yield the tables, effects, questions and notes of a plan."""
     if any(system["tables"] for system in found["systems"]):
         yield ""
     for system in found["systems"]:
@@ -90,7 +96,6 @@ def _lines(found: Row) -> Iterator[str]:
     ]
     remarks += [f"Note: {each['text']}" for each in found["leftovers"]]
     yield from map(safe, ["", *remarks] if remarks else [])
-    yield from ("", *_email_lines(found), _summary(found))
 
 
 def _email_lines(found: Row) -> Iterator[str]:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 @click.option("--table", "tables", multiple=True, metavar="NAME", help="Only this table or entity. Can be repeated.")
 @click.option("--system", "systems", multiple=True, metavar="NAME", help="Only this system. Can be repeated.")
 @click.option("--unused", is_flag=True, help="Only what has left the file, as `hub status` names it.")
-@click.option("--url", "urls", multiple=True, metavar="URL", help="The URL of a database that has left the file.")
+@click.option("--url", "urls", multiple=True, metavar="URL", help="The URL of a site's or a former system's database.")
 @click.option("--force", is_flag=True, help="Give up what cannot be delivered or reached, or a lost state.")
 @click.option(
     "--wait", type=Duration(min=0), default=30.0, metavar="SECONDS",
@@ -50,7 +50,8 @@ def remove(remote: Remote, file: Path | None, site: str | None, wait: float, yes
     The hub may be running or stopped. Without --node, it looks for the hub's directory beside FILE and in the working
     directory, and then at the default address.
 
-    Without FILE, it cleans up the database of a site, after a removal at the office.
+    Without FILE, it cleans up the database of a site, after a removal at the office. If the site's directory is lost,
+    pass --url and --force.
 
     The exit code is 1 if the removal is not finished.
     """
@@ -59,6 +60,8 @@ def remove(remote: Remote, file: Path | None, site: str | None, wait: float, yes
     request = Request(**asked, insecure=bool(remote.security.get("insecure")))
     if site is not None and not request.is_whole:
         raise click.UsageError("--site cannot be combined with --table, --system or --unused.")
+    if file is None and site is None and _has_no_directory(remote, request):
+        return _clean_up_by_names(request, yes=yes)
     config = _file_of_site(remote, request, site) if file is None else load_hub_file(file)
     nodes = remote.nodes if config is None else _nodes(config, remote)
     with ExitStack() as stack:
@@ -77,6 +80,33 @@ def remove(remote: Remote, file: Path | None, site: str | None, wait: float, yes
             return _remove_site(config, store, site, at_node, force=request.force, wait=wait, yes=yes)
         removal = Removal(config, store, request, start_hub)
         return _confirm_and_run(removal.plan(), partial(removal.carry_out, patience=wait), config.path, yes=yes)
+
+
+def _has_no_directory(remote: Remote, request: Request) -> bool:
+    """Return whether the command is about a site's database, and --node is left out or names a lost directory."""
+    from crdtsync.daemon.sites import directory
+    from crdtsync.storage.directory import check_marker
+
+    if not remote.named:
+        return bool(request.urls)
+    path = Path(remote.nodes[0])
+    is_address = len(remote.nodes) > 1 or ":" in remote.nodes[0]
+    return not (is_address or (path.is_dir() and (check_marker(path) or directory.load(path))))
+
+
+def _clean_up_by_names(request: Request, *, yes: bool) -> int:
+    from crdtsync.hub.operations.errors import Rejected
+    from crdtsync.hub.runtime.removal.clean_up import clean_up_by_names
+    from crdtsync.hub.store.inventory.removed_sites import CLEAN_UP_IF_LOST
+
+    if not request.force or len(request.urls) != 1 or request.tables or request.unused:
+        raise Rejected(
+            "Neither FILE nor a site's directory is here.",
+            hint=f"To keep a site that has lost its directory, invite it again. {CLEAN_UP_IF_LOST}",
+        )
+    say("Go on only if the site has been removed at its office. Its log of unsent changes is deleted too.")
+    work = clean_up_by_names(request)
+    return _confirm_and_run(work.plan(), work.carry_out, Path(), yes=yes)
 
 
 def _file_of_site(remote: Remote, request: Request, site: str | None) -> HubConfig | None:

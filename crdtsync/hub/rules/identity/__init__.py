@@ -14,6 +14,7 @@ The hub stores each system's identifiers and leaves a mark in it, whose counter 
 | `judgement`  | the rules by which a system is recognised.  It reads nothing      |
 | `checks`     | applies them without changing anything, for any process           |
 | `mix_ups`    | what `hub check` can tell without the hub's state                 |
+| `owners`     | finds the system that a joining site's database is, or has been   |
 | `questions`  | the conflict that asks whether a system has moved                 |
 | `relocation` | keeps the inventory of a database that a system has left          |
 | `witnesses`  | the sources whose marks have not been seen since the start        |

@@ -37,6 +37,11 @@ class Known(Struct, frozen=True):
         """Of this hub's mark, or 0."""
         return max((mark.counter for mark in found.marks if mark.hub == self.hub), default=0)
 
+    def behind(self, found: Identity) -> Known:
+        """Return this from before the mark in `found`.  The hub then finds that its state lacks what it has done."""
+        earlier = max(min(self.counter_in(found) - 1, self.counter), 0)
+        return msgspec.structs.replace(self, counter=earlier, left=min(self.left, earlier))
+
     def updated(self, found: Identity) -> Known:
         """With `found` as the system from now on."""
         counter = self.counter_in(found)

@@ -1,6 +1,7 @@
 """Undoes the hub's objects in the systems of a site that has been removed.  Only that site can reach them.
 
-A node that was evicted may take no more writes, so this works with a copy of its inventory.
+A node that was evicted may take no more writes, so this works with a copy of its inventory.  Without the node's
+directory, the objects are found by their names.
 """
 
 from __future__ import annotations
@@ -9,6 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import crdtsync
+from crdtsync.hub.config import parse
+from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.reading import Row
@@ -18,11 +21,14 @@ from crdtsync.hub.runtime.removal.access import Access
 from crdtsync.hub.runtime.removal.hubs import AGAIN
 from crdtsync.hub.runtime.removal.scope import Part, Request
 from crdtsync.hub.runtime.removal.undoing import Undoing
+from crdtsync.hub.schema.setup.addresses import target_address
+from crdtsync.hub.schema.setup.connections import connected_to
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.inventory import removed_sites, retirement
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.objects import OBJECTS, USAGE
+from crdtsync.hub.store.inventory.usage import TableUse, Usage
 from crdtsync.hub.store.state import State
 
 COPIED = (state.FORMAT_KEY, state.IDENTITIES, state.NOTES, state.POSITIONS, OBJECTS, USAGE)
@@ -60,6 +66,24 @@ def clean_up(config: HubConfig, store: State, request: Request, *, is_stopped: b
         for each in undoings:
             each.give_up_mark()  # an earlier attempt may have taken it out, and could not store that
         yield CleanUp(undoings)
+
+
+def clean_up_by_names(request: Request) -> CleanUp:
+    """Find the objects of a site whose directory is lost, in the database at the request's one URL.
+
+    Raises Rejected and NotFound.
+    """
+    config = parse("")
+    address = target_address(request.urls[0], config.folder, "--url")
+    address.name = "site"
+    with connected_to(address, config.path, insecure=request.insecure) as connector:
+        marked = sorted({mark.system for mark in connector.identity().marks})
+        tables = [TableUse(each.name, "", is_read=True, is_written=True) for each in connector.catalogue().tables()]
+    if len(marked) > 1 and not request.systems:
+        raise Rejected(f"Hubs have this database as {listed(marked)}.", hint="Name the one to go with --system.")
+    systems, usage = request.systems or marked, Usage(address.type, tables, is_recorded=False)
+    access = Access(config, None, request)
+    return CleanUp([Undoing(Part(name, usage, [], None), None, access, systems) for name in systems])
 
 
 def _systems(store: State, *, force: bool, is_stopped: bool) -> list[str]:

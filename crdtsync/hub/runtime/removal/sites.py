@@ -75,6 +75,8 @@ class SiteRemoval:
         if (site := self._site_in(found)) is not None and site["state"] in AWAY:
             yield absence(site)
             yield "It gets no more changes. Whatever it has not sent by then stays in its database alone."
+            if self._scope is None:
+                yield f"If it has only lost its directory, it need not be removed. Run: crdtsync hub invite {name}"
         elif site is not None:
             yield "Pending changes are exchanged first. Later ones stay where they are made."
         if letters := sum(row["dead_letters"] for row in found["systems"] if row["name"] in self._systems):
@@ -105,6 +107,9 @@ class SiteRemoval:
             remarks += [f"The node {node} is away. Give it the changed file." for node in self._hubs.absent_nodes()]
         if self._systems:
             remarks.append(f"The rest is done at {name}. {removed_sites.CLEAN_UP}")
+            remarks.append(removed_sites.CLEAN_UP_IF_LOST)
+        if self._systems and self._scope is None:
+            remarks.append(f"Until then, `crdtsync hub invite {name}` brings it back with all that it has not sent.")
         return [f"The site {name} is removed.", *remarks]
 
     def _own_systems(self) -> list[str]:

@@ -36,7 +36,8 @@ These edit an existing one, with the same rules and with `config/editor.py`:
 | `differences`    | says what has changed, or what `--force` has discarded        |
 | `revision`       | runs these steps                                              |
 
-`site_database` reads and checks the database of `crdtsync start --invite`.
+`site_database` reads and checks the database of `crdtsync start --invite`.  `site_contents` describes it to the office,
+where `site_admission` decides whether it may join, and as which system.
 
 A running hub applies the same rules to the tables that a source gains: see `hub/schema/new_tables`.
 """

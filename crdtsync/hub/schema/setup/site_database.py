@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import cast
+
+from msgspec.structs import replace
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.added import at_site
@@ -13,10 +16,10 @@ from crdtsync.hub.operations.check import check_system
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.schema.setup.addresses import FORMS, target_address
 from crdtsync.hub.schema.setup.connections import connected, in_terms_of_options
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.schema.setup.site_admission import STILL_VALID
+from crdtsync.hub.schema.setup.site_contents import Contents, read_contents
+from crdtsync.hub.spec import HubConfig, Naming
 from crdtsync.hub.store.sites import DatabaseType, SharedFile
-
-STILL_VALID = "The invitation is still valid."
 
 
 class SiteDatabase:
@@ -43,17 +46,19 @@ class SiteDatabase:
             raise ConfigError(in_terms_of_options(error.message, branch.NO_FILE), hint=error.hint) from None
 
 
-def check_database(own: HubConfig, shared: SharedFile) -> None:
-    """Raise Rejected, NotFound or ConfigError unless a new site could run with its database.  It changes nothing."""
-    config, name = at_site(own, shared), own.site
+def describe_database(own: HubConfig, shared: SharedFile, renames: Sequence[Naming]) -> Contents:
+    """Return what the office has to know of the database.  It changes nothing.  Raises NotFound and ConfigError.
+
+    `renames` are those of the office's database whose tables the site gets.
+    """
+    namings = [replace(each, system=own.site) for each in renames]
+    config, name = at_site(own, shared, namings), own.site
     with connected(config, name, "the site's database") as connector:
-        present = {table.name for table in connector.catalogue().tables()}
-        for flow in config.flows_of(name):
-            if flow.inbound and flow.resource in present and any(page.events for page in connector.scan(flow, None)):
-                raise Rejected(
-                    f"The table {flow.resource} of this database has rows, which would be sent to every other site.",
-                    hint=f"A site gets its tables and rows from the office. Give it an empty database. {STILL_VALID}",
-                )
-    for finding in check_system(config, name):
+        return read_contents(connector, config.flows_of(name), namings)
+
+
+def check_database(own: HubConfig, shared: SharedFile) -> None:
+    """Raise Rejected or ConfigError unless a new system could run with the database.  It changes nothing."""
+    for finding in check_system(at_site(own, shared), own.site):
         if finding["level"] == "error":
             raise Rejected(f"The hub cannot use this database. {finding['message']}", hint=STILL_VALID)

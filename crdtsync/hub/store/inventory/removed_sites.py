@@ -20,6 +20,7 @@ REMOVED = state.ROOT + "inventory/removed-sites/"  # + node: a `RemovedSite`
 CLEAN_UP = (
     "To take the hub's objects out of its database, where they keep a growing log, run: crdtsync hub remove --node DIR"
 )
+CLEAN_UP_IF_LOST = "To clean up without the site's directory, run: crdtsync hub remove --url URL --force"
 
 
 class RemovedSite(msgspec.Struct, frozen=True):
@@ -34,6 +35,10 @@ def load(store: State, node: str) -> RemovedSite | None:
     return None if row is None else msgspec.convert(row, RemovedSite)
 
 
+def load_all(store: State) -> dict[str, RemovedSite]:
+    return {node: msgspec.convert(row, RemovedSite) for node, row in store.rows.items(REMOVED)}
+
+
 def systems(store: State) -> set[str]:
     """Return the systems of all removed sites."""
     return {name for _, row in store.rows.items(REMOVED) for name in row["systems"]}
@@ -44,10 +49,19 @@ def save(store: State, node: str, site: RemovedSite) -> None:
     store.node.sync()
 
 
+def drop_system(store: State, node: str, system: str) -> None:
+    """Note that a system of a removed site is in use again."""
+    site = load(store, node) or RemovedSite([])
+    if others := [name for name in site.systems if name != system]:
+        save(store, node, RemovedSite(others, {name: row for name, row in site.identities.items() if name != system}))
+    else:
+        store.rows.delete(REMOVED + node)
+
+
 def is_this_node(store: State, systems: Collection[str]) -> bool:
     """Return whether the store's node is a removed site.  `systems` are those that only this node runs now.
 
-    A later site of the same name has other systems, since it must not continue the state of the former ones.
+    A later site of the same name has other systems, unless it has returned with the same database.
     """
     removed = load(store, store.writer)
     return removed is not None and set(systems) <= set(removed.systems)
@@ -71,4 +85,7 @@ def systems_of(config: HubConfig, node: str) -> list[str]:
 
 
 def explanation(node: str) -> str:
-    return f"The site {node} was removed from the hub. Its rows stay, and no change reaches or leaves it any more."
+    return (
+        f"The site {node} was removed from the hub. Its rows stay, and no change reaches or leaves it any more. If its "
+        "database has joined again with another directory, only delete this one. Otherwise, clean up."
+    )

@@ -40,7 +40,8 @@ def refuse_what_was_removed(config: HubConfig, store: State) -> None:
         raise ConfigError(explanation(store), hint="Without --hub, this node starts as a store alone.", changed="")
     if removed_sites.is_this_node(store, removed_sites.systems_of(config, store.writer)):
         raise ConfigError(removed_sites.explanation(store.writer), hint=removed_sites.CLEAN_UP, changed="")
-    for name in config.systems:
+    invited = config.sites.names if config.sites else ()  # these get a former name only with its database
+    for name in (name for name in config.systems if name not in invited):
         if config.flows_of(name) and (before := usage.load(store, name)) is not None and before.has_lost_ids:
             raise ConfigError(
                 f"{config.where('systems', name)}: {name} was removed together with its local ids, so its rows would "
