@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.mapping.pages import Finding, Origin, Reading
+from crdtsync.hub.connector import Event
+from crdtsync.hub.mapping.pages import Finding, Origin, Reading, chunks
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.finder import RecoveringFinder
+from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves
+from crdtsync.hub.recovery.old_deletions import POSTPONED, OldDeletions
 from crdtsync.hub.rules.extension import Reader
 from crdtsync.hub.stages.edits.records import RecordReader
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.lost_time import OUTDATED, lost_since
+from crdtsync.hub.store.logs.lost_time import OUTDATED
+from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import SettledReader
@@ -25,18 +29,43 @@ if TYPE_CHECKING:
 class RecoveringReader:
     """Reads the records of one flow while it has a gap, or a restored hub has yet to read it again."""
 
-    def __init__(self, reader: RecordReader, routes: Mapping[str, Route]) -> None:
-        self._reader, self._route, self._flow = reader, reader.route, reader.route.flow
+    def __init__(self, reader: RecordReader, routes: Mapping[str, Route], has_read: Callable[[float], bool]) -> None:
+        """`has_read` says whether the system's log has brought everything from before a time."""
+        self._reader, self._route, self._flow, self._has_read = reader, reader.route, reader.route.flow, has_read
         rivals = [each for each in routes.values() if each.flow.inbound and each.flow.entity == self._flow.entity]
-        self._finder = RecoveringFinder(reader.route, rivals, reader.finder)
+        self._finder, self._deletions = RecoveringFinder(self._route, rivals, reader.finder), OldDeletions(self._route)
 
     def take(self, work: Work, reading: Reading) -> Finding:
         arrival, gap = reading.arrival, verifications.open_gap(work.state, self._flow.name)
-        if lost_since(work.state.rows, self._flow.name) or (gap and gap.at_takeover):
+        noticed_at = work.cached(OUTDATED + self._flow.name)  # the hub's own restore
+        if noticed_at or (gap and gap.at_takeover):
             arrival.origin = replace(arrival.origin, follows_failure=True)
-        if gap and self._may_follow_hidden_move(work, reading):
-            return reading.finding("ignored")  # the comparison looks the move up, and then reads the row
+        if reading.key is not None and self._route.exact and self._route.two_way:
+            if noticed_at and self._postpones(work, reading.key, reading, noticed_at):
+                return reading.finding("unchanged")
+            if gap and self._may_follow_hidden_move(work, reading):
+                return reading.finding("ignored")  # the comparison looks the move up, and then reads the row
+            if gap and gap.at_takeover and gap.lost_at:
+                self._note_forgotten_move(work, reading.key, reading)
         return self._reader.take(work, reading, self._finder)
+
+    def _postpones(self, work: Work, key: str, reading: Reading, noticed_at: float) -> bool:
+        """Return whether the reading is an old deletion.  Any other one ends the deletion of its row."""
+        arrival = reading.arrival
+        if not arrival.event.deleted:
+            if (deletion := self._deletions.withdraw(work, key, reading)) is not None:
+                self._reader.take(work, deletion, self._finder)
+            return False
+        is_old = arrival.origin.kind == "stream" and not self._has_read(noticed_at)
+        if is_old:
+            self._deletions.postpone(work, key, arrival)
+        return is_old
+
+    def _note_forgotten_move(self, work: Work, key: str, reading: Reading) -> None:
+        event, moves = reading.arrival.event, ForgottenMoves(work, self._route)
+        was_there = event.type != "insert" and reading.arrival.origin.kind == "stream"
+        if was_there and moves.is_awaited(former_key := reading.old_key or key):
+            moves.take_row(former_key, reading.values or {})
 
     def _may_follow_hidden_move(self, work: Work, reading: Reading) -> bool:
         event = reading.arrival.event
@@ -60,6 +89,17 @@ class RecoveringReaders:
     def __init__(self, readers: Mapping[str, Reader], routes: Mapping[str, Route]) -> None:
         """`readers` are the ordinary ones by flow, and `routes` all of the hub."""
         self._readers, self._routes, self._recovering = readers, routes, dict[str, RecoveringReader]()
+        self._read_until = 0.0
+        self._may_have_postponed = True
+
+    def postponed_deletions(self, store: State, read_until: float) -> Iterator[tuple[str, dict[str, Event]]]:
+        """Note how far the log is read.  Yield the deletions that count now, by flow and by their keys in the store."""
+        self._read_until = read_until
+        if self._may_have_postponed and next(iter(store.bucket.keys(POSTPONED)), None) is not None:
+            for name in (name for name in self._readers if store.rows.get(OUTDATED + name, 0) <= read_until):
+                yield from ((name, dict(some)) for some in chunks(OldDeletions(self._routes[name]).remaining(store)))
+        else:
+            self._may_have_postponed = False
 
     def for_page(self, work: Work) -> Mapping[str, Reader]:
         """Return the readers by flow.  Without a recovery, they are the ordinary ones."""
@@ -68,6 +108,7 @@ class RecoveringReaders:
         ]
         for name in names:
             if name not in self._recovering and isinstance(reader := self._readers.get(name), RecordReader):
-                self._recovering[name] = RecoveringReader(reader, self._routes)
+                self._recovering[name] = RecoveringReader(reader, self._routes, lambda time: self._read_until >= time)
         chosen = {name: self._recovering[name] for name in names if name in self._recovering}
+        self._may_have_postponed |= bool(chosen)
         return {**self._readers, **chosen} if chosen else self._readers

@@ -106,6 +106,8 @@ class Recovery:
             if is_lost and link.pending.get(EXISTS):  # verification asks first if the insert may be lost too
                 gaps.take_hidden_creation(link)
                 self._record.dirty[self._route.link_prefix] = self._route.rules
+            is_undated = self._gap.has_unknown_writes and not (self._gap.may_have_gone_back or self._is_compared)
+            self._hidden = {EXISTS} if is_undated and self._arrival.origin.kind == "scan" else set()
             return snapshot
         self._take_unechoed_deletion()
         if self._event.type == "insert" and self._arrival.origin.kind != "scan":
@@ -300,7 +302,9 @@ class Recovery:
             self._note_restated(name for name in edited if name in self._hidden and name != EXISTS)
         for name in () if self._is_answer else self._hidden.intersection(edited, link.edits):
             edit = link.edits[name]
-            if name == EXISTS:
+            if name == EXISTS and not edit.value:
+                corrections.mark(link, name, Basis.FOUND)
+            elif name == EXISTS:
                 self._mark_creation()
             elif name in self._unexplained:
                 share = moved(edit.value, link.known[name], self._unexplained[name])
@@ -315,6 +319,11 @@ class Recovery:
                 elif is_dated(edit.time) and link.basis(name, edit.time) is not Basis.DEFAULT:
                     corrections.mark(link, name, Basis.FOUND)
 
+    def _last_read_at(self) -> float:
+        """Return a time at which the table lacked a row that the comparison has found inserted, or else 0."""
+        report = verifications.load_report(self._work.state, self._route.flow.name, self._route.fingerprint)
+        return (report.finished or report.since) if report and self._event.type == "insert" else 0
+
     def _mark_creation(self) -> None:
         """A hidden insert gets the earliest time that it can have, so that it undoes no deletion in another system."""
         link, edit, gap = self._link, self._link.edits[EXISTS], self._gap
@@ -322,8 +331,8 @@ class Recovery:
             return
         if edit.old is False and self._event.type == "update":
             corrections.date_edit(link, EXISTS, min(edit.time, edit.after + TICK))
-        elif gap.state_time:
+        elif since := gap.state_time or self._last_read_at():
             earliest = edit.after + TICK if edit.after > NEVER else NEVER
-            corrections.date_edit(link, EXISTS, max(min(edit.time, gap.state_time), earliest))
+            corrections.date_edit(link, EXISTS, max(min(edit.time, since), earliest))
         if self._may_be_copy:
             corrections.mark(link, EXISTS, Basis.FOUND)

@@ -30,6 +30,7 @@ from crdtsync.hub.store.logs.verifications import OpenGap
 
 ROUNDING_SECONDS = 1  # by which a log with whole seconds, such as MariaDB's, can date an edit too late
 UNDATED = "The hub has missed an edit or was restored, and cannot tell which of these values is the later one."
+REINSERTED = "One system has deleted this row and another has inserted it again, and a gap hides which came last."
 UNDELETED = (
     "The record was deleted, and a gap hides whether this row is the hub's copy of it or a new one with the same key."
 )
@@ -64,15 +65,39 @@ class UndatedEdits:
         return bool(sides)
 
     def asks_about_row(self, record: Record, candidates: list[Candidate]) -> bool:
-        """Ask about a deleted record whose row was found where the hub's insert has had no certain outcome."""
+        """Open or update the question whether a record exists, if it needs one.  Returns whether it does."""
+        if sides := self._undeleted(record, candidates):
+            self._ask(record, EXISTS, Field(), sides, UNDELETED)
+        elif sides := self._reinserted(record, candidates):
+            if not record.merged.exists:  # the deletion must not void the values of the row that may stay
+                record.merged.deleted_at = min(record.merged.deleted_at, self._last_received(record, sides[-1]))
+            self._ask(record, EXISTS, Field(), sides, REINSERTED)
+        else:
+            self._conflicts.close(record, EXISTS, "lapsed", None, reason="A later edit settled it.")
+        return bool(sides)
+
+    def _undeleted(self, record: Record, candidates: list[Candidate]) -> list[Candidate]:
+        """Return the sides if a deleted record's row was found where the hub's insert has had no certain outcome."""
         deletions = [one for one in candidates if not one.value]
         rows = [one for one in candidates if one.value and self._basis(record, EXISTS, one) is Basis.FOUND]
         rows = [one for one in rows if (link := self._link(record, one.link)).exists and EXISTS in link.written]
-        if record.merged.exists or not (rows and deletions) or candidates[-1] not in (*rows, *deletions):
-            self._conflicts.close(record, EXISTS, "lapsed", None, reason="A later edit settled it.")
-            return False
-        self._ask(record, EXISTS, Field(), [deletions[-1], *rows], UNDELETED)
-        return True
+        is_open = not record.merged.exists and rows and deletions and candidates[-1] in (*rows, *deletions)
+        return [deletions[-1], *rows] if is_open else []
+
+    def _reinserted(self, record: Record, candidates: list[Candidate]) -> list[Candidate]:
+        """Return the sides if a row was found missing, and another system may have inserted its own again since."""
+        last = candidates[-1]
+        if last.value or self._basis(record, EXISTS, last) is not Basis.FOUND:
+            return []
+        unseen = (
+            one for one in candidates if one.time > self._last_received(record, last) and one.link in self._routes
+        )
+        rows = [one for one in unseen if one.value and one.old is not None and self._link(record, one.link).exists]
+        return [*rows, last] if rows else []
+
+    def _last_received(self, record: Record, deletion: Candidate) -> float:
+        """Return the time of the last edit that a system has certainly had before it deleted the row."""
+        return max([deletion.after, *(each.seen for each in self._link(record, deletion.link).written.values())])
 
     def _link(self, record: Record, name: str) -> Link:
         return record.links[self._routes[name].link_prefix]
@@ -90,7 +115,8 @@ class UndatedEdits:
         rivals = []
         for one in reversed(candidates[:-1]) if since < last.time else ():
             basis = self._basis(record, name, one)
-            is_unseen = one.time > max(since, BLANK) and (last.old is None or one.value != last.old)
+            is_repeated = one.value == one.old and basis is Basis.REPORTED  # as by a row that was inserted again
+            is_unseen = one.time > max(since, BLANK) and (last.old is None or one.value != last.old or is_repeated)
             # A first null may only mean that the value which the hub has written elsewhere is yet to come.
             is_edit = basis >= Basis.REPORTED or (basis is Basis.ECHOED and last.value is last.old is None)
             if is_unseen and is_edit and one.value != last.value:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
@@ -62,6 +63,11 @@ class Repairs:
     def take(self, events: list[Event]) -> None:
         for some in chunks(events, RECORDS_AT_ONCE):
             self._source.take_verified(self._side.flow, some)
+
+    def take_inserted(self, events: list[Event]) -> None:
+        """Take rows that were certainly inserted while the log was lost, so that they can clash with others."""
+        for some in chunks(events, RECORDS_AT_ONCE):
+            self._source.take_verified(self._side.flow, [replace(each, type="insert") for each in some], are_new=True)
 
     def deliver(self, mismatches: list[Mismatch]) -> None:
         """Write the hub's values again.  A write that the system has answered, but does not show, is given up first."""

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 from collections import Counter, deque
+from contextlib import suppress
 from itertools import chain
 from typing import NamedTuple
 
 from crdtsync.hub.config.ids import holds_rows, is_local
 from crdtsync.hub.connector import Event, Write
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.members import Members
@@ -16,6 +18,8 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import forgotten_increments
+from crdtsync.hub.recovery.changed_keys import with_former_keys
+from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves
 from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
 from crdtsync.hub.recovery.reused_ids import has_lost_row
 from crdtsync.hub.recovery.rollbacks import LoadedTable
@@ -59,6 +63,9 @@ class SourcePass(Pass):
         config, routes = job.pipeline.config, job.pipeline.routes.values()
         self._questions = Questions(config, job.pipeline.state, routes, job.side, job.gap, job.report)
         self._missed: list[Mismatch] = []
+        self._unknown: list[Mismatch] = []  # further missed rows, which may be missing ones under another key
+        self._may_hide_key_changes = job.gap is not None and job.gap.lost_at > 0 and not job.gap.may_have_gone_back
+        self._may_hide_key_changes &= job.side.route.exact and not self._flow.is_keyless
         self._outside: dict[str, Mismatch] = {}  # by key, a row that has left the flow's filter
         self._outside_rows = Counter[str]()
         self._left_filter: list[Mismatch] = []  # of those, the ones whose records have no other row
@@ -94,9 +101,29 @@ class SourcePass(Pass):
 
     def _finish_moves(self) -> Steps[None]:
         """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
-        if Places(Work(self._job.pipeline.state), self._side.route).any:
+        gap, route, store = self._job.gap, self._side.route, self._job.pipeline.state
+        may_be_forgotten = gap is not None and gap.at_takeover and gap.lost_at > 0 and route.exact and route.two_way
+        if may_be_forgotten:  # the other logs show which records were renamed
+            yield from self._timing.catch_up(self._clock.time(), with_rivals=True)
+        if Places(Work(store), route).any:
             yield from self._timing.catch_up(now := self._clock.time())
             self.repairs.finish_moves(now, self._lacks_row)
+            if may_be_forgotten:
+                yield from self._find_forgotten_moves()
+
+    def _find_forgotten_moves(self) -> Steps[None]:
+        route, pipeline, rows = self._side.route, self._job.pipeline, {}
+        keys = set(Places(Work(pipeline.state), route).all_keys())
+        for page in self._job.connector.scan(self._flow, None) if keys else ():
+            for event in page.events:
+                with suppress(Invalid):
+                    if (key := self._side.key(event)) in keys:
+                        rows[key] = self._side.values(event) or {}
+            yield from self._rest(asked_system=True)
+        for key, row in rows.items():
+            with pipeline.work() as work:
+                if (moves := ForgottenMoves(work, route)).is_awaited(key):
+                    moves.take_row(key, row, rows.get(Places(work, route).get(key).location))
 
     def _review_forgotten_increments(self) -> Steps[None]:
         pipeline, gap, route = self._job.pipeline, self._job.gap, self._side.route
@@ -150,8 +177,18 @@ class SourcePass(Pass):
         self.tally.records -= self.tally.foreign
         if self._job.gap is not None and self._job.gap.loaded_at:
             self._judge_load((yield from self._missing_keys()))
+        if self._unknown:
+            yield from self._take_changed_keys()
         if self._missed or self._outside:
             self._take_deferred()
+
+    def _take_changed_keys(self) -> Steps[None]:
+        missing = yield from self._missing_keys(with_deleted=True)
+        unknown, self._unknown = [each for each in self._compare_again(self._unknown) if _is_unknown(each)], []
+        self.repairs.take(events := with_former_keys(self._job.pipeline.state, self._side, unknown, missing))
+        self.tally.add_repaired(len(events))
+        moved = set(map(self._side.key, events))
+        self._missed += [each for each in unknown if each.key not in moved]
 
     def _judge(self, suspects: _Suspects) -> Steps[None]:
         # A missed edit has no time, so a rival that came after it would lose without a question.
@@ -175,6 +212,8 @@ class SourcePass(Pass):
             elif self._side.leaves_out(each.event):
                 self._outside[each.key] = each
                 self._outside_rows[each.key] += 1
+            elif self._may_hide_key_changes and _is_unknown(each) and len(self._unknown) < LOADED_ROWS_MAX:
+                self._unknown.append(each)
             else:
                 self._missed.append(each)
                 # A failover may have lost the row's deletion, which only a pass without the gap repeats.
@@ -200,11 +239,14 @@ class SourcePass(Pass):
         keys = [self._side.key(row) for row in rows if row is not None]
         return bool(keys) and holds_rows(config, self._flow) and self._lacks_row(*keys)
 
-    def _missing_keys(self) -> Steps[list[str]]:
+    def _missing_keys(self, *, with_deleted: bool = False) -> Steps[list[str]]:
         yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way
         keys = []
         for mismatches in self._comparison.absent():
             keys += [each.key for each in mismatches if each.link.exists]
+            yield from self._rest(asked_system=False)
+        for deleted in self._comparison.absent_before_deletion() if with_deleted else ():
+            keys += deleted
             yield from self._rest(asked_system=False)
         return keys
 
@@ -296,13 +338,22 @@ class SourcePass(Pass):
         attempts = self._job.memory.attempts
         is_new = [not attempts.note(each, repr(each.differences)) for each in missed]
         taken = [each for each, new in zip(missed, is_new, strict=True) if new and self._may_take(each)]
-        self.repairs.take([each.event for each in taken if each.event])
+        inserted = {each.key for each in taken if self._was_inserted_unlogged(each)}
+        self.repairs.take([each.event for each in taken if each.event and each.key not in inserted])
+        self.repairs.take_inserted([each.event for each in taken if each.event and each.key in inserted])
         left = [each for each in self._compare_again(missed) if self._is_missed(each)]
         started = self._comparison.started
         left = [each for each in left if not _has_later_state(each, started) or _has_unheard_field(each)]
         self.tally.add_repaired(len(missed) - len(left))
         for each in left:
             self.tally.add_drifted(each, self._obstacle(each) if each.differences else "")
+
+    def _was_inserted_unlogged(self, mismatch: Mismatch) -> bool:
+        """Return whether a row is new since the table was last read, and the hub has certainly not written it."""
+        gap, route, link = self._job.gap, self._side.route, mismatch.link
+        if gap is None or not gap.lost_at or gap.at_takeover or gap.may_have_gone_back or gap.is_only_of_table:
+            return False
+        return route.exact and route.two_way and self._flow.backfill and not (link.known or link.written)
 
     def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
         """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
@@ -446,6 +497,10 @@ def _time_of_hidden_delivery(job: Job) -> float:
     if question is not None and question.gap == gap.id:
         return 0
     return StoredNumbers(job.pipeline.state, writer.flow.system).unanswered_at(writer.flow.name)
+
+
+def _is_unknown(mismatch: Mismatch) -> bool:
+    return not (mismatch.merged.exists or mismatch.link.may_exist)
 
 
 def _has_link(mismatch: Mismatch) -> bool:

@@ -105,7 +105,11 @@ class Verifier:
         if report.has_changed and report.finished is None and flow.inbound and (flow.where or flow.transform):
             with self._pipeline.lock:  # until a pass, no row that leaves the filter is withdrawn
                 verifications.note_gap(
-                    self._store, flow.name, "lost", "The flow has changed, and may select other rows."
+                    self._store,
+                    flow.name,
+                    "lost",
+                    "The flow has changed, and may select other rows.",
+                    is_only_of_table=True,
                 )
         delivery = deliveries[side.writer.flow.name] if side.writer else None
         runs = delivery.runs if delivery and flow.outbound else self._source.runs.get(flow.name)

@@ -70,7 +70,7 @@ def mark_cascades(work: Work, route: Route, link: Link, arrival: Arrival, edited
         edit = link.edits.get(name) if name in edited else None
         if edit is None or route.rules.policies.get(name, "lww") != "lww" or not _are_hashable(edit.old, edit.value):
             continue
-        if (parent, edit.old, edit.value) in changed and link.basis(name, edit.time) is Basis.REPORTED:
+        if (parent, edit.old, edit.value) in changed and link.basis(name, edit.time) >= Basis.REPORTED:
             corrections.mark_cascade(link, name)
 
 

@@ -270,7 +270,9 @@ class KeyReader:
         if rest is None and not is_local and self._needs_request(work, arrival, record_key, key):
             is_outdated = self._changes.is_outdated(work, arrival, record_key, key)
             return (self._changes.overrule if is_outdated else self._changes.request)(work, arrival, record_key, key)
-        is_own_move = arrival.event.own and route.moves_rows
+        is_own_move = (
+            arrival.event.own and route.moves_rows and not self._is_forgotten_move(work, arrival, record_key, key)
+        )
         can_rename = (layout.moves_records or (layout.shares_renames and is_own_move)) and not is_local
         if is_placed and (record_key == key or arrival.event.own or not can_rename):
             return self._changes.relocate(work, arrival, record_key, key)
@@ -312,7 +314,14 @@ class KeyReader:
             return True
         if link.exists:
             return not is_news(self._route, link, arrival)
-        return not arrival.event.own and self._is_forgotten_copy(work, key, arrival)
+        return self._is_forgotten_copy(work, key, arrival)
+
+    def _is_forgotten_move(self, work: Work, arrival: Arrival, record_key: str, key: str) -> bool:
+        """Return whether the echo of a move is all that the hub knows of another system's change of key."""
+        if not (arrival.origin.follows_failure and work.entity(self._entity).layout.moves_records):
+            return False
+        exists = any(work.record(self._entity, each).merged.exists for each in (record_key, key))
+        return exists and not Places(work, self._route).is_moving(record_key)
 
     def _is_forgotten_copy(self, work: Work, key: str, arrival: Arrival) -> bool:
         """Return whether a record rests only on rows that the hub may have written before a restore or a takeover.

@@ -109,6 +109,13 @@ class Intake:
             self._is_quick[origin.kind] = staged < len(events) / 10
         return staged
 
+    def note_stream(self, read_until: float) -> None:
+        """Call it once the stream's position has every change from before that time, and before others learn that."""
+        for flow, deletions in self._recovering.postponed_deletions(self._pipeline.state, read_until):
+            origin = Origin("stream", self._pipeline.clock.time(), flow)
+            self.apply(list(deletions.values()), origin, dict.fromkeys(deletions))
+        self.gaps.note_stream(read_until)
+
     def _apply_page(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> int:
         pipeline = self._pipeline
         mappings = self._mappings_by_flow.get(origin.flow, []) if origin.flow else self._mappings

@@ -325,8 +325,8 @@ class PageReader:
                 page.backlog.seconds, self._pipeline.clock.monotonic() - self._calm_at
             )
             worker.details["backlog"] = dataclasses.asdict(page.backlog) | {"seconds": seconds}
-        self.read_until = max(self.read_until, read_until or 0)
-        self._intake.gaps.note_stream(self.read_until)
+        self._intake.note_stream(read_until := max(self.read_until, read_until or 0))
+        self.read_until = read_until
         worker.details["read_until"] = self.read_until
         worker.context.progress.streams.advance(self._system, self.read_until)
 

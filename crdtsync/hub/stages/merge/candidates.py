@@ -46,15 +46,15 @@ def candidates_of(merged: Merged, editors: list[Editor], name: str) -> list[Cand
 
 def _without_outdated_cascades(found: list[Candidate], marks: Mapping[tuple[str, Time], Mark]) -> list[Candidate]:
     """Leave out a reference that has followed its parent's key, if another system had changed the reference itself."""
-    kept = found[:1]
-    for one in found[1:]:
-        rival, mark = kept[-1], marks.get((one.link, one.time))
-        if mark is not None and mark.followed is not None and (rival.link, rival.time) not in marks:
-            time, value = mark.followed
-            if is_dated(rival.time) and rival.time > time and rival.value != value:
-                continue
-        kept.append(one)
-    return kept
+    followed = {one.link: mark.followed for one in found if (mark := marks.get((one.link, one.time))) and mark.followed}
+    bases = ((one, marks.get((one.link, one.time))) for one in found if one.link not in followed)
+    edits = [one for one, mark in bases if is_dated(one.time) and (mark is None or mark.basis >= Basis.REPORTED)]
+
+    def is_outdated(cascade: Candidate) -> bool:
+        time, value = followed[cascade.link]
+        return bool(edits) and edits[-1].time > time and edits[-1].value != value
+
+    return [one for one in found if not (one.link in followed and is_outdated(one))]
 
 
 def _has_replaced(edit: Candidate, other: Candidate) -> bool:

@@ -279,7 +279,7 @@ class TwoWay:
         values = self._mapper.select(merged.values)
         if not link.exists:
             may_return = flow.deletes or not link.known or (flow.restriction and link.was_deleted_by_hub)
-            return {**values, EXISTS: True} if flow.creates and may_return else {}
+            return {**values, EXISTS: True} if flow.creates and may_return and not merged.open_conflict(EXISTS) else {}
         if link.is_absent and self._has_open_question():
             return {}
         if merged.former and link.created_at <= merged.deleted_at:  # the system has never got the deletion
