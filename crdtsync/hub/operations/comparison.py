@@ -266,12 +266,12 @@ class Comparison:
             self._known.agreed_at = self.listing.log_ends
 
     def absent_before_deletion(self) -> Iterator[list[str]]:
-        """After `listed`: yield the keys of the deleted records whose rows are gone before the hub has deleted them."""
+        """After `listed`: yield the keys of the deleted records whose rows are gone, although no event has said so."""
         for keys in chunks(record_keys(self._store, self.side.flow.entity), KEYS_AT_ONCE):
             unlisted = self.unlisted(keys)
             states = zip(unlisted, self.side.states(self._store, unlisted), strict=True)
-            due = {key: link for key, (merged, link) in states if merged.version and not merged.exists and link.exists}
-            yield self._in_place([key for key, link in due.items() if link.synced < self.started])
+            due = {key: link for key, (merged, link) in states if merged.version and not merged.exists}
+            yield self._in_place([key for key, link in due.items() if link.claims_row and link.synced < self.started])
 
     def repeated_keys(self) -> Counter[str]:
         """After `listed`: by key, how many further rows the system has with it."""

@@ -9,7 +9,6 @@ from tests.hub.randomised import backups, catalogues, commands, verdicts
 from tests.hub.randomised.events.file_changes import give_map
 from tests.hub.randomised.known_faults import (
     ECHO_UNREAD,
-    FALSE_LOSS,
     REPLACED_BEFORE_GAP,
     REUSED_ID,
     expected,
@@ -278,7 +277,6 @@ def test_changes_that_restored_nodes_read_again_are_no_lost_updates(start, write
     assert [each["kind"] for each in trial.hub.conflicts()] == ["counter"]
 
 
-@expected(FALSE_LOSS)
 @pytest.mark.parametrize("incident", ["restored hub", "lost log"])
 def test_a_deletion_whose_echo_is_lost_is_no_loss_when_a_table_without_a_key_is_copied_again(start, incident):
     trial = start("CREATE TABLE note (words text)", "INSERT INTO note VALUES ('kept')")
@@ -322,7 +320,6 @@ TIMED_PLANS = [
         "create_tables_for_migrations write start_hub write write stop_hub write agree work write write agree work "
         "back_up_hub work agree restore_hub start_hub agree answer_to_follow stop_hub write_in_source add_id_column "
         "write_in_source add_unique_index",
-        marks=expected(FALSE_LOSS),
         id="false loss",
     ),
     pytest.param(

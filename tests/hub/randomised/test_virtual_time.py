@@ -5,7 +5,6 @@ import pytest
 from tests.hub.randomised import verdicts
 from tests.hub.randomised.known_faults import (
     ECHO_UNREAD,
-    FALSE_LOSS,
     REUSED_ID,
     expected,
 )
@@ -14,7 +13,7 @@ from tests.lengths import long_share
 
 SEEDS = range(100, 2100)
 QUICK = (116, 118, 132, 135)
-FAILING = {119: REUSED_ID, 121: ECHO_UNREAD, 139: FALSE_LOSS}
+FAILING = {119: REUSED_ID, 121: ECHO_UNREAD}
 SHRINK_SECONDS = verdicts.shrink_seconds(120)
 
 

@@ -108,7 +108,7 @@ class Repairs:
                 if work.entity(route.flow.entity).layout.format < 2:  # such a hub refuses a link with the mark
                     return
                 for record in work.records(route.flow.entity, some):
-                    if (link := work.link(record, route.link_prefix)).exists and not link.is_absent:
+                    if (link := work.link(record, route.link_prefix)).claims_row and not link.is_absent:
                         gaps.note_absence(link, work.clock.time())
                         record.dirty[route.link_prefix] = route.rules
 

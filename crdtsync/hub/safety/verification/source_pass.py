@@ -418,9 +418,12 @@ class SourcePass(Pass):
             yield from self._judge_missing(doubtful, LOST_OR_DELETED)
 
     def _note_needless_deletions(self) -> Steps[None]:
-        """A restore has freed the ids of the rows that it has lost, so their deletions could hit new rows."""
+        """Mark the missing rows of deleted records, since no echo will show their deletion.
+
+        A restore has also freed the ids of the rows that it has lost, so those deletions could hit new rows.
+        """
         route = self._side.route
-        if self._questions.is_restore and route.two_way and route.exact:
+        if self._job.gap is not None and route.two_way and route.exact:
             for keys in self._comparison.absent_before_deletion():
                 self.repairs.note_absence(keys)
                 yield from self._rest(asked_system=False)

@@ -100,6 +100,11 @@ class Link(Struct, array_like=True):
         return bool(self.pending.get(EXISTS, self.known.get(EXISTS)))
 
     @property
+    def claims_row(self) -> bool:
+        """Return whether the row exists, or its deletion has had no echo."""
+        return self.exists or bool(self.known.get(EXISTS))
+
+    @property
     def may_exist(self) -> bool:
         """Return whether the row exists, or the system has yet to show what became of its creation or deletion."""
         written = self.written.get(EXISTS)

@@ -2,8 +2,9 @@
 
 One is a dict: id, kind (`event`, `delivery` or `report`), system, flow, entity, key, reason, attempts, time,
 correlation, waits_for and payload.  An event's payload is the packed event, a delivery's the fields that were to be
-written.  A delivery's has `curable` if the hub tries it again by itself, and `ignored` with the fields that the
-system has accepted and not stored.  An event's has a `subject` if a later event can end it; see `inbound/letter_index`.
+written.  A delivery's has `curable` if the hub tries it again by itself, `forced` if its write was, and `ignored` with
+the fields that the system has accepted and not stored.  An event's has a `subject` if a later event can end it; see
+`inbound/letter_index`.
 
 A flow that delivers every change adds `change`, which a replay sends, or `lost` if the change log has lost its changes.
 """
