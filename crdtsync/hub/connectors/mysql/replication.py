@@ -94,7 +94,7 @@ class Replication:
         for event in self._events:
             if event is not None:
                 feed(event)
-                if len(events) >= most or decoder.size >= PAGE_BYTES:
+                if len(events) >= most or decoder.size >= PAGE_BYTES or (decoder.gaps and _is_load(decoder.gaps[-1])):
                     return
                 continue
             spent = time.monotonic() - started
@@ -141,10 +141,11 @@ class Replication:
         decoder.events, decoder.incomplete, decoder.gaps, decoder.size = [], [], [], 0
         if incomplete or gaps or (self._keyless and any(event.resource in self._keyless for event in events)):
             horizon.visible_count(self._db, self._tally.done.count + decoder.is_unfinished)
-        if incomplete:
+        if incomplete or (events and any(map(_is_load, gaps))):
             for piece in completed(self._db, events, incomplete, gaps):
                 behind = self._progress.unfinished(self._tally.done.count)
-                yield Page(piece, gaps=_distinct(gaps), backlog=behind, unfinished=True, acknowledges=False)
+                earlier = [gap for gap in gaps if not _is_load(gap)]
+                yield Page(piece, gaps=_distinct(earlier), backlog=behind, unfinished=True, acknowledges=False)
             events = []
         yield Page(
             events,
@@ -156,6 +157,11 @@ class Replication:
             unfinished=decoder.is_unfinished,
             acknowledges=is_due,
         )
+
+
+def _is_load(gap: Gap) -> bool:
+    """Such a gap ends its page, and is reported after the earlier changes, which would pass for loaded rows."""
+    return gap.kind == "emptied" or gap.is_replaced
 
 
 def _distinct(gaps: list[Gap]) -> list[Gap]:

@@ -152,6 +152,8 @@ class Follower:
                 self._boundary = changes.latest()
             if whole := [row for row in rows if row[0] <= self._boundary]:
                 rows, self._is_behind = whole, self._is_behind or len(whole) < len(rows)
+            if (end := _first_replacement(rows)) and rows[end][0] - start.seq == end + 1:
+                rows, self._is_behind = rows[:end], True  # after that gap, they would pass for loaded rows
             self._position = start.after(rows[-1])
             backlog = self._backlog(changes, self._position)
         events = [self._event(row) for row in rows if row[1] in ROW_OPS]
@@ -206,3 +208,9 @@ class Follower:
                     changes.prune(position)
             self._pruned = position
             self._pruning.note_done()
+
+
+def _first_replacement(rows: Sequence[Row]) -> int:
+    """Return the index of the first gap if it says that a table was replaced, and otherwise 0."""
+    gaps = (index for index, row in enumerate(rows) if row[1] == GAP and row[4] != NO_GAP)
+    return index if (index := next(gaps, 0)) and gap_of(rows[index]).is_replaced else 0
