@@ -195,10 +195,10 @@ class Comparison:
             if route.rules.policies.get(name) == "sum" and link.known.get(name, total) != total
         ]
 
-    def standings(self, mismatches: list[Mismatch], *, has_gap: bool) -> list[Standing]:
-        """Return for each whether its difference counts.  `has_gap`: the flow has an open gap."""
+    def standings(self, mismatches: list[Mismatch], *, takes_unknown: bool = False) -> list[Standing]:
+        """Return for each whether its difference counts.  A source's unknown row does if it `takes_unknown`."""
         if self.side.flow.inbound:
-            takes_all = self.side.flow.backfill or has_gap
+            takes_all = self.side.flow.backfill or takes_unknown
             is_known = (each.event is None or each.link.known or each.link.pending for each in mismatches)
             return ["counts" if takes_all or each else "foreign" for each in is_known]
         claims = self._claims.of([each.key for each in mismatches]) if mismatches and self._claims.any else {}

@@ -223,7 +223,7 @@ class Reconciler:
                 removed += [each for each in different if _is_removal(side, each)]
                 self._repair_listed(comparison, outcome, [each for each in different if not _is_removal(side, each)])
             else:
-                outcome.tolerate(comparison.standings(different, has_gap=has_gap))
+                outcome.tolerate(comparison.standings(different, takes_unknown=has_gap))
         if comparison.waiting:
             outcome.note(
                 f"Stock levels that wait for their orders or for a person: {len(comparison.waiting):,}. "
@@ -243,7 +243,7 @@ class Reconciler:
                 self._repair(comparison.side, [each.key for each in undelivered], [])
                 outcome.row["queued"] += len(undelivered)
             else:
-                outcome.tolerate(comparison.standings(undelivered, has_gap=False))
+                outcome.tolerate(comparison.standings(undelivered))
         return vanished
 
     def _look_again(
@@ -277,7 +277,7 @@ class Reconciler:
                 news.append(event)
         self._repair(side, keys, news)
         outcome.row["queued"] += len(keys)
-        outcome.tolerate(comparison.standings(left, has_gap=False))
+        outcome.tolerate(comparison.standings(left))
 
     def _may_delete(
         self,

@@ -14,16 +14,18 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.safety.verification.passes import Job
 
 
-def deleted_since_backup(job: Job) -> Iterator[dict[str, Event]]:
+def deleted_since_backup(job: Job, state_time: float) -> Iterator[dict[str, Event]]:
     """Yield their deletions by the keys of their records, once for each page that the system is asked for.
+
+    `state_time` is when the backup was last current, or 0 if the hub was not restored.
 
     Call it after the listing has been taken in.  A deleted row may share its key with a present one, whose link exists
     by then.
     """
     side, store = job.side, job.pipeline.state
-    if job.gap is None or not (job.gap.state_time and side.flow.deletes and job.connector.can("scan_deleted")):
+    if not (state_time and side.flow.deletes and job.connector.can("scan_deleted")):
         return
-    for page in job.connector.scan_deleted(side.flow, job.gap.state_time):
+    for page in job.connector.scan_deleted(side.flow, state_time):
         rows = []
         for event in page.events:
             try:

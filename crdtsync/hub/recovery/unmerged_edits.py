@@ -21,7 +21,7 @@ LOOK_SECONDS = 0.5
 def await_merges(job: Job) -> Steps[None]:
     """Wait for as long as the node is cut off, and otherwise for as long as the merges make progress."""
     pipeline, prefix = job.pipeline, job.side.route.link_prefix
-    if job.gap is None or not job.gap.may_have_gone_back or not job.side.route.rules.at_branch:
+    if not job.side.route.rules.at_branch:
         return
     for keys in chunks((key.removeprefix(prefix) for key in pipeline.state.bucket.keys(prefix)), KEYS_AT_ONCE):
         waiting, since = _unmerged(job, keys), pipeline.clock.monotonic()

@@ -8,6 +8,7 @@ from crdtsync.hub.operations import remembered, views
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.recovery import loads
+from crdtsync.hub.recovery.source import SourceRecovery
 from crdtsync.hub.safety.verification import verifier
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from crdtsync.hub.stages.gate import allowances
@@ -291,7 +292,7 @@ def test_a_new_row_that_a_pass_reads_before_the_stream_is_not_taken_for_the_lost
     run, newcomers = SourcePass.run, [(21, "Newcomer", 7)]
 
     def run_after_an_insert(source_pass):
-        if newcomers and source_pass._job.gap:
+        if newcomers and isinstance(source_pass, SourceRecovery):
             shop.insert([newcomers.pop()])
         return run(source_pass)
 

@@ -12,7 +12,6 @@ database: `schema/tables/` repeats the changes in the copies.
 | `helper_tables` | knows the tables that tools make while they alter another                    |
 | `outcomes`      | what the changes of a table mean for one of its flows                        |
 | `recopies`      | which changes need a new copy of the table, and whether one is possible      |
-| `refills`       | whether the missing rows of a table without a key have only changed          |
 | `values`        | what becomes of a value when its column gets another type                    |
 | `questions`     | asks a person whether a table or a column was renamed                        |
 | `losses`        | what else such a question covers                                             |

@@ -20,7 +20,6 @@ the background within a budget.  After a gap, one runs at once and at full speed
 | `passes`         | what the two share                                                  |
 | `repairs`        | takes in missed edits, and has records delivered again              |
 | `attempts`       | remembers the differences that a repair has not cured               |
-| `questions`      | asks a person, and remembers the answer                             |
 | `tally`          | counts what a pass finds                                            |
 
 After a gap, a failover or a restore:

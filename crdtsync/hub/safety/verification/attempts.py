@@ -14,8 +14,12 @@ class Attempts:
         self._before: dict[int, int] = {}
         self._now: dict[int, int] = {}
 
-    def begin_pass(self, *, afresh: bool) -> None:
-        self._before, self._now = {} if afresh else self._now, {}
+    def begin_pass(self) -> None:
+        self._before, self._now = self._now, {}
+
+    def forget(self) -> None:
+        """Have every repair tried again in the pass that has just begun."""
+        self._before = {}
 
     def note(self, mismatch: Mismatch, *also: object) -> int:
         """Returns in how many passes before this one the difference was there.  `also` tells it from others too."""

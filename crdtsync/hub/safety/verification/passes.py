@@ -17,7 +17,7 @@ from crdtsync.hub.safety.verification.tally import Tally
 from crdtsync.hub.safety.verification.timing import Timing
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
-from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report
+from crdtsync.hub.store.logs.verifications import Question, Report
 from crdtsync.hub.tasks.steps import Steps
 
 COMMIT_SLACK = 1.0  # s from the version that a record is given to its commit
@@ -45,7 +45,6 @@ class Job:
     connector: Connector
     timing: Timing
     memory: Memory
-    gap: OpenGap | None
     report: Report  # of the pass before
     late: LateChanges | None
 
@@ -58,7 +57,7 @@ class Pass:
         self._delivered_at_start = self._delivered_at_step = job.timing.delivered_until()
         self.repairs = Repairs(job.pipeline, job.side, job.source)
         self.tally = Tally(self._flow.entity, job.pipeline.config.redact)
-        job.memory.attempts.begin_pass(afresh=job.gap is not None)
+        job.memory.attempts.begin_pass()
 
     def run(self) -> Steps[Question | None]:
         """Returns what waits for a person."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
-from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
@@ -16,6 +15,8 @@ DELETIONS_MAX = 20_000  # that wait for the end of the listing, so that the gate
 
 
 class TargetPass(Pass):
+    _may_have_lost_writes = False
+
     def __init__(self, job: Job) -> None:
         super().__init__(job)
         self._claims = Claims(job.pipeline.state, self._flow)
@@ -42,42 +43,21 @@ class TargetPass(Pass):
 
     def _own(self, mismatches: list[Mismatch]) -> list[Mismatch]:
         """Count the others.  The hub has never had their records, another flow may have written them, or they wait."""
-        standings = self._comparison.standings(mismatches, has_gap=self._job.gap is not None)
+        standings = self._comparison.standings(mismatches)
         own = [each for each, standing in zip(mismatches, standings, strict=True) if standing == "counts"]
         strangers = [each.key for each, standing in zip(mismatches, standings, strict=True) if standing == "unknown"]
         self.tally.different += standings.count("held")
         self.tally.foreign += standings.count("foreign") + len(strangers)
         if strangers and self._flow.name in self._job.source.surveyed:
-            self._report_forgotten(strangers)
-            pipeline = self._job.pipeline
-            if not has_unread_cascade(pipeline.state, pipeline.config.flows_about(self._flow.entity)):
-                self._report_cascaded(strangers)
-                self._claims.note_foreign(strangers)
+            self._note_strangers(strangers)
         return own
 
-    def _report_forgotten(self, keys: list[str]) -> None:
-        """A restored hub may have written these rows, and their source may have deleted them since."""
-        if (gap := self._job.gap) and gap.state_time:
-            self._ask_about(keys, "The hub was restored")
-
-    def _report_cascaded(self, keys: list[str]) -> None:
-        """Report the rows that the copy's own cascade may have made, which look like any that its users have added.
-
-        If the source has changed a row between two cascades, the copy gives it values that the source never had.
-        """
-        self._timing.go_on()  # if the source has just passed its gap on, these rows are left to the pass for that gap
-        if (gap := self._job.gap) and "cascaded" in gap.kinds:
-            self._ask_about(keys, f"A foreign key has changed rows of {self._flow.resource} without a log entry")
-
-    def _ask_about(self, keys: list[str], cause: str) -> None:
-        store = self._job.pipeline.state
-        if not flow_conflicts.open_conflicts_of(store, self._flow.name, "gap"):
-            reason = (
-                f"{cause}, and {self._flow.system} has got rows since that no source has, such as "
-                f"{', '.join(keys[:5])}. Delete them there, unless they are its own. "
-                "`crdtsync hub reconcile` lists the rows that are not the hub's."
-            )
-            flow_conflicts.open_conflict(store, self._flow, "gap", reason, keep="Leave the remaining rows alone.")
+    def _note_strangers(self, keys: list[str]) -> None:
+        """Note that these rows are not the hub's, unless the copy's own cascade may just have made them."""
+        pipeline = self._job.pipeline
+        if not has_unread_cascade(pipeline.state, pipeline.config.flows_about(self._flow.entity)):
+            self._timing.go_on()  # if a source has just passed such a cascade on, they are left to the pass for that
+            self._claims.note_foreign(keys)
 
     def _review_agreeing(self, keys: list[str], mismatches: list[Mismatch]) -> None:
         """Have the gate look again at the rows that it has not overwritten, and that somebody has corrected since."""
@@ -130,8 +110,7 @@ class TargetPass(Pass):
         certain, uncertain = [], []
         for each in mismatches:
             if each.key not in overdue:
-                # After a gap the target may also have lost it, and no change would send it again.
-                uncertain += [each] if self._job.gap else []
+                uncertain += [each] if self._may_have_lost_writes else []  # no change would send it again
             elif not all(difference.adaptation for difference in each.differences):
                 certain.append(each)
             elif self._job.memory.attempts.note(each) or not self._flow.repair:

@@ -16,8 +16,10 @@ from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.recovery.restored_hub import why_writes_wait
+from crdtsync.hub.recovery.source import SourceRecovery
+from crdtsync.hub.recovery.target import TargetRecovery
 from crdtsync.hub.safety.verification.late_changes import LateChanges
-from crdtsync.hub.safety.verification.passes import Abandoned, Job
+from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass
 from crdtsync.hub.safety.verification.schedule import Purpose, Schedule
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from crdtsync.hub.safety.verification.tally import Tally
@@ -51,6 +53,12 @@ REST_FACTOR = 50  # times as long as the search for the next flow has taken
 # While more than MANY_DUE flows are due, regular passes are spaced out, or small tables would use the whole budget.
 MANY_DUE = 60
 PAUSE_IF_MANY = 0.5  # s between those passes
+
+
+def _pass_for(job: Job, gap: OpenGap | None) -> Pass:
+    if job.side.flow.inbound:
+        return SourcePass(job) if gap is None else SourceRecovery(job, gap)
+    return TargetPass(job) if gap is None else TargetRecovery(job, gap)
 
 
 class Verifier:
@@ -326,8 +334,8 @@ class Verifier:
         late = LateChanges.of(self._pipeline, schedule.delivery) if gap is None else None  # a gap may hold the writes
         try:
             connector, memory, report = self.worker.connector, schedule.memory, schedule.report
-            job = Job(self._pipeline, schedule.side, self._source, connector, timing, memory, gap, report, late)
-            current = SourcePass(job) if flow.inbound else TargetPass(job)
+            job = Job(self._pipeline, schedule.side, self._source, connector, timing, memory, report, late)
+            current = _pass_for(job, gap)
             question = yield from current.run()
             current.retry_refused_writes()
             drift_would_stay = current.tally.drift > 0 and not schedule.every

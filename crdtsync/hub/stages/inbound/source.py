@@ -224,22 +224,13 @@ class Source:
         if "poll" in self.workers:
             yield from self._poller.await_poll(self.workers["poll"], waiting, purpose)
 
-    def take_verified(self, flow: Flow, events: list[Event], *, are_new: bool = False) -> None:
-        """As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.
-
-        After the hub's restore, a database's rows may be edits from its lost time; see `recovery/rows.py`.
-        """
+    def take_verified(self, flow: Flow, events: list[Event], *, is_baseline: bool) -> None:
+        """Take rows that a verification has read, or the deletions of those that it has missed."""
         self.tracker.require_noted(flow, events)
-        gap = verifications.open_gap(self._pipeline.state, flow.name)
-        state_time = gap.state_time if gap and self._pipeline.routes[flow.name].exact else 0
         for event in events:
             event.resource, event.id = flow.resource or event.resource, ""
             event.correlation = verifications.CORRELATION
-            if gap and gap.loaded_at:  # so that one undo takes all of a reload back
-                event.transaction = gap.transaction or f"load-{gap.id}"
-        # A restored hub may never have seen a deleted row.  As a baseline, the deletion would lose to the row's copies.
-        is_dated = state_time or are_new or (gap and gap.state_time and all(event.deleted for event in events))
-        self._intake.apply(events, Origin("scan", self._clock.time(), flow.name, baseline=not is_dated))
+        self._intake.apply(events, Origin("scan", self._clock.time(), flow.name, baseline=is_baseline))
 
     # -- the jobs
 

@@ -7,29 +7,27 @@ for always, if it is about the same kind of event.
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection
 from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.kit.gate_policy import Cause, Harm, Verdict, judge
 from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.reading import instant
-from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery import refills
 from crdtsync.hub.recovery.loads import Load
 from crdtsync.hub.rules.migrations.models import load_model
-from crdtsync.hub.spec import STORE, HubConfig
+from crdtsync.hub.safety.verification.passes import Job
+from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.gate import allowances, cascades
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.allowance import Allowance
-from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report, Rollback
+from crdtsync.hub.store.logs.verifications import OpenGap, Question, Rollback
 from crdtsync.hub.store.pii import MASK
-from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -42,15 +40,9 @@ WENT_BACK = "The table has gone back to an earlier state, as when an older dump 
 class Questions:
     """For one pass.  An answer holds only for what the person has seen: not after a further gap, nor for many more."""
 
-    def __init__(
-        self,
-        config: HubConfig,
-        store: State,
-        routes: Collection[Route],
-        side: Side,
-        gap: OpenGap | None,
-        report: Report,
-    ) -> None:
+    def __init__(self, job: Job, gap: OpenGap | None) -> None:
+        config, store, side, report = job.pipeline.config, job.pipeline.state, job.side, job.report
+        routes, self._change_log = job.pipeline.routes.values(), job.pipeline.change_log
         earlier, self._has_changed = report.question, report.has_changed
         self._config, self._routes, self._store, self._side, self._flow = config, routes, store, side, side.flow
         self._gap, self._earlier = gap, earlier
@@ -143,19 +135,18 @@ class Questions:
         self._offer = self._load.offer(len(missing or ()), listed)
         self.is_restore |= has_changed_rows and self._load.needs_answer_for_rollback
 
-    def about_missing(
-        self, vanished: list[str], outside: list[str], listed: int, doubt: str, *, is_refill: bool
-    ) -> Answer:
+    def about_missing(self, vanished: list[str], outside: list[str], listed: int, doubt: str) -> Answer:
         """What to do about the records that a system no longer has, or whose rows have left the flow's filter.
 
         Without an answer, they are held.  `doubt` is why the listing, which has `listed` rows, may not prove that.
-        `is_refill`: the table has no key, and as many new rows.  Raises Unavailable.
+        Raises Unavailable.
         """
         flow, earlier, keys = self._flow, self._earlier, [*vanished, *outside]
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
         if not (flow.deletes or self.is_restore) or (self.is_cascade and not doubt and earlier is None):
             return "follow"
+        is_refill = refills.are_replaced(flow, self._gap, len(keys), self._change_log.entries(flow.entity))
         if is_refill and not (doubt or self.is_restore or (self._load and self._load.rollback == "exact")):
             return "follow"
         self._offer = self._load.offer(len(keys), listed) if self._load else _offer_for(self._cause)

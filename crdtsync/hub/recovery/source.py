@@ -1,0 +1,330 @@
+"""Reads a source again after a gap, and has each row decided.  It extends the ordinary pass of verification."""
+
+from __future__ import annotations
+
+import dataclasses
+from contextlib import suppress
+
+from crdtsync.hub.connector import Event
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
+from crdtsync.hub.operations.reading import chunks
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery import forgotten_increments
+from crdtsync.hub.recovery.changed_keys import with_former_keys
+from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves
+from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
+from crdtsync.hub.recovery.link_notes import LinkNotes
+from crdtsync.hub.recovery.questions import Questions
+from crdtsync.hub.recovery.rollbacks import LoadedTable
+from crdtsync.hub.recovery.unmerged_edits import await_merges
+from crdtsync.hub.safety.verification.passes import Abandoned, Job
+from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE, Repairs
+from crdtsync.hub.safety.verification.source_pass import SourcePass, Suspects
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
+from crdtsync.hub.store.logs.verifications import OpenGap
+from crdtsync.hub.tasks.steps import Steps
+
+HELD_ROWS_MAX = 5000  # that wait for the end of the listing, which shows an older dump or a change of key
+NEWCOMER = (
+    "The table was loaded from an older dump, and has given this new row the key of a record that the dump lacks. "
+    "A person has kept that record, which replaces the row. Insert the row again under another key."
+)
+
+
+class _Repairs(Repairs):
+    def __init__(self, job: Job, gap: OpenGap) -> None:
+        super().__init__(job.pipeline, job.side, job.source)
+        self._gap = gap
+
+    def take(self, events: list[Event], *, is_baseline: bool = True) -> None:
+        """A database's rows may be edits from a restored hub's lost time, so they are not taken for old ones.
+
+        Nor is a deletion in any system.  The hub may never have seen that row, whose copies would then win.
+        """
+        gap = self._gap
+        for event in events if gap.loaded_at else ():  # so that one undo takes all of a reload back
+            event.transaction = gap.transaction or f"load-{gap.id}"
+        may_be_recent = gap.state_time and (self._side.route.exact or all(event.deleted for event in events))
+        super().take(events, is_baseline=is_baseline and not may_be_recent)
+
+
+class SourceRecovery(SourcePass):
+    """Compares a source whose log cannot say how its rows came to be as they are."""
+
+    def __init__(self, job: Job, gap: OpenGap) -> None:
+        super().__init__(job, Questions(job, gap))
+        job.memory.attempts.forget()
+        route = job.side.route
+        self._gap, self._notes, self._takes_unknown_rows = gap, LinkNotes(job.pipeline, job.side), True
+        self.repairs = _Repairs(job, gap)
+        self._may_hide_key_changes = bool(gap.lost_at) and not (gap.may_have_gone_back or self._flow.is_keyless)
+        self._may_hide_key_changes &= route.exact
+        self._unknown: list[Mismatch] = []  # the missed rows that may be missing ones under another key
+        self._is_load_unjudged = gap.loaded_at > 0
+        self._newcomers: set[str] = set()  # see `rollbacks.Finding`
+        self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
+        self._unanswered_at = _time_of_hidden_delivery(job, gap)
+        self._maybe_sent: set[str] = set()  # the keys that this delivery may have had
+
+    def _judge_all(self) -> Steps[None]:
+        if self._gap.may_have_gone_back:
+            yield from await_merges(self._job)
+        self._job.pipeline.follow_renames()
+        yield from self._finish_moves()
+        yield from self._judge_listed()
+        if self._has_met_rename:
+            raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
+        yield from self._judge_absent()
+        yield from self._note_needless_deletions()
+        yield from self._review_forgotten_increments()
+        self._review_unanswered_increments()
+        if self._comparison.unjudged:
+            self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
+            self.repairs.has_queued = True  # so that another pass follows
+
+    # -- the hub's own changes of keys
+
+    def _finish_moves(self) -> Steps[None]:
+        """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
+        gap, route, store = self._gap, self._side.route, self._job.pipeline.state
+        may_be_forgotten = gap.at_takeover and gap.lost_at > 0 and route.exact and route.two_way
+        if may_be_forgotten:  # the other logs show which records were renamed
+            yield from self._timing.catch_up(self._clock.time(), with_rivals=True)
+        if Places(Work(store), route).any:
+            yield from self._timing.catch_up(now := self._clock.time())
+            self._notes.finish_moves(now, self._lacks_row)
+            if may_be_forgotten:
+                yield from self._find_forgotten_moves()
+
+    def _find_forgotten_moves(self) -> Steps[None]:
+        route, pipeline, rows = self._side.route, self._job.pipeline, {}
+        keys = set(Places(Work(pipeline.state), route).all_keys())
+        for page in self._job.connector.scan(self._flow, None) if keys else ():
+            for event in page.events:
+                with suppress(Invalid):
+                    if (key := self._side.key(event)) in keys:
+                        rows[key] = self._side.values(event) or {}
+            yield from self._rest(asked_system=True)
+        for key, row in rows.items():
+            with pipeline.work() as work:
+                if (moves := ForgottenMoves(work, route)).is_awaited(key):
+                    moves.take_row(key, row, rows.get(Places(work, route).get(key).location))
+
+    # -- the rows that the table has
+
+    def _judge(self, suspects: Suspects) -> Steps[None]:
+        if self._unanswered_at:
+            self._maybe_sent.update(each.key for each in suspects.mismatches)
+        yield from super()._judge(suspects)
+
+    def _may_have_lost_row(self, mismatch: Mismatch) -> bool:
+        return (self._gap.may_have_gone_back and mismatch.link.exists) or super()._may_have_lost_row(mismatch)
+
+    def _lacks_answered_write(self, mismatch: Mismatch, asked: float) -> bool:
+        """A write from before the read that the row lacks was lost in the gap, even if later changes are under way."""
+        return bool(mismatch.link.pending) and mismatch.link.synced < asked and not self._is_missed(mismatch)
+
+    def _note_missed(self, mismatch: Mismatch) -> None:
+        may_have_moved = self._may_hide_key_changes and _is_unknown(mismatch) and len(self._unknown) < HELD_ROWS_MAX
+        (self._unknown if may_have_moved else self._missed).append(mismatch)
+        # A failover may have lost the row's deletion, which only a pass without the gap repeats.
+        self.repairs.has_queued |= self._questions.is_failover and mismatch.link.pending.get(EXISTS) is False
+
+    def _limit_deferred(self) -> None:
+        if self._is_load_unjudged and len(self._missed) > HELD_ROWS_MAX:
+            self._judge_load(None)
+        if not self._is_load_unjudged:
+            super()._limit_deferred()
+
+    def _end_listing(self) -> Steps[None]:
+        if self._gap.loaded_at:
+            self._judge_load((yield from self._missing_keys()))
+        if self._unknown:
+            yield from self._take_changed_keys()
+        self._take_deferred()
+        if self._questions.is_restore and self._left_filter:  # the restore has moved them out, like any other value
+            reverted, self._left_filter = self._left_filter, []
+            self._take(reverted)
+
+    def _take_changed_keys(self) -> Steps[None]:
+        missing = yield from self._missing_keys(with_deleted=True)
+        unknown, self._unknown = [each for each in self._compare_again(self._unknown) if _is_unknown(each)], []
+        self.repairs.take(events := with_former_keys(self._job.pipeline.state, self._side, unknown, missing))
+        self.tally.add_repaired(len(events))
+        moved = set(map(self._side.key, events))
+        self._missed += [each for each in unknown if each.key not in moved]
+
+    def _missing_keys(self, *, with_deleted: bool = False) -> Steps[list[str]]:
+        yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way
+        keys = []
+        for mismatches in self._comparison.absent():
+            keys += [each.key for each in mismatches if each.link.exists]
+            yield from self._rest(asked_system=False)
+        for deleted in self._comparison.absent_before_deletion() if with_deleted else ():
+            keys += deleted
+            yield from self._rest(asked_system=False)
+        return keys
+
+    def _judge_load(self, missing: list[str] | None) -> None:
+        """Call it before any row is taken.  The keys of the `missing` records are known once the listing has ended."""
+        table = LoadedTable(self._job.pipeline.state, self._comparison, self._gap, self._missed, missing or ())
+        finding = table.judge(self._job.pipeline.change_log.entries(self._flow.entity))
+        self._is_load_unjudged, self._newcomers = False, finding.newcomers
+        has_changed_rows = any(self._is_reverted(each) for each in self._missed if each.differences)
+        self._questions.about_load(finding.rollback, has_changed_rows, missing, self._comparison.read)
+
+    def _merge(self, missed: list[Mismatch]) -> None:
+        """Take the rows as edits, unless a restore has reverted them."""
+        if not self._questions.is_restore:
+            return super()._merge(missed)
+        agreeing, differing = (
+            [each for each in missed if not each.differences],
+            [each for each in missed if each.differences],
+        )
+        if self._side.writer and "sum" in self._side.route.rules.policies.values():
+            # The record may have followed another database back.  As an edit, that step would count twice.
+            self.repairs.overrule([each for each in agreeing if each.link.known.get(EXISTS)])
+            agreeing = [each for each in agreeing if not each.link.known.get(EXISTS)]
+        super()._merge(agreeing)
+        return super()._merge(differing if self._questions.answer == "follow" else self._without_reverted(differing))
+
+    def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
+        """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
+        is_undecided = not self._questions.answer and "restored" in self._gap.kinds
+        if is_undecided and self._notes.doubt_new_levels([each for each in missed if self._is_reverted(each)]):
+            missed = [each for each in self._compare_again(missed) if each.differences and self._is_missed(each)]
+        reverted = [each for each in missed if self._is_reverted(each)]
+        if self._questions.answer == "keep":
+            newcomers = (each.event for each in reverted if each.event and each.key in self._newcomers)
+            # Without its ids, the letter outlasts the later changes of the row that replaces it.
+            self.repairs.take([dataclasses.replace(event, error=NEWCOMER, ref=None, aliases=()) for event in newcomers])
+            self.repairs.overrule(reverted)
+        else:
+            self._questions.hold_reverted(reverted)
+            self._notes.note_reverted(reverted)
+            self.tally.different += len(reverted)
+        return [each for each in missed if not self._is_reverted(each)]
+
+    def _is_reverted(self, mismatch: Mismatch) -> bool:
+        """Also a row that has refused a write, or the echo of the next one would spread its old values."""
+        if not _may_be_reverted(mismatch) or mismatch.key in self.repairs.keys_with_refused_events:
+            return False
+        return not self._side.obstacle(mismatch.differences[0].kind, mismatch.merged)
+
+    def _take_rows(self, rows: list[Mismatch]) -> None:
+        """A row that was certainly inserted while the log was lost can clash with another site's, like any new one."""
+        inserted = {each.key: each.event for each in rows if each.event and self._was_inserted_unlogged(each)}
+        super()._take_rows([each for each in rows if each.key not in inserted])
+        self.repairs.take([dataclasses.replace(each, type="insert") for each in inserted.values()], is_baseline=False)
+
+    def _was_inserted_unlogged(self, mismatch: Mismatch) -> bool:
+        """Return whether a row is new since the table was last read, and the hub has certainly not written it."""
+        gap, route, link = self._gap, self._side.route, mismatch.link
+        if not gap.lost_at or gap.at_takeover or gap.may_have_gone_back or gap.is_only_of_table:
+            return False
+        return route.exact and route.two_way and self._flow.backfill and not (link.known or link.written)
+
+    # -- the records that it lacks
+
+    def _had_by_system(self, absent: list[Mismatch]) -> set[str]:
+        unanswered = [each.key for each in absent if self._may_have_been_created(each)]
+        self._notes.assume_created(unanswered)
+        return super()._had_by_system(absent).union(unanswered)
+
+    def _may_have_been_created(self, mismatch: Mismatch) -> bool:
+        """Whether a write that got no answer may have created the missing row, and the gap hides its deletion."""
+        gaps, route = self._job.source.gaps, self._side.route
+        is_hidden = self._questions.has_lost_changes and route.exact and route.flow.deletes
+        is_first_pass = not self._questions.answer
+        return is_hidden and is_first_pass and mismatch.link.has_unanswered_creation and gaps.holds_writes(route)
+
+    def _may_have_lost_insert(self, mismatch: Mismatch) -> bool:
+        return self._questions.is_failover or not mismatch.link.synced
+
+    def _was_removed(self, mismatch: Mismatch) -> bool:
+        """The hub may also have taken the row out of a subset, and have lost its note of that."""
+        link = mismatch.link
+        may_be_removed = link.is_removed or (self._gap.at_takeover and not link.was_deleted_by_hub)
+        return may_be_removed and not self._questions.is_restore and self._has_subset()
+
+    def _judge_vanished(self, vanished: dict[str, Vanished], doubtful: dict[str, Vanished]) -> Steps[None]:
+        for deletions in deleted_since_backup(self._job, self._gap.state_time):
+            refused = self.repairs.keys_with_refused_events  # a present row may have such a key, and no link
+            self._forgotten |= {key: event for key, event in deletions.items() if key not in refused}
+            yield from self._rest(asked_system=True)
+        forgotten = {key: Vanished(each.version, each.ref) for key, each in self._forgotten.items()}
+        yield from super()._judge_vanished(vanished | forgotten, doubtful)
+
+    def _delete(self, vanished: dict[str, Vanished]) -> Steps[None]:
+        if forgotten := [self._forgotten[key] for key in vanished if key in self._forgotten]:
+            yield from self._timing.catch_up(self._clock.time())
+            self.repairs.take(forgotten)
+            self.tally.add_repaired(len(forgotten))
+        yield from super()._delete({key: each for key, each in vanished.items() if key not in self._forgotten})
+
+    def _note_undeleted(self, left: list[Mismatch], vanished: dict[str, Vanished]) -> None:
+        if any(each.link.version > vanished[each.key].version for each in left):
+            raise Abandoned  # another node's link has arrived, to which the deletion was too old
+        super()._note_undeleted(left, vanished)
+
+    def _note_needless_deletions(self) -> Steps[None]:
+        """Mark the missing rows of deleted records, since no echo will show their deletion.
+
+        A restore has also freed the ids of the rows that it has lost, so those deletions could hit new rows.
+        """
+        route = self._side.route
+        if route.two_way and route.exact:
+            for keys in self._comparison.absent_before_deletion():
+                self.repairs.note_absence(keys)
+                yield from self._rest(asked_system=False)
+
+    # -- counters that look unchanged
+
+    def _review_forgotten_increments(self) -> Steps[None]:
+        pipeline, gap, route = self._job.pipeline, self._gap, self._side.route
+        if gap.state_time and route.two_way and "sum" in route.rules.policies.values():
+            yield from self._timing.catch_up(self._clock.time(), with_rivals=True)
+            for counters in chunks(forgotten_increments.noted(pipeline.state, route), RECORDS_AT_ONCE):
+                with pipeline.work() as work:
+                    forgotten_increments.review(work, route, gap, counters)
+
+    def _review_unanswered_increments(self) -> None:
+        pipeline, writer, sent_at = self._job.pipeline, self._side.writer, self._unanswered_at
+        if writer is None or not sent_at:
+            return
+        delivery = forgotten_increments.UnansweredDelivery(pipeline.state, self._side.route, writer, sent_at)
+        for keys in chunks(sorted(self._maybe_sent | delivery.changed_keys()), KEYS_AT_ONCE):
+            with pipeline.work() as work:
+                delivery.review(work, keys)
+
+
+def _time_of_hidden_delivery(job: Job, gap: OpenGap) -> float:
+    """Return when a flow with counters sent a delivery whose outcome a new gap hides, or 0."""
+    writer, question = job.side.writer, job.report.question
+    if writer is None or gap.is_log_whole or gap.is_only_of_table or gap.may_have_gone_back:
+        return 0
+    if question is not None and question.gap == gap.id:
+        return 0
+    return StoredNumbers(job.pipeline.state, writer.flow.system).unanswered_at(writer.flow.name)
+
+
+def _is_unknown(mismatch: Mismatch) -> bool:
+    return not (mismatch.merged.exists or mismatch.link.may_exist)
+
+
+def _has_link(mismatch: Mismatch) -> bool:
+    """Whether the hub knows that the system has had the record."""
+    return bool(mismatch.link.known or mismatch.link.pending)
+
+
+def _may_be_reverted(mismatch: Mismatch) -> bool:
+    """A restore cannot have reverted a field of which the hub has no earlier value, as one that a migration hid."""
+    link = mismatch.link
+    is_new = [
+        each.kind == "differing" and each.expected is None and link.has_never_seen(each.field)
+        for each in mismatch.differences
+    ]
+    return (_has_link(mismatch) or mismatch.merged.is_vacated) and not all(is_new)

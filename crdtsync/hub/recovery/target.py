@@ -1,0 +1,44 @@
+"""Reads a one-way copy again after a gap.  It extends the ordinary pass of verification."""
+
+from __future__ import annotations
+
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.safety.verification.passes import Job
+from crdtsync.hub.safety.verification.target_pass import TargetPass
+from crdtsync.hub.store.logs.verifications import OpenGap, has_unread_cascade
+
+
+class TargetRecovery(TargetPass):
+    """Compares a copy that may have lost writes, or may have rows of which the hub knows nothing."""
+
+    _may_have_lost_writes = True
+
+    def __init__(self, job: Job, gap: OpenGap) -> None:
+        super().__init__(job)
+        job.memory.attempts.forget()
+        self._gap = gap
+
+    def _note_strangers(self, keys: list[str]) -> None:
+        """Report the rows that look like any that the copy's users have added, and may yet be the hub's.
+
+        A restored hub may have written them, and their source may have deleted them since.  And if a source changes a
+        row between two cascades, the copy's own cascade gives it values that the source never had.
+        """
+        pipeline = self._job.pipeline
+        if self._gap.state_time:
+            self._ask_about(keys, "The hub was restored")
+        is_explained = has_unread_cascade(pipeline.state, pipeline.config.flows_about(self._flow.entity))
+        if "cascaded" in self._gap.kinds and not is_explained:
+            self._timing.go_on()
+            self._ask_about(keys, f"A foreign key has changed rows of {self._flow.resource} without a log entry")
+        super()._note_strangers(keys)
+
+    def _ask_about(self, keys: list[str], cause: str) -> None:
+        store = self._job.pipeline.state
+        if not flow_conflicts.open_conflicts_of(store, self._flow.name, "gap"):
+            reason = (
+                f"{cause}, and {self._flow.system} has got rows since that no source has, such as "
+                f"{', '.join(keys[:5])}. Delete them there, unless they are its own. "
+                "`crdtsync hub reconcile` lists the rows that are not the hub's."
+            )
+            flow_conflicts.open_conflict(store, self._flow, "gap", reason, keep="Leave the remaining rows alone.")
