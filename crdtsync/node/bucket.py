@@ -8,7 +8,7 @@ may not be returned; all others are returned once, in order.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, groupby
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes import expiry, lwwregister
@@ -406,15 +406,14 @@ class Bucket(TypedAccessors, BulkCalls):
 
         If `start` is the length of a map's prefix, yield its field names instead, each preceded by that prefix.
         """
-        more = True
+        more, name, found = True, b"", None
         while more:
             rows, more = self._slice(prefix, after)
-            for name, below in groupby(rows, lambda row: keys.name_of(row[0], start)):
-                after = keys.after_name(name) if any(not row_dead(image) for _, image in below) else b""
-                if after:
-                    yield name
-            if more:
-                after = after or rows[-1][0]
+            for rowkey, image in rows:
+                if (name := keys.name_of(rowkey, start)) != found and not row_dead(image):
+                    yield (found := name)
+            if more:  # the further rows of a name that was found need not be read
+                after = keys.after_name(name) if name == found else rows[-1][0]
 
     def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> Iterator[Item]:
         """Yield (key, type, value) of every object whose key starts with `prefix`. See Node.items."""
