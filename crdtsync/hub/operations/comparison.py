@@ -95,8 +95,13 @@ class Comparison:
         known: Known | None = None,
         *,
         vouched: int = 0,
+        is_alone: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`vouched`: a person allows that so many records lose a field which the system no longer shows."""
+        """`vouched`: a person allows that so many records lose a field which the system no longer shows.
+
+        `is_alone` returns the present `Layout.alone` of the entity, which only the running hub knows.
+        """
+        self._is_alone = is_alone
         self._store, self.side, self._connector, self._on_step = store, side, connector, on_step
         self._known, self._seen = known or Known(), KeySet()
         self._skipped: list[Listed] = []  # their keys are not in `_seen` yet
@@ -167,7 +172,7 @@ class Comparison:
         side, found, has_doubts = self.side, [], False
         for key, _ in records if self._unsent else ():
             self._unsent.pop(key, None)
-        unclear = side.not_plainly_equal(self._store, records, rows)
+        unclear = side.not_plainly_equal(self._store, records, rows, is_alone=self._is_alone())
         states = side.states(self._store, [key for key, _ in unclear])
         for (key, event), (merged, link) in zip(unclear, states, strict=True):
             if merged.erased and self._is_window:

@@ -173,8 +173,11 @@ class Side:
     def stored_rows(self, store: State, keys: list[str]) -> StoredRows:
         return store.rows.packed(state.merged_prefix(self.flow.entity), keys)
 
-    def not_plainly_equal(self, store: State, records: Records, rows: StoredRows) -> Records:
-        """Return those that need `differences`.  Most records are settled, and agree without being expanded."""
+    def not_plainly_equal(self, store: State, records: Records, rows: StoredRows, *, is_alone: bool = False) -> Records:
+        """Return those that need `differences`.  Most records are settled, and agree without being expanded.
+
+        `is_alone` is `Layout.alone`, with which a settled record has no link rows.
+        """
         may_be_withheld = self.writer is not None and self.writer.flow.restriction is not None
         if may_be_withheld or not (records and compiled.AVAILABLE):
             return records
@@ -184,6 +187,8 @@ class Side:
         agreement = compiled.native.Agreement(
             codec.COMPILED, codec.unpack, self.flow.link, shared, columns, self._packed_fields, may_differ
         )
+        if is_alone:
+            return agreement.unclear(records, rows, [None] * len(records))
         return agreement.unclear(records, rows, store.rows.packed(self.route.link_prefix, [key for key, _ in records]))
 
     def _packed_fields(self, key: str, event: Event) -> bytes | None:
@@ -323,7 +328,7 @@ class DocumentSide(Side):
         self._lists = lists
         self._missed: dict[str, list[Difference]] = {}  # by key, those of its elements, as of its last comparison
 
-    def not_plainly_equal(self, store: State, records: Records, rows: StoredRows) -> Records:
+    def not_plainly_equal(self, store: State, records: Records, rows: StoredRows, *, is_alone: bool = False) -> Records:
         work = Work(store)
         for key, event in records:
             self._missed.pop(key, None)
@@ -409,7 +414,7 @@ class Target(Side):
             records = list(map(screen.view, keys, records))
         return [(each, Link()) for each in records]
 
-    def not_plainly_equal(self, store: State, records: Records, rows: StoredRows) -> Records:
+    def not_plainly_equal(self, store: State, records: Records, rows: StoredRows, *, is_alone: bool = False) -> Records:
         if self.flow.restriction is not None:
             return records
         return [(key, event) for (key, event), row in zip(records, rows, strict=True) if not self._has(event, row)]

@@ -53,7 +53,14 @@ class Pass:
     def __init__(self, job: Job) -> None:
         self._job, self._side, self._flow, self._timing = job, job.side, job.side.flow, job.timing
         self._clock = job.pipeline.clock
-        self._comparison = Comparison(job.pipeline.state, job.side, job.connector, self._begin_step, job.memory.known)
+        self._comparison = Comparison(
+            job.pipeline.state,
+            job.side,
+            job.connector,
+            self._begin_step,
+            job.memory.known,
+            is_alone=lambda: job.pipeline.layouts[self._flow.entity].alone,
+        )
         self._delivered_at_start = self._delivered_at_step = job.timing.delivered_until()
         self.repairs = Repairs(job.pipeline, job.side, job.source)
         self.tally = Tally(self._flow.entity, job.pipeline.config.redact)
