@@ -300,6 +300,8 @@ class Recovery:
         link = self._link
         if not self._event.own:
             self._note_restated(name for name in edited if name in self._hidden and name != EXISTS)
+        if EXISTS in edited and self._may_be_copy and self._is_new_row and not link.edits[EXISTS].value:
+            gaps.doubt_deleted_row(link)
         for name in () if self._is_answer else self._hidden.intersection(edited, link.edits):
             edit = link.edits[name]
             if name == EXISTS and not edit.value:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections import deque
 from contextlib import suppress
 
 from crdtsync.hub.connector import Event
@@ -13,6 +14,7 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import forgotten_increments
 from crdtsync.hub.recovery.changed_keys import with_former_keys
+from crdtsync.hub.recovery.doubled_rows import report_doubles
 from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves
 from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
 from crdtsync.hub.recovery.link_notes import LinkNotes
@@ -63,6 +65,8 @@ class SourceRecovery(SourcePass):
         self._may_hide_key_changes = bool(gap.lost_at) and not (gap.may_have_gone_back or self._flow.is_keyless)
         self._may_hide_key_changes &= route.exact
         self._unknown: list[Mismatch] = []  # the missed rows that may be missing ones under another key
+        self._taken: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # the last keys of rows that the pass has taken
+        self._gone: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # and of those that it has missed
         self._is_load_unjudged = gap.loaded_at > 0
         self._newcomers: set[str] = set()  # see `rollbacks.Finding`
         self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
@@ -81,6 +85,8 @@ class SourceRecovery(SourcePass):
         yield from self._note_needless_deletions()
         yield from self._review_forgotten_increments()
         self._review_unanswered_increments()
+        if self._flow.is_keyless and self._side.route.two_way:
+            report_doubles(self._job.pipeline, self._side.route, self._gap, self._taken, self._gone)
         if self._comparison.unjudged:
             self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
             self.repairs.has_queued = True  # so that another pass follows
@@ -216,6 +222,7 @@ class SourceRecovery(SourcePass):
 
     def _take_rows(self, rows: list[Mismatch]) -> None:
         """A row that was certainly inserted while the log was lost can clash with another site's, like any new one."""
+        self._taken.extend(each.key for each in rows)
         inserted = {each.key: each.event for each in rows if each.event and self._was_inserted_unlogged(each)}
         super()._take_rows([each for each in rows if each.key not in inserted])
         self.repairs.take([dataclasses.replace(each, type="insert") for each in inserted.values()], is_baseline=False)
@@ -259,6 +266,7 @@ class SourceRecovery(SourcePass):
         yield from super()._judge_vanished(vanished | forgotten, doubtful)
 
     def _delete(self, vanished: dict[str, Vanished]) -> Steps[None]:
+        self._gone.extend(vanished)
         if forgotten := [self._forgotten[key] for key in vanished if key in self._forgotten]:
             yield from self._timing.catch_up(self._clock.time())
             self.repairs.take(forgotten)
@@ -279,6 +287,7 @@ class SourceRecovery(SourcePass):
         if route.two_way and route.exact:
             for keys in self._comparison.absent_before_deletion():
                 self.repairs.note_absence(keys)
+                self._gone.extend(keys)
                 yield from self._rest(asked_system=False)
 
     # -- counters that look unchanged

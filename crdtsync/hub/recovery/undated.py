@@ -92,7 +92,7 @@ class UndatedEdits:
         unseen = (
             one for one in candidates if one.time > self._last_received(record, last) and one.link in self._routes
         )
-        rows = [one for one in unseen if one.value and one.old is not None and self._link(record, one.link).exists]
+        rows = [one for one in unseen if one.value and one.old is not None and self._has_row(record, one)]
         return [*rows, last] if rows else []
 
     def _last_received(self, record: Record, deletion: Candidate) -> float:
@@ -101,6 +101,9 @@ class UndatedEdits:
 
     def _link(self, record: Record, name: str) -> Link:
         return record.links[self._routes[name].link_prefix]
+
+    def _has_row(self, record: Record, edit: Candidate) -> bool:
+        return edit.link in self._routes and self._link(record, edit.link).exists
 
     def _basis(self, record: Record, name: str, edit: Candidate) -> Basis:
         return self._link(record, edit.link).basis(name, edit.time) if edit.link in self._routes else Basis.REPORTED
@@ -115,7 +118,9 @@ class UndatedEdits:
         rivals = []
         for one in reversed(candidates[:-1]) if since < last.time else ():
             basis = self._basis(record, name, one)
-            is_repeated = one.value == one.old and basis is Basis.REPORTED  # as by a row that was inserted again
+            is_repeated = (
+                one.value == one.old and basis is Basis.REPORTED and self._has_row(record, one)
+            )  # inserted again
             is_unseen = one.time > max(since, BLANK) and (last.old is None or one.value != last.old or is_repeated)
             # A first null may only mean that the value which the hub has written elsewhere is yet to come.
             is_edit = basis >= Basis.REPORTED or (basis is Basis.ECHOED and last.value is last.old is None)

@@ -41,23 +41,11 @@ def has_one_unique_value_twice(setting, pair):
     return setting.second == BRANCH and pair[0] == "leave" and pair[1] in creations
 
 
-def before_restore_of_hub(setting, pair):
-    """Return the operations that the hub had delivered when it was put back."""
-    if not setting.incident.startswith("restored-hub"):
-        return set()
-    return {*pair[: {"before": 0, "between": int(not setting.overlaps), "after": 2}[setting.moment]]}
-
-
 def in_lost_log(setting, pair):
     """Return the operation that only a lost log had, if the other site has not waited for it."""
     if setting.incident != "lost-log" or not setting.overlaps:
         return None
     return {"before": None, "between": pair[0], "after": pair[1]}[setting.moment]
-
-
-def meets_lost_change_of_key(setting, pair, operations):
-    """Return whether a lost log has a change of key, and the other site has performed one of these operations."""
-    return in_lost_log(setting, pair) == "rekey" and pair[1 if setting.moment == "between" else 0] in operations
 
 
 OF_TWO_SITES = [
@@ -95,92 +83,11 @@ OF_TWO_SITES = [
 
 OF_RECOVERY = [
     Fault(
-        "restored-hub-deletes-moved-row",
-        "A restored hub deletes a row whose key has changed, with its children, and creates it again without them.",
-        "shared-counter,seen-21,restored-hub-one-log,after rekey/edit",
-        lambda setting, pair: "rekey" in before_restore_of_hub(setting, pair),
-        {1: {"reference letter", "key letter"}} | {law: {"items missing", *LOST_CHILDREN} for law in (4, 5)},
-    ),
-    Fault(
-        "restored-hub-miscounts-new-row",
-        "A restored hub gives a row that was created since its backup a wrong counter.",
-        "shared-counter,childless,restored-hub,after delete/upsert",
-        lambda setting, pair: (
-            (before_restore_of_hub(setting, pair) & {"delete", *REINSERTIONS} or {*pair} == {"insert"})
-            and before_restore_of_hub(setting, pair)
-        ),
-        {law: {"items.quantity"} for law in (4, 5)},
-    ),
-    Fault(
-        "restored-hub-repeats-deletion",
-        "A restored hub repeats the deletion of a row that has been created again since, with its new children.",
-        "shared-counter,restored-hub-one-log,after nothing/recreate",
-        lambda setting, pair: before_restore_of_hub(setting, pair) & {"delete", "recreate"},
-        {law: {"items missing", *LOST_CHILDREN} for law in (4, 5)},
-    ),
-    Fault(
-        "restored-hub-keeps-letter-of-child",
-        "A restored hub keeps a dead letter for a new child whose parent another site has deleted.",
-        "shared-plain,cascade,unseen-12,office,restored-hub,after,three child/delete",
-        lambda setting, pair: setting.overlaps and before_restore_of_hub(setting, pair) == {"child", "delete"},
-        {1: {"reference letter"}},
-    ),
-    Fault(
-        "lost-change-of-key",
-        "A change of key in a lost log passes for a deletion and a creation, which undo the other site's edit.",
-        "unseen-12,lost-log,between rekey/edit",
-        lambda setting, pair: meets_lost_change_of_key(setting, pair, EDITS | REINSERTIONS),
-        {3: {"unlogged edit"}, 4: VALUES},
-    ),
-    Fault(
-        "lost-change-of-key-revives-row",
-        "A change of key in a lost log passes for a creation, which the other site's deletion of the row misses.",
-        "unseen-12,lost-log,between rekey/delete",
-        lambda setting, pair: meets_lost_change_of_key(setting, pair, {"delete", "recreate"}),
-        {4: {"items surplus", "items.id"}},
-    ),
-    Fault(
-        "lost-change-of-key-loses-children",
-        "A change of key in a lost log passes for a deletion, which takes the children along or is refused.",
-        "unseen-12,lost-log,between rekey/child",
-        lambda setting, pair: meets_lost_change_of_key(setting, pair, {"child", "rekey"}),
-        {
-            1: {"reference letter", "unique letter", "key letter", *ROWS},
-            4: {"items surplus", "items.id", "preview of parts.item", *LOST_CHILDREN},
-        },
-    ),
-    Fault(
-        "lost-deletion-of-moved-row",
-        "After a lost log, a child or its preview gets the new key of a parent that is deleted.",
-        "natural-plain,set-null,unseen-12,branch,lost-log,after rekey/delete",
-        lambda setting, pair: in_lost_log(setting, pair) and {*pair} == {"rekey", "delete"},
-        {1: {"reference letter"}, 4: {"preview of parts.item"}},
-    ),
-    Fault(
-        "cascade-after-lost-log",
-        "Just after a lost log, a child that follows its parent's new key undoes the other site's SET NULL.",
-        "local-counter,set-null,unseen-12,lost-log,before reinsert/rekey",
-        lambda setting, pair: (
-            setting.incident in ("lost-log", "restored-hub-one-log")
-            and setting.children == "set-null"
-            and setting.overlaps
-            and {*pair} - REINSERTIONS == {"rekey"}
-        ),
-        {4: {"parts.item"}},
-    ),
-    Fault(
-        "lost-change-beats-reinsertion",
-        "A change in a lost log undoes the other site's later re-insertion of the row, without a question.",
-        "natural-plain,unseen-21,lost-log,between delete/reinsert",
-        lambda setting, pair: in_lost_log(setting, pair) in ("delete", *EDITS) and pair[1] in REINSERTIONS,
-        {4: {"items missing", *REPEATED_VALUES}},
-    ),
-    Fault(
-        "lost-insert-does-not-clash",
-        "A row that was inserted in a lost log is merged with the other site's different row under that key.",
-        "natural-plain,unseen-12,branch,lost-log,after insert/insert",
-        lambda setting, pair: in_lost_log(setting, pair) and {*pair} == {"insert"} and setting.key == "natural",
-        {4: {"items.name", "items.note", "items.quantity", "start question"}},
+        "lost-change-of-key-counts-as-later",
+        "A change of key in a lost log wins against the other site's later change of that key, without a question.",
+        "unseen-12,lost-log,between rekey/rekey",
+        lambda setting, pair: in_lost_log(setting, pair) and {*pair} == {"rekey"},
+        {4: {"items.id"}},
     ),
 ]
 FAULTS = [*OF_TWO_SITES, *OF_RECOVERY]

@@ -18,16 +18,6 @@ SETUP = (
     "INSERT INTO shelf VALUES (1)",
     "INSERT INTO note VALUES (1, 'old')",
 )
-DOUBLED = pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="Only verification learns of a cascade. If the log is lost before that, the row that the cascade has made "
-    "in one database and its edited form in the other both pass for new rows.",
-)
-
-
-class TimedOut(Exception):
-    """It is not the expected failure."""
 
 
 @pytest.fixture
@@ -40,18 +30,11 @@ def notes_of(database):
     return database.run("SELECT shelf, words FROM note ORDER BY words")
 
 
-def wait_for(condition):
-    try:
-        until(condition, 60)
-    except AssertionError as error:
-        raise TimedOut from error
-
-
 def verify_nothing(verifier, worker):
     yield 0.1
 
 
-@pytest.mark.parametrize("cascade", ["verified", pytest.param("unverified", marks=DOUBLED)])
+@pytest.mark.parametrize("cascade", ["verified", "unverified"])
 def test_a_row_that_is_edited_after_a_cascade_is_not_doubled(cascade, databases, mariadb_server, hub, tmp_path):
     source, target = databases
     source.run(*SETUP)
@@ -65,13 +48,13 @@ def test_a_row_that_is_edited_after_a_cascade_is_not_doubled(cascade, databases,
             patch.setattr(Verifier, "_verify_next", verify_nothing)
         with hub(text) as running:
             source.run("UPDATE shelf SET id = 2")
-            wait_for(lambda: notes_of(target) == [(2, "old")])
-            wait_for(lambda: cascade == "unverified" or is_settled(running))
+            until(lambda: notes_of(target) == [(2, "old")], 60)
+            until(lambda: cascade == "unverified" or is_settled(running), 60)
     source.run("UPDATE note SET words = 'new'")
     mysql.purge_log(mariadb_server.url())
 
     running = hub(text)
-    wait_for(lambda: asks(running) or ((2, "new") in notes_of(target) and is_settled(running)))
+    until(lambda: asks(running) or ((2, "new") in notes_of(target) and is_settled(running)), 60)
     assert asks(running) or notes_of(source) == notes_of(target) == [(2, "new")]
 
 

@@ -10,10 +10,6 @@ REUSED_ID = (
     "A restored branch uses the id of a row again, which it had entered after the backup and which has left its "
     "subset. The hub still pairs that id with the old record, so the new row is a dead letter."
 )
-REPLACED_BEFORE_GAP = (
-    "A SQLite table is built again before the hub has read a REPLACE. The gap is noted first, so the logged row counts "
-    "as loaded and loses its time. The hub then asks about its order with another site's earlier edit."
-)
 
 
 def expected(reason):

@@ -9,7 +9,6 @@ from tests.hub.randomised import backups, catalogues, commands, verdicts
 from tests.hub.randomised.events.file_changes import give_map
 from tests.hub.randomised.known_faults import (
     ECHO_UNREAD,
-    REPLACED_BEFORE_GAP,
     REUSED_ID,
     expected,
 )
@@ -130,7 +129,7 @@ def test_a_restored_branch_enters_a_row_after_the_answer(start, shop):
     assert rows_of(trial, "SELECT name FROM client")[0] == [("ann",), ("bob",), ("cy",)]
 
 
-@pytest.mark.parametrize("pause", [pytest.param(0, marks=expected(REPLACED_BEFORE_GAP)), 3])
+@pytest.mark.parametrize("pause", [0, 3])
 def test_a_row_that_was_replaced_just_before_its_table_was_built_again_needs_no_question(start, pause):
     trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', NULL)")
     source, copy = trial.sites

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from crdtsync.hub.store.links import pending_writes
 from crdtsync.hub.store.links.edit import EXISTS, REMOVED, Snapshot, Time, fields_of
 from crdtsync.hub.store.links.link import Link, Written
+from crdtsync.hub.store.links.marks import Basis, Mark
 
 
 def hide_fields(link: Link) -> None:
@@ -50,6 +51,11 @@ def take_hidden_creation(link: Link) -> None:
     """Take it that the hub's insert has arrived, because the row's deletion has.  No echo is awaited any more."""
     pending_writes.take_echo(link, EXISTS, True)
     link.pending = {}
+
+
+def doubt_deleted_row(link: Link) -> None:
+    """Note that the row whose deletion is the link's last edit may have been the hub's copy of another system's."""
+    link.marks[EXISTS] = Mark(Basis.FOUND, link.edits[EXISTS].after)
 
 
 def doubt_created_value(link: Link, name: str) -> None:
