@@ -3,10 +3,13 @@
 import re
 import shlex
 import shutil
+from contextlib import nullcontext
 
+import click
 import pytest
 
 import crdtsync.hub
+from crdtsync.daemon.sites import directory
 from crdtsync.errors import ConfigError, CrdtsyncError
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.store import sites
@@ -176,6 +179,8 @@ def test_a_copy_of_the_offices_database_joins_without_a_question(office, tmp_pat
     till.run("INSERT INTO orders (note, state) VALUES ('own', 'new')")
     office.run_site(office.invite(), url=till.url)
     until(lambda: len(books(office.database)[1]) == 2)
+    succeed("hub", "remove", "--system", "erp", "--url", till.url, "--force", "--yes")
+    assert "crdtsync_erp_changes" not in str(schema(till))
     sell(office.database, "later")
     orders = [("later", "new", "Tea"), ("old", "new", "Tea"), ("own", "new", None)]
     agree(office, till, [[("Jam", 50), ("Tea", 98)], orders, [("jam", 200), ("tea", 300)]])
@@ -285,3 +290,19 @@ def test_a_shop_with_a_condition_is_asked_before_it_loses_the_rows_outside_that(
     office.run_site(office.invite("leeds", "--where", "state = 'new'"), url=till.url)
     has(office.database, notes, [("leaves",), ("stays",), ("unsent",)])
     has(till, notes, [("unsent",)])
+
+
+@pytest.mark.parametrize("answer", ["y", "n"])
+def test_the_question_on_a_terminal(office, tmp_path, monkeypatch, answer):
+    till = fill(SQLite(tmp_path / "till.db"))
+    till.run("UPDATE prices SET cents = 1")
+    token = office.invite()
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("click.termui.visible_prompt_func", lambda prompt: answer)
+    with pytest.raises(click.Abort) if answer == "n" else nullcontext():
+        office.join(token, url=till.url)
+    assert directory.load(tmp_path / "leeds").needs_review == (answer == "n")
+    if answer == "n":
+        remove(office, "--site", "leeds", "--force")
+        await_status(office.hub, "healthy")
+        assert "crdtsync" not in str(schema(till))
