@@ -3,26 +3,22 @@
 Such a row is paired with a key of its own.  The lost record then has no id there, and gets another if it is kept.
 Its id can be taken until it is written back, which is after the gap, and never in a table that is only read.
 
-A table that was emptied or replaced may also be reloaded with the same records.  There a row is the old record if its
-`match` fields are unchanged, or without those, most of its values.  The load may be an older dump, so a value that the
-record has had before counts as unchanged.  Without `match`, a row whose parent has changed to one from after the
-load is new, however alike the two are: it is a line of a new order, for example.
-
-If the log is gone too, no insert shows a new row.  A row whose id is above those of all that the restore has kept is
-then new only if the record has never had its `match` fields, or without those, neither a unique text of the row nor
-most of its values.  Any other row waits with the reverted ones for a person.
+An insert that the log shows after a restore is a new row.  A reload inserts the old rows too, and a lost log shows no
+inserts.  There a row is the old record only if `proofs.py` says so of it, or of a row with a higher id.
 """
 
 from __future__ import annotations
 
 from collections import ChainMap
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import Any
+from itertools import groupby
+from typing import Any, NamedTuple
 
-from crdtsync.hub.config.ids import IdColumns, column_of, id_columns, match_fields, path_of
+from crdtsync.hub.config.ids import IdColumns, column_of, id_columns, path_of
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.proofs import is_old_record
 from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
 from crdtsync.hub.rules.ids.pairs import Pair, Pairs
 from crdtsync.hub.spec import Flow, HubConfig
@@ -37,6 +33,19 @@ from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle.conditions import LATEST_CHANGES, MustWait
 
 NEWCOMERS = "The database was restored, and has given new rows the ids of lost ones. They are new records."
+BULK_ROWS = 10  # a column counts as unique if one transaction inserts this many rows, each with another text in it
+Translated = Iterable[tuple[Event, Event]]  # each event as the database has it, and with the hub's keys
+
+
+class _Row(NamedTuple):
+    """Describes a row that has the id of a record.  If it is a new one, its own key holds from the version `since`."""
+
+    id: int
+    since: int
+    key: str
+    data: dict[str, Any]
+    states: list[Snapshot]  # that the record has had
+    distinct: Collection[str] = ()  # the columns that are unique among the rows of its transaction
 
 
 def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
@@ -49,8 +58,8 @@ def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
 
 
 def has_lost_row(link: Link) -> bool:
-    """Return whether a system has lost a row of its own, and has not got it back since a person kept the record."""
-    return EXISTS in link.edits and EXISTS not in link.known
+    """Return whether a system lacks a row that it has entered, as after a restore or a removal from its subset."""
+    return EXISTS in link.edits and link.edits[EXISTS].value and not link.known.get(EXISTS)
 
 
 def require_keys_of_newcomers(store: State, table: IdColumns) -> None:
@@ -77,58 +86,74 @@ def require_keys_of_newcomers(store: State, table: IdColumns) -> None:
 
 
 def pair_newcomers(
-    config: HubConfig, store: State, pairs: Pairs, kinds: Collection[str], events: Sequence[tuple[Event, Event]]
+    config: HubConfig, store: State, pairs: Pairs, kinds: Collection[str], events: Translated, unique: Collection[str]
 ) -> bool:
-    """`events` are a page of the log, each also with the hub's keys.  Returns whether it had a newcomer."""
+    """Return whether a page of the log had a newcomer.  `unique` are the columns that are unique by themselves."""
     flow, work = pairs.flow, Work(store)
-    prefix, suspects, found = state.link_prefix(flow.entity, flow.link), [], []
+    prefix, rows = state.link_prefix(flow.entity, flow.link), []
     is_load = "emptied" in kinds or "replaced" in kinds
-    table = id_columns(config, flow.system, flow.entity)[flow.resource]
-    gap = verifications.open_gap(store, table.reader)
-    loaded_at = gap.since if gap else store.clock.time()  # without a stored gap, this page has it
-
-    def is_reloaded(states: list[Snapshot], row: dict[str, Any]) -> bool:
-        is_unchanged = likeness(config, flow, states, row)
-        changed = [column_of(path_of(config, flow, name) or "@") for name in is_unchanged if not is_unchanged[name]]
-        is_moved = _has_later_parent(work, table, {column: row[column] for column in changed}, loaded_at)
-        return bool(_is_same_row(config, flow, is_unchanged, has_later_parent=is_moved))
-
-    for event, row, before in _inserts(pairs, events):
+    inserts = list(_inserts(pairs, events))
+    transactions = groupby(inserts if is_load else (), lambda insert: insert[0].transaction)
+    distinct = {name: _distinct_columns([row.data for _, row, _ in some]) for name, some in transactions}
+    for event, row, before in inserts:
         if event.own or event.version is None or (before and not is_load):
             continue
         link = work.link(record := work.record(flow.entity, key := str(row.data.get(pairs.column))), prefix)
         columns = {name: column_of(path_of(config, flow, name) or "@") for name in fields_of(link.known | link.pending)}
         logged = {name: before[column] for name, column in columns.items() if column in before}
-        is_kept = not is_load and record.merged.exists and has_lost_row(link)
-        if not ((is_kept or (kinds and (logged or link.known.get(EXISTS)))) and link.version < event.version):
+        is_lost = record.merged.exists and has_lost_row(link)
+        if not ((is_lost or (kinds and (logged or link.known.get(EXISTS)))) and link.version < event.version):
             continue
-        known = link.known.copy()
-        if is_kept:
-            is_new = not all(likeness(config, flow, [record.merged.values], row.data).values())
-        elif is_load:
-            is_new = not is_reloaded([logged, known], row.data)
+        states = [record.merged.values] if is_lost else [logged, link.known.copy()]
+        if is_lost:
+            differs = not all(likeness(config, flow, states, row.data).values())
         else:
-            is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
-        if is_new:
-            suspects.append((key, int(event.data[pairs.column]), int(event.version), row.data, [logged, known]))
-    earlier = {suspect[0]: list[Snapshot]() for suspect in suspects}  # by the key of a record
-    if is_load:
-        _add_earlier_states(store, flow, earlier)
-    for key, id, since, data, states in suspects:
-        if not is_load or not is_reloaded(states + earlier[key], data):
-            found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
-    pairs.add(found)
-    return bool(found)
+            differs = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
+        if differs or is_load:
+            id, since = int(event.data[pairs.column]), int(event.version)
+            rows.append(_Row(id, since, key, row.data, states, distinct.get(event.transaction, ())))
+    return _pair(pairs, _unproven(config, store, flow, rows, unique, is_load=True) if is_load else rows)
 
 
-def _has_later_parent(work: Work, table: IdColumns, values: dict[str, Any], moment: float) -> bool:
-    """Return whether one of the values refers to a record that is unknown, or has changed since that moment."""
-    keys = ((entity, values.get(column)) for column, entity in table.references.items())
-    parents = (work.record(entity, str(key)).merged for entity, key in keys if key is not None)
-    return any(not parent.exists or parent.time >= moment for parent in parents)
+def _pair(pairs: Pairs, rows: Sequence[_Row]) -> bool:
+    pairs.add([Pair(row.id, row.since, pairs.spelling.reused_key(row.id, row.since)) for row in rows])
+    return bool(rows)
 
 
-def _inserts(pairs: Pairs, events: Sequence[tuple[Event, Event]]) -> Iterator[tuple[Event, Event, dict[str, Any]]]:
+def _distinct_columns(rows: Sequence[dict[str, Any]]) -> list[str]:
+    texts = (name for name, value in rows[0].items() if isinstance(value, str) and len(rows) >= BULK_ROWS)
+    return [name for name in texts if len({str(row.get(name)) for row in rows}) == len(rows)]
+
+
+def _unproven(
+    config: HubConfig, store: State, flow: Flow, rows: list[_Row], unique: Collection[str], *, is_load: bool
+) -> list[_Row]:
+    """Return the rows that nothing proves to be their records."""
+    table, earlier = id_columns(config, flow.system, flow.entity)[flow.resource], dict[str, list[Snapshot]]()
+
+    def is_old(row: _Row) -> bool | None:
+        has_had = likeness(config, flow, states := row.states + earlier.get(row.key, []), row.data)
+        had = {column_of(path_of(config, flow, name) or "@"): each for name, each in has_had.items()}  # by column
+        names = [had[column] for column in unique if column in had and _is_name(row.data[column])]
+        if all(had.get(column, True) for column in table.references):  # a repeated order has the same lines
+            names += [True for column in row.distinct if had.get(column) and column not in table.references]
+        return is_old_record(config.entities[flow.entity], has_had, names) if states else None
+
+    def left(rows: list[_Row]) -> list[_Row]:
+        """A restore keeps all ids below one that it keeps.  A load may number its rows anew, so a disproof stands."""
+        verdicts = [(row, is_old(row)) for row in rows]
+        highest_kept = max((row.id for row, verdict in verdicts if verdict), default=0)
+        return [row for row, verdict in verdicts if row.id > highest_kept or (is_load and verdict is False)]
+
+    rows = left(rows)  # the change log is long, and is read only for these
+    earlier.update((row.key, []) for row in rows)
+    for change in ChangeLog(store).changes(flow.entity) if rows else ():
+        if change.key in earlier and change.old:
+            earlier[change.key].append(change.old)
+    return [row for row in left(rows) if row.states or earlier[row.key]]
+
+
+def _inserts(pairs: Pairs, events: Translated) -> Iterator[tuple[Event, Event, dict[str, Any]]]:
     """Yield a table's inserts, but for those that follow the logged end of a row with their key.
 
     Each comes with the values that the page has shown for its key before, since a page can span a truncation.
@@ -158,25 +183,19 @@ def needs_search(store: State, table: IdColumns) -> bool:
 
 
 def note_search(store: State, table: IdColumns) -> None:
-    """Note that the log has all further newcomers, until the table's next gap."""
+    """Note that the log has all further newcomers, until the table's next gap, and that they can come at any time."""
     if (gap := verifications.open_gap(store, table.reader)) is not None:
         store.rows.put(_search_key(table), gap.id)
+        if table.is_written:  # any other has this note from its gap
+            store.rows.put(state.WENT_BACK + table.reader, gap.since)
 
 
 def pair_unlogged_newcomers(
-    config: HubConfig,
-    store: State,
-    pairs: Pairs,
-    pages: Iterable[Iterable[tuple[Event, Event]]],
-    unique: Collection[str],
+    config: HubConfig, store: State, pairs: Pairs, pages: Iterable[Translated], unique: Collection[str]
 ) -> bool:
-    """Return whether a restored table had a newcomer.
-
-    `pages` have all its rows, each also with the hub's keys.  `unique` are the columns that are unique by themselves.
-    """
-    flow, highest_kept = pairs.flow, 0
-    prefix, states = state.link_prefix(flow.entity, flow.link), dict[str, list[Snapshot]]()  # by the key of a record
-    suspects, deleted = [], set[str]()
+    """Return whether a restored table had a newcomer.  `pages` have all its rows."""
+    flow, highest_kept, rows = pairs.flow, 0, []
+    prefix = state.link_prefix(flow.entity, flow.link)
     for page in pages:
         work = Work(store)
         for event, row in page:
@@ -184,44 +203,18 @@ def pair_unlogged_newcomers(
             link = work.link(work.record(flow.entity, key), prefix)
             if (exists := link.known.get(EXISTS)) is None:
                 continue
-            if exists and all(likeness(config, flow, [link.known.copy()], row.data).values()):
+            states = [link.known.copy()] if exists else []  # only the change log has a deleted record's values
+            if exists and all(likeness(config, flow, states, row.data).values()):
                 highest_kept = max(highest_kept, id)
             else:
-                suspects.append((id, int(link.version) + 1, key, row.data))
-                states[key] = [link.known.copy()] if exists else []  # only the change log has a deleted record's values
-                if not exists:
-                    deleted.add(key)
-    suspects = [each for each in sorted(suspects, reverse=True) if each[0] > highest_kept]
-    if suspects:
-        _add_earlier_states(store, flow, states)
-    found = []
-    for id, since, key, data in suspects:
-        if not states[key]:
-            continue
-        is_unchanged = likeness(config, flow, states[key], data)
-        if all(is_unchanged.values()):
-            break  # the restore has only reverted it, so it has kept the lower ids too
-        names = {column: data[column] for column in unique if _is_name(data.get(column))}
-        has_same_name = not flow.match_fields and any(likeness(config, flow, states[key], names).values())
-        is_same = has_same_name or _is_same_row(config, flow, is_unchanged)
-        # In doubt, a row that may be a deleted one waits for a person.  One that may be a living record's is a
-        # newcomer, since either answer would destroy one of two records.
-        if is_same is False or (is_same is None and key not in deleted):
-            found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
-    pairs.add(found)
-    return bool(found)
+                rows.append(_Row(id, int(link.version) + 1, key, row.data, states))
+    rows = [row for row in rows if row.id > highest_kept]
+    return _pair(pairs, _unproven(config, store, flow, rows, unique, is_load=False))
 
 
 def _is_name(value: Any) -> bool:
     """Return whether a unique value names its row, as an e-mail address does.  A restore repeats serial numbers."""
     return isinstance(value, str) and not SERIAL_NUMBER.fullmatch(value)
-
-
-def _add_earlier_states(store: State, flow: Flow, states: dict[str, list[Snapshot]]) -> None:
-    """Add the values that the change log has for these records."""
-    for change in ChangeLog(store).changes(flow.entity) if states else ():
-        if change.key in states and change.old:
-            states[change.key].append(change.old)
 
 
 def likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dict[str, Any]) -> dict[str, bool]:
@@ -236,16 +229,3 @@ def likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dic
         if is_comparable and (value is not None or row[column] is not None):
             is_unchanged[name] = any(name in each and same(each[name], row[column]) for each in states)
     return is_unchanged
-
-
-def _is_same_row(
-    config: HubConfig, flow: Flow, is_unchanged: dict[str, bool], *, has_later_parent: bool = False
-) -> bool | None:
-    """Whether a row is the one that had its id before.  None if as many values speak for that as against it."""
-    natural_key = match_fields(config.entities[flow.entity])
-    if natural_key and all(name in is_unchanged for name in natural_key):
-        return all(is_unchanged[name] for name in natural_key)
-    if has_later_parent:
-        return False
-    lead = 2 * sum(is_unchanged.values()) - len(is_unchanged)
-    return None if is_unchanged and not lead else lead >= 0

@@ -24,6 +24,7 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations.comparison import Comparison, Mismatch
 from crdtsync.hub.records.generated_keys import has_generated_key
+from crdtsync.hub.recovery.proofs import is_old_record
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.change_log import Change, Entry
 from crdtsync.hub.store.logs.verifications import OpenGap, Rollback
@@ -64,7 +65,7 @@ class LoadedTable:
         self._generates_keys = has_generated_key(store, comparison.side.flow)
         self._comparison, self._side, self._gap, self._missing = comparison, comparison.side, gap, set(missing)
         self._rows: dict[str, dict[str, Any]] = {}  # by key, the stored form of the values that differ
-        self._mostly_differing: set[str] = set()
+        self._has_had: dict[str, dict[str, bool]] = {}  # by key and field, whether the record has had the row's value
         self._silent: set[str] = set()  # the keys of the rows that say nothing
         for each in differing:
             if not gap.has_logged_rows and _was_shown_by_update(each, gap):
@@ -79,18 +80,12 @@ class LoadedTable:
             values = self._side.route.mapper.fields.comparable(key, self._side.values(mismatch.event) or {}, link.known)
         except (Invalid, ValueError):
             return
-        if not link.exists:
-            self._rows[key] = {**values, EXISTS: True}
-            return
         # The load has not undone a change that the hub has yet to deliver.
         differing = (each.field for each in mismatch.differences if each.field in values)
-        self._rows[key] = {name: values[name] for name in differing if values[name] != link.present(name)}
-        # Sales go on changing a reverted counter, so a total that the record never had is no sign of a new row.
-        telling = {name for name in values if self._side.route.rules.policies.get(name) != "sum"}
-        if not telling and self._generates_keys:
-            telling = set(values)
-        if telling and 2 * len(telling & self._rows[key].keys()) >= len(telling):
-            self._mostly_differing.add(key)
+        row = {name: values[name] for name in differing if values[name] != link.present(name)}
+        self._rows[key] = row = row if link.exists else {**values, EXISTS: True}
+        names = (name for name in values if self._generates_keys or self._side.route.rules.policies.get(name) != "sum")
+        self._has_had[key] = {name: name not in row for name in names}
 
     def judge(self, log: Iterable[Entry]) -> Finding:
         """`log` has the entity's changes, oldest first."""
@@ -100,6 +95,8 @@ class LoadedTable:
         steps.reverse()
         absent = set(self._comparison.unlisted(list({step.key for step in steps})))
         differences = sum(1 if EXISTS in row else len(row) for row in self._rows.values())
+        for step in (step for step in steps if self._has_had.get(step.key, {}).get(step.name) is False):
+            self._has_had[step.key][step.name] = same(self._rows[step.key][step.name], step.old)
         newcomers = self._newcomers(steps, absent)
         taken = {step.key for step in steps if step.is_own and not step.is_earlier and step.name != EXISTS}
         is_mostly_new = 2 * len(taken | self._rows.keys()) > self._comparison.read
@@ -140,16 +137,15 @@ class LoadedTable:
         """
         latest: dict[tuple[str, str], Any] = {}
         outcomes: dict[tuple[str, str], Outcome] = {}
-        counts, former = Counter[Outcome](), Counter[str]()  # the latter: by key, a returned row's values that it had
+        counts = Counter[Outcome]()
         for _, transaction in groupby(steps, lambda step: step.transaction):
             found: list[tuple[_Step, Outcome]] = []
             for step in transaction:
                 place, row = (step.key, step.name), self._rows.get(step.key, {})
                 if EXISTS in row and step.name != EXISTS:
-                    former[step.key] += step.name in row and same(row[step.name], step.old)
                     continue
                 is_unchanged = latest.setdefault(place, step.new) == step.old
-                found.append((step, "unknown" if is_unchanged else self._outcome(step, unseen, former[step.key])))
+                found.append((step, "unknown" if is_unchanged else self._outcome(step, unseen)))
             is_partly_undone = any(outcome not in ("kept", "unknown") for _, outcome in found)
             for step, outcome in found:
                 place, is_certain = (step.key, step.name), is_partly_undone or (step.is_own and step.is_earlier)
@@ -159,24 +155,24 @@ class LoadedTable:
                 outcomes[place] = outcome
             yield counts
 
-    def _outcome(self, step: _Step, unseen: set[str], former_values: int) -> Outcome:
+    def _outcome(self, step: _Step, unseen: set[str]) -> Outcome:
         row = self._rows.get(step.key, {})
         if step.name == EXISTS and step.old:  # it was deleted
-            return "returned" if EXISTS in row and 2 * former_values >= len(row) else "unknown"
+            return "returned" if EXISTS in row and self._is_old(step.key) else "unknown"
         if step.name == EXISTS and step.key in self._missing:
             return "removed"
         if step.name in row:
             return "set back" if same(row[step.name], step.old) else "unknown"
         return "unknown" if step.key in unseen else "kept"
 
+    def _is_old(self, key: str) -> bool | None:
+        return is_old_record(self._side.route.mapper.fields.entity, self._has_had[key])
+
     def _newcomers(self, steps: Sequence[_Step], absent: set[str]) -> set[str]:
         """A dump sets the table's counter back, so the next rows get the keys of the first records that it lacks."""
-        found, with_old_values = set[str](), set[str]()
-        for step in steps:
-            row = self._rows.get(step.key, {})
-            if step.name != EXISTS:
-                with_old_values.update([step.key] if step.name in row and same(row[step.name], step.old) else ())
-            elif step.key in self._mostly_differing and step.key not in with_old_values:
+        found = set[str]()
+        for step in (step for step in steps if step.name == EXISTS):
+            if step.key in self._rows and EXISTS not in self._rows[step.key] and not self._is_old(step.key):
                 found.add(step.key)
             elif step.new and step.is_earlier and step.key not in absent:
                 return found

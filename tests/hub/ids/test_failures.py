@@ -128,12 +128,12 @@ def test_after_a_restore_new_rows_do_not_overwrite_the_lost_ones(hub, office, ti
 def test_after_a_truncation_only_a_reloaded_row_is_the_old_record(hub, office, request, name, match):
     both = [office, emptied := request.getfixturevalue(name)]
     for db in both:
-        db(f"CREATE TABLE customers (id {db.id}, name text, email text, city text)")
+        db(f"CREATE TABLE customers (id {db.id}, name text, email text {'' if match else 'UNIQUE'}, city text)")
     office("INSERT INTO customers VALUES (1, 'Ada', 'ada@example.com', 'Bath'), (2, 'Ben', 'ben@example.com', 'York')")
     ready(hub(hub_file(*both, entity=f'ids = "local"\n{match}')))
     until_names(both, "Ada", "Ben")
     emptied("TRUNCATE customers" + " RESTART IDENTITY" * (name == "branch"))
-    benno = f"('Benno', 'ben@example.com', '{'Leeds' if match else 'York'}')"
+    benno = "('Benno', 'ben@example.com', 'Leeds')"
     emptied(f"INSERT INTO customers (name, email, city) VALUES ('Zed', 'zed@example.com', 'Bath'), {benno}")
     assert emptied.ids() == {"Zed": 1, "Benno": 2}
     until(lambda: {"Zed", "Benno"} <= office.ids().keys())
@@ -157,11 +157,11 @@ def test_a_row_of_a_new_parent_is_no_reloaded_one_however_alike_they_are(hub, of
     branch.add("Cleo")
     until_names(both if is_parent_read_first else [branch], "Ada", "Ben", "Cleo")
     branch.order("Cleo", "tea")
-    branch.order("Ben", "jam")  # this is the old row, which the load gives to another customer
+    branch.order("Ben", "jam")  # nothing proves that this is the old row either
     if not is_parent_read_first:
         hub(running.config)
     until(lambda: {("Cleo", "tea"), ("Ben", "jam")} <= set(office.orders()))
-    assert office.orders() == [("Ada", "tea"), ("Ben", "jam"), ("Cleo", "tea")]
+    assert office.orders() == [("Ada", "jam"), ("Ada", "tea"), ("Ben", "jam"), ("Cleo", "tea")]
 
 
 def test_a_newcomer_is_found_in_a_page_that_also_has_changes_from_before_the_truncation(hub, office, depot):

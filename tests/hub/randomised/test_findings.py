@@ -7,11 +7,7 @@ import pytest
 from tests.hub.clock import clock
 from tests.hub.randomised import backups, catalogues, commands, verdicts
 from tests.hub.randomised.events.file_changes import give_map
-from tests.hub.randomised.known_faults import (
-    ECHO_UNREAD,
-    REUSED_ID,
-    expected,
-)
+from tests.hub.randomised.known_faults import ECHO_UNREAD, expected
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
@@ -106,7 +102,7 @@ def test_a_deleted_row_that_a_copy_has_got_back_is_not_new_when_that_becomes_two
     assert rows_of(trial, "SELECT * FROM item") == [[], []]
 
 
-@pytest.mark.parametrize("shop", [pytest.param(2, marks=expected(REUSED_ID)), 1])
+@pytest.mark.parametrize("shop", [2, 1])
 def test_a_restored_branch_enters_a_row_after_the_answer(start, shop):
     trial = start(
         "CREATE TABLE client (id integer PRIMARY KEY, name text, shop_id int)",

@@ -3,17 +3,13 @@
 import pytest
 
 from tests.hub.randomised import verdicts
-from tests.hub.randomised.known_faults import (
-    ECHO_UNREAD,
-    REUSED_ID,
-    expected,
-)
+from tests.hub.randomised.known_faults import ECHO_UNREAD, expected
 from tests.hub.randomised.plan import Plan
 from tests.lengths import long_share
 
 SEEDS = range(100, 2100)
 QUICK = (116, 118, 132, 135)
-FAILING = {119: REUSED_ID, 121: ECHO_UNREAD}
+FAILING = {121: ECHO_UNREAD}
 SHRINK_SECONDS = verdicts.shrink_seconds(120)
 
 

@@ -127,11 +127,14 @@ class Translator(Connector):
             if pairs is not None and pairs.table is not None:
                 pages = (page.events for page in self._inner.scan(table.flow, None))
                 both = (zip(events, self._reader.present(events), strict=True) for events in pages)
-                definition = self._inner.catalogue().table(table.flow.resource)
-                keys = definition.unique_keys if definition else ()
-                unique = {key[0] for key in keys if len(key) == 1} - {table.id, *table.references}
+                unique = self._unique_columns(table)
                 found |= reused_ids.pair_unlogged_newcomers(self._config, self._store, pairs, both, unique)
         return found
+
+    def _unique_columns(self, table: IdColumns) -> set[str]:
+        definition = self._inner.catalogue().table(table.flow.resource)
+        keys = definition.unique_keys if definition else ()
+        return {key[0] for key in keys if len(key) == 1} - {table.id, *table.references}
 
     def _logged(self, page: Page) -> list[Event]:
         events, highest_ids = self._reader.logged(page.events)
@@ -144,7 +147,8 @@ class Translator(Connector):
             kinds = reused_ids.setbacks(self._store, table, page.gaps)
             if pairs.table is not None and (kinds or self._store.rows.get(WENT_BACK + table.reader)):
                 both = list(zip(page.events, events, strict=True))
-                if reused_ids.pair_newcomers(self._config, self._store, pairs, kinds, both):
+                unique = self._unique_columns(table) if kinds - {"restored"} else ()
+                if reused_ids.pair_newcomers(self._config, self._store, pairs, kinds, both, unique):
                     events = self._reader.logged(page.events).events
             if (matcher := self._matcher(entity)) is not None:
                 matcher.meet(page.events, self._adding_pairs, is_log=True)
