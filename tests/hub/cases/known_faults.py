@@ -14,7 +14,6 @@ REINSERTIONS = {"reinsert", "recreate"}
 EDITS = {"edit", "note", "null", "add", "upsert", "leave"}  # the operations that change a row's values
 VALUES = {"items.name", "items.note", "items.code", "items.quantity", "items.region"}  # the columns that they change
 REPEATED_VALUES = {"items.code", "items.region"}  # a re-insertion gives these the values that they had at first
-ROWS = {"items missing", "items surplus", "parts missing", "parts surplus"}
 LOST_CHILDREN = {"parts missing", "parts.item"}  # as by CASCADE, and by SET NULL
 
 

@@ -60,17 +60,16 @@ def test_the_known_faults_have_different_names():
 
 def test_a_known_fault_excuses_only_its_own_symptoms():
     setting = Setting.parse("unseen-12,lost-log,between")
-    (pair,) = few_pairs(setting, "rekey/edit")
+    (pair,) = few_pairs(setting, "reinsert/edit")
     item, part = {"table": "goods", "label": "old", "title": "new"}, {"table": "parts", "label": "old"}
-    undone = item | {"title": "old"}
 
     def fault(law, found):
         return fault_of(setting, pair, Failure(law, difference([item, part], found)))
 
-    assert fault(4, [undone, part]).name == "lost-change-of-key"
-    assert fault(5, [undone, part]) is None
-    assert fault(4, [undone]) is None
-    assert fault(4, [part]) is None
+    assert fault(4, [part]).name == "unchanged-in-lost-log"
+    assert fault(5, [part]) is None
+    assert fault(4, []) is None
+    assert fault(4, [item | {"title": "old"}, part]) is None
 
 
 @pytest.mark.long
