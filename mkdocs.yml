@@ -36,9 +36,34 @@ markdown_extensions:
 
 nav:
   - Home: index.md
+  - Evaluate:
+      - evaluate/concepts.md
+      - evaluate/maturity.md
+      - evaluate/databases.md
+      - evaluate/conflicts.md
+      - evaluate/disk.md
+      - promises.md
+      - limits.md
+      - trust.md
+      - benchmarks.md
   - Guide:
       - guide/getting-started.md
       - guide/demo.md
+      - The store in your programs:
+          - guide/store.md
+          - guide/embedding.md
+          - guide/web-services.md
+          - guide/types.md
+          - guide/client.md
+          - guide/http-api.md
+          - guide/redis.md
+          - guide/feed.md
+          - guide/import-export.md
+          - guide/placement.md
+          - guide/edge.md
+          - guide/browsers.md
+          - guide/end-users.md
+          - guide/testing.md
       - Databases:
           - guide/hub-databases.md
           - guide/hub-existing-rows.md
@@ -85,21 +110,6 @@ nav:
           - guide/upgrading.md
           - guide/troubleshooting.md
           - guide/runbooks.md
-      - The store in your programs:
-          - guide/store.md
-          - guide/embedding.md
-          - guide/web-services.md
-          - guide/types.md
-          - guide/client.md
-          - guide/http-api.md
-          - guide/redis.md
-          - guide/feed.md
-          - guide/import-export.md
-          - guide/placement.md
-          - guide/edge.md
-          - guide/browsers.md
-          - guide/end-users.md
-          - guide/testing.md
       - examples.md
   - Reference:
       - reference/install.md
@@ -180,7 +190,7 @@ nav:
           - reference/replication-protocol.md
       - reference/demo.md
       - reference/glossary.md
-  - Design:
+  - Internals:
       - architecture.md
       - design/data-model.md
       - design/types.md
@@ -204,9 +214,5 @@ nav:
       - design/fast-paths.md
       - design/testing.md
   - Project:
-      - promises.md
-      - limits.md
-      - trust.md
-      - benchmarks.md
       - contributing.md
       - changelog.md
