@@ -370,40 +370,49 @@ def table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> Iterator[st
 PHASES_INTRO = """\
 # Phases and waits
 
-Each direction of a flow has a `phase`, and a `waiting_for` while something holds it up. Both are in the JSON of
-[`hub status`](operations.md#status) and in the [metrics](../metrics.md).
-The command's text and the console show the wait.
-The waits of derived entities are under `derived`, and show in their flows too.
+Each direction of a flow has a `phase`, which says how far the flow has got. While something holds the flow up, its
+`waiting_for` says what that is. You find both in the JSON output of [`hub status`](operations.md#status) and in the
+[metrics](../metrics.md). The command's text output and the console show what a flow waits for.
+
+If a derived entity has to wait, the JSON output says so under `derived`, and also in the flows of that entity.
 
 ## Phases
 
-A flow is in the first phase that applies.
-While it is paused or the hub is stopped, it keeps the phase that it has reached.
+A flow is in the first phase of this table that applies to it. While the flow is paused or the hub is stopped, the flow
+stays in the phase that it has reached.
 """
 
 WAITS_INTRO = """\
 ## Waits
 
-`waiting_for` is null, or has these fields. It is null too for a flow that a hub of release 0.4 or earlier runs.
+`waiting_for` is null if the flow is not waiting, or if it is run by a hub of release 0.4 or earlier. Otherwise it has
+these fields:
 
 | field | meaning |
 |---|---|
-| `condition` | a name from the tables below |
-| `subject` | the system, flow or entity that the wait is about |
-| `reason` | the condition's sentence, with the subject |
-| `since`, `age` | when the wait began, and its length in seconds. A restart of the hub begins it again |
-| `overdue` | whether it is past its limit, which degrades the flow |
+| `condition` | The kind of wait, which is one of the names in the tables below. |
+| `subject` | The system, flow or entity that the wait is about. |
+| `reason` | The sentence from the tables below, with the subject filled in. |
+| `since`, `age` | When the wait began, and how many seconds it has lasted. Both are reset when the hub restarts. |
+| `overdue` | Whether the wait has lasted longer than its limit. If so, the flow is [degraded](operations.md#health). |
 
-A flow that waits has the state `waiting`. With `orders` and `transaction`, which delay one batch, it stays `running`.
-A limit that says "without progress" counts from the last page that any backfill has read or any first copy has written,
-so a long first copy degrades nothing. That of `survey` counts from the last rows that were noted. A condition without a
-limit has a cause that the status reports by itself.
+A flow that waits has the state `waiting`. The conditions `orders` and `transaction` are exceptions. They delay only one
+batch of writes, so the flow's state remains `running`.
+
+A limit that is marked "without progress" is measured from the last time that any backfill read rows, or any first copy
+wrote rows. So a first copy that merely takes long does not degrade the flows that wait for it. Similarly, the limit of
+`survey` is measured from the last time that the hub listed more of the target's rows. If a condition has no limit, the
+status reports its cause separately.
+
+The reasons below are printed exactly as the status shows them. In them, a *stream* is the hub's reading of a system's
+change log, and a [*gap*](verification.md#gaps) is a period whose changes the hub may have missed. The
+[glossary](../glossary.md#the-hub) explains the other terms.
 """
 
 
 def life_cycle_page() -> Iterator[str]:
     yield PHASES_INTRO
-    yield from table(("phase", "applies while"), ((f"`{phase}`", meaning) for phase, meaning in MEANINGS.items()))
+    yield from table(("phase", "meaning"), ((f"`{phase}`", meaning) for phase, meaning in MEANINGS.items()))
     yield WAITS_INTRO
     for awaited in Awaited:
         yield f"### Waiting for {awaited.value}\n"

@@ -19,16 +19,24 @@ class Phase(StrEnum):
 
 
 MEANINGS = {
-    Phase.NEEDS_PERSON: "a question about the flow or its system is open; see `crdtsync hub conflicts list`",
-    Phase.DRAINING: (
-        "its tasks are ending for a reload, a handover or the hub's removal, or it has its copy and delivers what is "
-        "pending for `hub remove`"
+    Phase.NEEDS_PERSON: (
+        "A question about the flow or its system is waiting for your answer. See `crdtsync hub conflicts list`."
     ),
-    Phase.RECOVERING: "a gap in a log, or a restore, has not been verified yet",
-    Phase.PREPARING: "it has not begun its first copy, or the hub is still getting its system ready",
-    Phase.COPYING: "its first copy or a later backfill is under way, or its new table still lacks keys or indexes",
-    Phase.CATCHING_UP: "it has a backlog that is more than 10 s old, or waits for a log to be read",
-    Phase.FOLLOWING: "it passes changes on as they come",
+    Phase.DRAINING: (
+        "The flow is stopping because the hub is being reloaded or removed, or because another node is taking over. "
+        "A flow that has finished its first copy is also in this phase while it delivers its last changes for "
+        "`hub remove`."
+    ),
+    Phase.RECOVERING: (
+        "Changes are missing from a system's log, or something was restored, and the hub has not yet compared the "
+        "system with its records."
+    ),
+    Phase.PREPARING: "The flow has not begun its first copy, or the hub is still getting the flow's system ready.",
+    Phase.COPYING: (
+        "The flow's first copy or a later backfill is in progress, or its new table still lacks keys or indexes."
+    ),
+    Phase.CATCHING_UP: "The flow has a backlog that is more than 10 s old, or is waiting for a log to be read.",
+    Phase.FOLLOWING: "The flow passes changes on as they arrive.",
 }
 BEHIND_SECONDS = 10  # the age of a backlog from which a flow is catching up
 
