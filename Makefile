@@ -19,6 +19,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.groceries
+	$(BIN)/crdtsync demo store
 	$(BIN)/crdtsync demo shop $(DEMO_ARGS)
 
 demo-flights:

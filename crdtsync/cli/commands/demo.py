@@ -1,4 +1,4 @@
-"""`crdtsync demo`, which replays flights on three nodes, and `crdtsync demo shop`, which shows the hub."""
+"""`crdtsync demo` replays flights on three nodes, `demo store` shows a partition, and `demo shop` shows the hub."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from crdtsync.support.extras import install_advice
 SHOP_LINES, SHOP_PRODUCTS = 3_000, 300
 
 
-@click.group("demo", invoke_without_command=True, subcommand_metavar="[shop]")
+@click.group("demo", invoke_without_command=True, subcommand_metavar="[store|shop]")
 @click.option("--rows", type=click.IntRange(min=1), metavar="N", help="Replay the first N flights only.")
 @click.option(
     "--keep",
@@ -29,15 +29,30 @@ def command(context: click.Context, rows: int | None, keep: Path | None) -> int:
     process is killed and another is partitioned. At the end, every replica is compared with values computed from the
     input file. Exit status 1 on any difference.
 
-    `crdtsync demo shop` shows the hub instead.
+    `crdtsync demo store` shows a partition in a few seconds, and `crdtsync demo shop` shows the hub.
     """
-    if context.invoked_subcommand:
+    if name := context.invoked_subcommand:
         if rows or keep:
-            raise click.UsageError("Options before `shop` are for the flights demo. See: crdtsync demo shop --help")
+            raise click.UsageError(
+                f"Options before `{name}` are for the flights demo. See: crdtsync demo {name} --help"
+            )
         return 0
     from crdtsync.devtools.demo.coordinator import run
 
     return run(rows, keep)
+
+
+@command.command("store")
+def store() -> int:
+    """Show three nodes that converge through a network partition.
+
+    One node is cut off, and both sides change the same counter, map and set. Each node's values are printed and checked
+    before, during and after the partition. Exit status 1 on any difference.
+    """
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # otherwise gRPC logs every reconnect of the node that is cut off
+    from crdtsync.devtools.demo.partition import run
+
+    return run()
 
 
 @command.command("shop")

@@ -11,5 +11,6 @@ replica_values  reads the results back from a replica
 expected        computes the same results from the file, without crdtsync
 compare         compares the expected results with each replica's
 screen, report  the progress display and the final report
+partition       `crdtsync demo store`, the short demo of three nodes and a partition
 shop            `crdtsync demo shop`, the demo of the hub
 """
