@@ -30,8 +30,8 @@ class LinkNotes:
     def assume_created(self, keys: list[str]) -> None:
         """Take unanswered creations for applied, so that they are not repeated before their absence is judged."""
         route, writer = self._side.route, self._side.writer
-        assert writer is not None
         for some in chunks(keys, RECORDS_AT_ONCE):
+            assert writer is not None
             with self._pipeline.work() as work:
                 for record in work.records(route.flow.entity, some):
                     if (link := work.link(record, route.link_prefix)).has_unanswered_creation:

@@ -7,7 +7,7 @@ comes back, the record lives on as after an insert that replaces a row, and its 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from crdtsync.hub.config.routes import Route
@@ -28,11 +28,21 @@ class Deletion(NamedTuple):
     transaction: str
 
 
+def _prefix(flow: str) -> str:
+    return f"{POSTPONED}{state.digest(flow)[:12]}/"
+
+
+def drop_leftovers(store: State, flows: Iterable[str]) -> None:
+    """Remove the deletions of all other flows, which the hub no longer reads."""
+    kept = tuple(map(_prefix, flows))
+    store.rows.delete_all([key for key in store.bucket.keys(POSTPONED) if not key.startswith(kept)])
+
+
 class OldDeletions:
     """Keeps the postponed deletions of one flow.  They are stored with the log's position."""
 
     def __init__(self, route: Route) -> None:
-        self._route, self.prefix = route, f"{POSTPONED}{state.digest(route.flow.name)[:12]}/"
+        self._route, self.prefix = route, _prefix(route.flow.name)
 
     def postpone(self, work: Work, key: str, arrival: Arrival) -> None:
         event = arrival.event
@@ -46,6 +56,8 @@ class OldDeletions:
         if later.old_key in (None, key):
             return None
         deletion = Deletion(*stored)
+        # The original of the hub's own deletion may be in a lost log.  Its move to this key shows that there was one.
+        deletion = deletion._replace(is_own=deletion.is_own and not later.arrival.event.own)
         event, origin = self._event(key, deletion), later.arrival.origin
         return Reading(
             Arrival(event, origin, deletion.time, deletion.version, later.arrival.correlation), later.flow, key

@@ -1,9 +1,21 @@
-"""Decides whether a row of a restored or reloaded table is the record that had its key.  Likeness is no proof."""
+"""Decides whether a row that no log explains is a record that the hub knows.  Likeness is no proof."""
 
-from collections.abc import Collection, Mapping
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from itertools import islice
+from typing import Any
 
 from crdtsync.hub.config.ids import match_fields
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.spec import Entity
+from crdtsync.hub.store.state import State, merged_prefix
+
+DISTINCT_ROWS_MIN = 10  # a column without a constraint counts as unique if this many rows differ in it, and none agree
+SAMPLE_RECORDS = 1000
 
 
 def is_old_record(entity: Entity, has_had: Mapping[str, bool], names: Collection[bool] = ()) -> bool | None:
@@ -13,6 +25,33 @@ def is_old_record(entity: Entity, has_had: Mapping[str, bool], names: Collection
     """
     if (match := match_fields(entity)) and has_had.keys() >= {*match}:
         return all(has_had[name] for name in match)
-    # Sales go on changing a reverted counter, so its total counts only in a row that has nothing else.
+    if names:
+        return any(names)
+    # Sales go on changing a counter, so its total counts only in a row that has nothing else.
     counters = {name for name, field in entity.fields.items() if field.merge == "sum"}
-    return any(names) if names else all(has_had[name] for name in has_had.keys() - counters or has_had) or None
+    compared = (has_had.keys() - counters) or has_had.keys()
+    return True if all(has_had[name] for name in compared) else None
+
+
+def distinct_texts(rows: Sequence[Mapping[str, Any]]) -> set[str]:
+    """Return the columns in which each of these rows has another text."""
+    texts = (name for name, value in rows[0].items() if isinstance(value, str)) if rows else ()
+    distinct = {name for name in texts if len({str(row.get(name)) for row in rows}) == len(rows)}
+    return distinct if len(rows) >= DISTINCT_ROWS_MIN else set()
+
+
+def key_fields(route: Route) -> set[str]:
+    """Return the fields that hold the columns of a flow's key."""
+    return set(sql.fields_from(route.flow, route.flow.key_paths))
+
+
+def naming_fields(store: State, route: Route) -> set[str]:
+    """Return the fields beside the key whose texts tell a table's rows apart, as e-mail addresses do."""
+    flow, fields = route.flow, route.mapper.fields
+    model = load_model(store, flow.system, flow.resource)
+    unique = [key[0] for key in model.table.unique_keys if len(key) == 1] if model else []
+    references = [column for key in model.table.foreign_keys for column in key.columns] if model else []
+    stored = islice(store.bucket.items(merged_prefix(flow.entity)), SAMPLE_RECORDS)
+    sample = [record.values for row in stored if (record := read_published(row.value)).exists]
+    distinct = distinct_texts(sample) - fields.personal  # equal texts differ once they are encrypted
+    return (distinct | {*sql.fields_from(flow, unique)}) - key_fields(route) - {*sql.fields_from(flow, references)}

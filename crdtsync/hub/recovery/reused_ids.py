@@ -11,14 +11,16 @@ from __future__ import annotations
 
 from collections import ChainMap
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import groupby
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.ids import IdColumns, column_of, id_columns, path_of
 from crdtsync.hub.connector import Event, Gap
+from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.proofs import is_old_record
+from crdtsync.hub.recovery.proofs import distinct_texts, is_old_record
 from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
 from crdtsync.hub.rules.ids.pairs import Pair, Pairs
 from crdtsync.hub.spec import Flow, HubConfig
@@ -28,12 +30,11 @@ from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import heartbeats, verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.pieces import Reference
-from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.pii import Cipher, is_sealed
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle.conditions import LATEST_CHANGES, MustWait
 
 NEWCOMERS = "The database was restored, and has given new rows the ids of lost ones. They are new records."
-BULK_ROWS = 10  # a column counts as unique if one transaction inserts this many rows, each with another text in it
 Translated = Iterable[tuple[Event, Event]]  # each event as the database has it, and with the hub's keys
 
 
@@ -90,11 +91,12 @@ def pair_newcomers(
 ) -> bool:
     """Return whether a page of the log had a newcomer.  `unique` are the columns that are unique by themselves."""
     flow, work = pairs.flow, Work(store)
+    fields = _fields(config, store, flow)
     prefix, rows = state.link_prefix(flow.entity, flow.link), []
     is_load = "emptied" in kinds or "replaced" in kinds
     inserts = list(_inserts(pairs, events))
     transactions = groupby(inserts if is_load else (), lambda insert: insert[0].transaction)
-    distinct = {name: _distinct_columns([row.data for _, row, _ in some]) for name, some in transactions}
+    distinct = {name: distinct_texts([row.data for _, row, _ in some]) for name, some in transactions}
     for event, row, before in inserts:
         if event.own or event.version is None or (before and not is_load):
             continue
@@ -106,7 +108,7 @@ def pair_newcomers(
             continue
         states = [record.merged.values] if is_lost else [logged, link.known.copy()]
         if is_lost:
-            differs = not all(likeness(config, flow, states, row.data).values())
+            differs = not all(likeness(config, flow, _in_clear(fields, states), row.data).values())
         else:
             differs = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
         if differs or is_load:
@@ -120,19 +122,16 @@ def _pair(pairs: Pairs, rows: Sequence[_Row]) -> bool:
     return bool(rows)
 
 
-def _distinct_columns(rows: Sequence[dict[str, Any]]) -> list[str]:
-    texts = (name for name, value in rows[0].items() if isinstance(value, str) and len(rows) >= BULK_ROWS)
-    return [name for name in texts if len({str(row.get(name)) for row in rows}) == len(rows)]
-
-
 def _unproven(
     config: HubConfig, store: State, flow: Flow, rows: list[_Row], unique: Collection[str], *, is_load: bool
 ) -> list[_Row]:
     """Return the rows that nothing proves to be their records."""
     table, earlier = id_columns(config, flow.system, flow.entity)[flow.resource], dict[str, list[Snapshot]]()
+    fields = _fields(config, store, flow)
 
     def is_old(row: _Row) -> bool | None:
-        has_had = likeness(config, flow, states := row.states + earlier.get(row.key, []), row.data)
+        states = row.states + earlier.get(row.key, [])
+        has_had = likeness(config, flow, _in_clear(fields, states), row.data)
         had = {column_of(path_of(config, flow, name) or "@"): each for name, each in has_had.items()}  # by column
         names = [had[column] for column in unique if column in had and _is_name(row.data[column])]
         if all(had.get(column, True) for column in table.references):  # a repeated order has the same lines
@@ -195,7 +194,7 @@ def pair_unlogged_newcomers(
 ) -> bool:
     """Return whether a restored table had a newcomer.  `pages` have all its rows."""
     flow, highest_kept, rows = pairs.flow, 0, []
-    prefix = state.link_prefix(flow.entity, flow.link)
+    prefix, fields = state.link_prefix(flow.entity, flow.link), _fields(config, store, flow)
     for page in pages:
         work = Work(store)
         for event, row in page:
@@ -204,7 +203,7 @@ def pair_unlogged_newcomers(
             if (exists := link.known.get(EXISTS)) is None:
                 continue
             states = [link.known.copy()] if exists else []  # only the change log has a deleted record's values
-            if exists and all(likeness(config, flow, states, row.data).values()):
+            if exists and all(likeness(config, flow, _in_clear(fields, states), row.data).values()):
                 highest_kept = max(highest_kept, id)
             else:
                 rows.append(_Row(id, int(link.version) + 1, key, row.data, states))
@@ -215,6 +214,20 @@ def pair_unlogged_newcomers(
 def _is_name(value: Any) -> bool:
     """Return whether a unique value names its row, as an e-mail address does.  A restore repeats serial numbers."""
     return isinstance(value, str) and not SERIAL_NUMBER.fullmatch(value)
+
+
+def _fields(config: HubConfig, store: State, flow: Flow) -> Fields:
+    return Fields(config.entities[flow.entity], Cipher.of(config), store)
+
+
+def _in_clear(fields: Fields, states: Sequence[Snapshot]) -> list[Snapshot]:
+    """Return the states with their encrypted and large values in full, so that these are compared too."""
+    clear = [dict(each) for each in states]
+    for values in clear:
+        for name, value in values.items():
+            with suppress(ValueError):  # the pieces of an earlier large value may be gone
+                values[name] = fields.unseal({name: value})[name]
+    return clear
 
 
 def likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dict[str, Any]) -> dict[str, bool]:

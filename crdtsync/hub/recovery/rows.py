@@ -21,6 +21,7 @@ from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.store.links import assumptions, corrections, gaps, observation, pending_writes
 from crdtsync.hub.store.links.edit import (
@@ -334,7 +335,9 @@ class Recovery:
         if edit.old is False and self._event.type == "update":
             corrections.date_edit(link, EXISTS, min(edit.time, edit.after + TICK))
         elif since := gap.state_time or self._last_read_at():
-            earliest = edit.after + TICK if edit.after > NEVER else NEVER
+            has_left = ForgottenMoves(self._work, self._route).has_left(self._record.key)
+            after = max(edit.after, self._record.merged.deleted_at if has_left else NEVER)
+            earliest = after + TICK if after > NEVER else NEVER
             corrections.date_edit(link, EXISTS, max(min(edit.time, since), earliest))
         if self._may_be_copy:
             corrections.mark(link, EXISTS, Basis.FOUND)

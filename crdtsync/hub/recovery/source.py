@@ -114,10 +114,11 @@ class SourceRecovery(SourcePass):
                     if (key := self._side.key(event)) in keys:
                         rows[key] = self._side.values(event) or {}
             yield from self._rest(asked_system=True)
-        for key, row in rows.items():
+        for some in chunks(rows, RECORDS_AT_ONCE):
             with pipeline.work() as work:
-                if (moves := ForgottenMoves(work, route)).is_awaited(key):
-                    moves.take_row(key, row, rows.get(Places(work, route).get(key).location))
+                moves = ForgottenMoves(work, route)
+                for key in filter(moves.is_awaited, some):
+                    moves.take_row(key, rows[key], rows.get(Places(work, route).get(key).location))
 
     # -- the rows that the table has
 
@@ -215,7 +216,7 @@ class SourceRecovery(SourcePass):
         return [each for each in missed if not self._is_reverted(each)]
 
     def _is_reverted(self, mismatch: Mismatch) -> bool:
-        """Also a row that has refused a write, or the echo of the next one would spread its old values."""
+        """Return whether a restore may have set a row back.  One that has refused a write is no exception."""
         if not _may_be_reverted(mismatch) or mismatch.key in self.repairs.keys_with_refused_events:
             return False
         return not self._side.obstacle(mismatch.differences[0].kind, mismatch.merged)

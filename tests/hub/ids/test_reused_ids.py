@@ -7,6 +7,7 @@ from crdtsync.hub.recovery.proofs import is_old_record
 from crdtsync.hub.spec import Entity, Field
 from tests.hub.helpers import ready, until
 from tests.hub.ids.databases import Postgres, hub_file, until_all, until_names
+from tests.hub.ids.test_failures import copy
 from tests.hub.ids.test_first_pairs import answer
 from tests.hub.servers.postgres import PostgresServer
 
@@ -106,3 +107,25 @@ def test_a_reloaded_row_stays_its_record_although_most_of_its_columns_are_edited
     branch("TRUNCATE customers; INSERT INTO customers TABLE staged")
     until(lambda: "ADA 1" in office.ids())
     until_all(both, lambda db: db("SELECT * FROM customers ORDER BY id"), branch("SELECT * FROM staged ORDER BY id"))
+
+
+@pytest.mark.long
+def test_a_new_row_differs_from_a_lost_one_in_its_personal_values(hub, office, till, tmp_path):
+    for db in (both := [office, till]):
+        db("CREATE TABLE customers (id INTEGER PRIMARY KEY, name text, country text)")
+    add = "INSERT INTO customers (name, country) VALUES ('{}', 'UK')".format
+    office(add("Ada"))
+    text = hub_file(*both, entity='ids = "local"\nfields = { name = { pii = true }, country = "lww" }')
+    text = f"[hub]\npii_key = '{'A' * 43}='\n" + text.replace("backoff = 0.02", "backoff = 0.02\npii = true")
+    running = ready(hub(text))
+    until_names(both, "Ada")
+    copy(till.path, tmp_path / "backup")
+    till(add("Ben"))
+    until_names(both, "Ada", "Ben")
+    running.stop()
+    copy(tmp_path / "backup", till.path)
+    for (trigger,) in till("SELECT name FROM sqlite_master WHERE type = 'trigger'"):
+        till(f'DROP TRIGGER "{trigger}"')
+    till(add("Dev"))
+    answer(hub(text), "hub", "restore")
+    until_names(both, "Ada", "Ben", "Dev")

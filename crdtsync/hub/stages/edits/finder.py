@@ -53,7 +53,7 @@ log = logging.getLogger("crdtsync.hub")
 
 
 class Finder(Protocol):
-    """Is what a `RecordReader` gives its snapshots to."""
+    """Receives the snapshots of a `RecordReader`."""
 
     def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
         """Return the part of a snapshot that may be taken, or None.  Raises Invalid if the row is refused."""

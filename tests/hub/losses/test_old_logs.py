@@ -1,0 +1,142 @@
+"""A restored hub reads deletions and changes of keys again that it has delivered long ago, and must not repeat them."""
+
+import pytest
+
+from crdtsync.hub.operations import actions, views
+from tests.hub.losses.site import execute, flow, rows
+from tests.lengths import first_few
+
+SCHEMA = """
+CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT, note TEXT, quantity INTEGER);
+CREATE TABLE parts (id TEXT PRIMARY KEY, item TEXT REFERENCES items (id) ON DELETE CASCADE ON UPDATE CASCADE);
+"""
+ENTITIES = '[entities.items]\nfields = { name = "lww", note = "lww", quantity = { merge = "sum", type = "integer" } }\n'
+ENTITIES += "[entities.parts]\n"
+FLOWS = "".join(flow(system, table=table) for system in ("erp", "branch") for table in ("items", "parts"))
+
+EXCHANGE_UNDONE = (
+    "A database without its old log updates one of two rows that have exchanged their keys, and the hub reads that "
+    "before the other log has shown the exchange. The rows get their former keys back."
+)
+LAMP = "INSERT INTO items VALUES ('1', 'Lamp', 'new', 50)"
+# What has happened since the backup, as steps of the ERP (0) and of the branch (1).  The hub has delivered them all.
+HISTORIES = {
+    "key changed": [(0, "UPDATE items SET id = '3' WHERE id = '1'"), (1, "UPDATE items SET note = 'b' WHERE id = '3'")],
+    "created again elsewhere": [
+        (0, "DELETE FROM items WHERE id = '1'"),
+        (1, LAMP),
+        (1, "INSERT INTO parts VALUES ('c', '1')"),
+    ],
+    "created again": [(0, "DELETE FROM items WHERE id = '1'"), (0, LAMP), (0, "INSERT INTO parts VALUES ('c', '1')")],
+    "created again and moved": [
+        (0, "DELETE FROM items WHERE id = '1'"),
+        (0, LAMP),
+        (0, "INSERT INTO parts VALUES ('c', '1')"),
+        (1, "UPDATE items SET id = '3' WHERE id = '1'"),
+    ],
+    "key changed twice": [
+        (0, "UPDATE items SET id = '3' WHERE id = '1'"),
+        (1, "UPDATE items SET id = '4' WHERE id = '3'"),
+    ],
+    "key changed back": [
+        (0, "UPDATE items SET id = '3' WHERE id = '1'"),
+        (1, "UPDATE items SET id = '1' WHERE id = '3'"),
+    ],
+    "key used again": [
+        (0, "UPDATE items SET id = '3' WHERE id = '1'"),
+        (0, "INSERT INTO items VALUES ('1', 'Rug', 'new', 7)"),
+        (1, "INSERT INTO parts VALUES ('c', '1')"),
+    ],
+    "key of a deleted row": [(0, "DELETE FROM items WHERE id = '2'"), (0, "UPDATE items SET id = '2' WHERE id = '1'")],
+    "keys exchanged": [
+        (0, "UPDATE items SET id = '9' WHERE id = '1'"),
+        (0, "UPDATE items SET id = '1' WHERE id = '2'"),
+        (0, "UPDATE items SET id = '2' WHERE id = '9'"),
+    ],
+    "moved and deleted": [(0, "UPDATE items SET id = '3' WHERE id = '2'"), (1, "DELETE FROM items WHERE id = '3'")],
+}
+
+
+def contents(database):
+    return rows(database), rows(database, "parts")
+
+
+@pytest.mark.parametrize("writer", first_few([None, 0, 1]))
+@pytest.mark.parametrize("late", first_few([1, 0]))
+@pytest.mark.parametrize("kept", first_few([[1], [0], [0, 1], []], 2), ids=str)
+@pytest.mark.parametrize("history", HISTORIES)
+def test_a_restored_hub_keeps_what_the_databases_agree_on(site, request, history, kept, late, writer):
+    """The databases `kept` still have their old logs.  The `writer` sells a lamp while the hub is down."""
+    if history == "keys exchanged" and kept == [late] and writer == 1 - late:
+        request.applymarker(pytest.mark.xfail(strict=True, raises=AssertionError, reason=EXCHANGE_UNDONE))
+    pair = site.database("erp", SCHEMA), site.database("branch", SCHEMA)
+    execute(pair[0], "INSERT INTO items VALUES ('1', 'Lamp', 'old', 50), ('2', 'Desk', 'old', 50)")
+    execute(pair[0], "INSERT INTO parts VALUES ('a', '1'), ('b', '2')")
+    site.start(FLOWS, entities=ENTITIES)
+    site.wait(3)
+    backup, slots = site.cluster.backup("a"), [dict(each.lineage.slots) for each in pair]
+    for number, statement in HISTORIES[history]:
+        execute(pair[number], statement)
+        site.wait(3)
+    assert contents(pair[0]) == contents(pair[1])
+    site.kill("a")
+    if writer is not None:
+        execute(pair[writer], "UPDATE items SET quantity = quantity - 1 WHERE name = 'Lamp'")
+    right, written = contents(pair[writer or 0]), [len(each.journal) for each in pair]
+    for number in kept:
+        pair[number].lineage.slots |= slots[number]
+    site.cluster.restore("a", backup)
+    pair[late].go_down()
+    site.start(FLOWS, entities=ENTITIES)
+    pair[late].come_up()
+    site.wait(20)
+    if question := views.incident(site.store) or next(iter(site.conflicts()), None):
+        assert len(kept) < 2, question
+        side = ("erp", "branch")[writer or 0]
+        actions.resolve(site.store, question["id"], side=side, by="test", reason="Checked.")
+        site.wait(10)
+    assert [contents(each) for each in pair] == [right] * 2
+    assert not site.status()
+    if writer is None:
+        changes = [change for each, start in zip(pair, written, strict=True) for change in each.journal[start:]]
+        assert not [change for change in changes if change.before != change.after]
+
+
+def test_a_row_that_has_nothing_in_common_with_a_renamed_record_is_not_its_moved_row(site):
+    erp, branch = site.database("erp", SCHEMA), site.database("branch", SCHEMA)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 'old', 50), ('2', 'Desk', 'old', 50)")
+    site.start(FLOWS, entities=ENTITIES)
+    backup, slots = site.cluster.backup("a"), dict(erp.lineage.slots)
+    execute(erp, "UPDATE items SET note = 'new' WHERE id = '2'")
+    site.wait(6)
+    site.kill("a")
+    execute(erp, "UPDATE items SET id = '3' WHERE id = '1'")
+    execute(branch, "UPDATE items SET id = '4' WHERE id = '1'")
+    execute(branch, "INSERT INTO items VALUES ('3', 'Rug', 'red', 7)")
+    erp.lineage.slots |= slots
+    branch.lose_log()
+    site.cluster.restore("a", backup)
+    site.start(FLOWS, entities=ENTITIES)
+    site.wait(90)
+    names = [[(id, name) for id, name, *_ in rows(each)] for each in (erp, branch)]
+    assert names == [[("2", "Desk"), ("3", "Rug"), ("4", "Lamp")]] * 2
+
+
+@pytest.mark.parametrize(("others", "left"), [("Desk {}", 47), ("Desk", 50)])
+def test_only_a_unique_text_makes_a_new_row_in_a_lost_log_a_missing_one(site, others, left):
+    """The branch's sale follows a change of key, but must not be taken from a new row that is only alike."""
+    erp, branch = site.database("erp", SCHEMA), site.database("branch", SCHEMA)
+    desks = "".join(f", ('d{number}', '{others.format(number)}', 'old', 1)" for number in range(10))
+    execute(erp, f"INSERT INTO items VALUES ('1', 'Lamp', 'old', 50){desks}")
+    site.start(FLOWS, entities=ENTITIES)
+    erp.go_down()
+    execute(erp, "UPDATE items SET id = '3' WHERE id = '1'")
+    erp.lose_log()
+    site.wait(1)
+    execute(branch, "UPDATE items SET quantity = 47 WHERE id = '1'")
+    site.wait(1)
+    erp.come_up()
+    site.wait(25)
+    assert [[row for row in rows(each) if "Lamp" in row] for each in (erp, branch)] == [
+        [("3", "Lamp", "old", left)]
+    ] * 2
