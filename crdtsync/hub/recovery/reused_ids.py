@@ -144,12 +144,18 @@ def _unproven(
         highest_kept = max((row.id for row, verdict in verdicts if verdict), default=0)
         return [row for row, verdict in verdicts if row.id > highest_kept or (is_load and verdict is False)]
 
+    def may_be_deleted(row: _Row) -> bool:
+        """A deleted row must not come back as a new one, so a person decides unless the two have no text in common."""
+        has_had = likeness(config, flow, states := _in_clear(fields, earlier[row.key]), row.data)
+        texts = {name for each in states for name, value in each.items() if _is_name(value)}
+        return not states or (is_old(row) is None and any(has_had.get(name) for name in texts))
+
     rows = left(rows)  # the change log is long, and is read only for these
     earlier.update((row.key, []) for row in rows)
     for change in ChangeLog(store).changes(flow.entity) if rows else ():
         if change.key in earlier and change.old:
             earlier[change.key].append(change.old)
-    return [row for row in left(rows) if row.states or earlier[row.key]]
+    return [row for row in left(rows) if row.states or not may_be_deleted(row)]
 
 
 def _inserts(pairs: Pairs, events: Translated) -> Iterator[tuple[Event, Event, dict[str, Any]]]:
