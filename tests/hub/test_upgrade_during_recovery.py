@@ -1,4 +1,4 @@
-"""A hub of release 0.5.0 is replaced by this version while it has an open gap, and waits for an answer."""
+"""The hub of an earlier release is replaced by this version while it has an open gap, and waits for an answer."""
 
 import json
 import shutil
@@ -77,9 +77,9 @@ def paint(database, code, colour):
     database.run(f"UPDATE item SET colour = '{colour}' WHERE code = '{code}'")
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    return unpacked("0.5.0", tmp_path_factory)
+@pytest.fixture(scope="module", params=["0.5.0", "0.6.0"])
+def release(tmp_path_factory, request):
+    return unpacked(request.param, tmp_path_factory)
 
 
 @pytest.fixture

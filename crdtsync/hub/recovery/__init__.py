@@ -1,1 +1,53 @@
-"""Brings the hub and its systems in step again where the logs cannot say how they came to be as they are."""
+"""Brings the hub and its systems in step again where the logs cannot say how they came to be as they are.
+
+A lost log, a restore of a database or of the hub, a takeover and a reloaded table all open a *gap* for a flow.  The gap
+is stored, and closes only after the last step, so a kill merely repeats the recovery.
+
+1. **Notice, and stop writing.**  A row may be the only trace of an edit, so the table gets no write until it is read.
+
+   | module                 | job                                                                           |
+   |------------------------|-------------------------------------------------------------------------------|
+   | `gaps`                 | stores what a log has missed, and holds back a burst of deletions             |
+   | `restored_hub`         | makes a restored hub read all sources before it writes                        |
+
+2. **Read.**  The log is read on, so that transactions stay whole, and the table is compared beside it.
+
+   | module                 | job                                                                           |
+   |------------------------|-------------------------------------------------------------------------------|
+   | `reader`, `finder`     | stand in for the ordinary reader and finder of `stages/edits/`                |
+   | `old_deletions`        | postpones the deletions that a restored hub reads again                       |
+   | `source`, `target`     | extend the passes of `safety/verification/` over a table                      |
+   | `unmerged_edits`       | lets such a pass wait until a branch's earlier edits are merged               |
+   | `link_notes`           | stores what a pass has found, where no event can say it                       |
+
+3. **Tell which record a row is.**
+
+   | module                 | job                                                                           |
+   |------------------------|-------------------------------------------------------------------------------|
+   | `proofs`               | says what proves that a row is a known record                                 |
+   | `reused_ids`           | gives a new row under a lost id a record of its own                           |
+   | `changed_keys`         | finds the application's changes of keys in a lost log                         |
+   | `forgotten_moves`      | finds the hub's own changes of keys, which a restored hub has forgotten       |
+   | `forgotten_rows`       | finds the rows that came and went since the hub's backup                      |
+
+4. **Decide.**  A side that alone has moved on wins, and one that has gone back in time has not moved on.
+
+   | module                 | job                                                                           |
+   |------------------------|-------------------------------------------------------------------------------|
+   | `rows`                 | separates a row's edits from the hub's deliveries, and marks the undated ones |
+   | `undated`              | compares the sides of a field, and holds it if several may be the latest      |
+   | `counter_totals`       | works out the totals that a doubtful counter may have                         |
+   | `forgotten_increments` | doubts a counter whose changes may have cancelled out                         |
+   | `doubted_counts`       | does the same for stock levels                                                |
+   | `reverted`             | keeps the old values of a restored database out of the records                |
+   | `loads`                | says whether the load of an emptied or replaced table is over                 |
+   | `rollbacks`            | says whether that load was an older dump                                      |
+   | `refills`              | tells a table without a key that has new values from one that has lost rows   |
+
+5. **Ask** about the rest.  `operations/incidents.py` presents all conflicts of one incident as one question.
+
+   | module                 | job                                                                           |
+   |------------------------|-------------------------------------------------------------------------------|
+   | `questions`            | asks about a table's missing and reverted rows                                |
+   | `doubled_rows`         | reports the rows that a table without a key may have twice                    |
+"""

@@ -7,7 +7,9 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `stage`                | gives each reading to the reader of its flow                      |
 | `keys`                 | finds a reading's records, and whether the key of one has changed |
 | `key_changes`          | renames a record, or notes that only its row has moved            |
-| `records`              | shows a reading's snapshot to the links of its records            |
+| `records`              | makes a snapshot of each record that a reading is about           |
+| `refusals`             | checks a snapshot before any link sees it                         |
+| `finder`               | compares a snapshot with its link, and dates the edits            |
 | `counters`             | keeps the hub's increments and deleted rows out of a counter      |
 | `reinsertions`         | reads a row that is saved by deleting and inserting it            |
 | `cascades`             | marks a reference that has only followed its parent's key         |
