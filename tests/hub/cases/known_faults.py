@@ -49,13 +49,6 @@ def in_lost_log(setting, pair):
 
 OF_TWO_SITES = [
     Fault(
-        "unlogged-edit",
-        "An edit that loses to a deletion is not logged.",
-        "unseen-12 edit/delete",
-        lambda setting, pair: {"delete", "recreate"} & {*pair},
-        {3: {"unlogged edit"}},
-    ),
-    Fault(
         "stock-take-twice",
         "A counter that both sites set, by inserting its row again, moves by both differences.",
         "unseen-12 reinsert/reinsert",

@@ -81,6 +81,8 @@ def unlogged_edits(run, rows, conflicts):
         values = [side["value"] for side in conflict["sides"]]
         for number in set(re.findall(r"\bp(\d+) ", str(values))):
             logged[int(number)] += values
+        if not any(values):  # a null has lost to a deletion, so no value names the pair
+            logged[run.operator.pair_about(conflict)] += values
     for number, edits in run.expectations.edits().items():
         for column, value in sorted(edits - texts_of(office.get(number, [])), key=str):
             if str(value) not in str(logged[number]) and number not in run.operator.asked:

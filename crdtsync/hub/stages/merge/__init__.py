@@ -8,6 +8,7 @@ One node at a time merges, so nodes never fight over a field.
 | `candidates`        | the edits that compete for a field                                  |
 | `policies`          | which of them wins                                                  |
 | `conflicts`         | the conflict log, and the conflicts that wait for a person          |
+| `voided_edits`      | logs the edits that have lost to a deletion                         |
 | `creations`         | conflicts about a key that two databases have both generated        |
 | `starts`            | conflicts about a counter that had different values at the start    |
 | `lost_updates`      | counts concurrent edits, and keeps the amounts that a number lost   |

@@ -73,6 +73,14 @@ class Conflicts:
             record.rows[state.CLOSED_CONFLICTS + id] = row
             record.merged.conflicts[name], record.merged_changed = ConflictMark(id, ""), True
 
+    def log_voided(self, record: Record, name: str, field: Field, edit: Candidate, deletion: Candidate) -> None:
+        """Log an edit that has lost to a deletion, once.  A deleted record keeps no marks, so the log is asked."""
+        key = state.CLOSED_CONFLICTS + (id := _id(record, name, [edit]))
+        if key not in record.rows and self._rows.get(key) is None:
+            row = self._new(record, name, field, id, "concurrent", [edit, deletion])
+            outcome = {"winner": deletion.system, "status": "merged", "closed": row["time"]}
+            record.rows[key] = row | outcome | {"reason": f"{deletion.system} has deleted the record."}
+
     def open(
         self,
         record: Record,

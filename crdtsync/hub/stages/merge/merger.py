@@ -30,6 +30,7 @@ from crdtsync.hub.stages.merge.remote_edits import take_remote_edits
 from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
+from crdtsync.hub.stages.merge.voided_edits import VoidedEdits
 from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
 from crdtsync.hub.store.links.link import Link
@@ -70,6 +71,7 @@ class Merger:
         self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())
         self.moved_rows = MovedRows(fields, self._single_ledgers)
         self._creations, self._undated = Creations(routes, conflicts), UndatedEdits(routes, conflicts)
+        self._voided_edits = VoidedEdits(routes, self._policies, conflicts)
         self.starts = Starts(fields.entity, routes, conflicts)
         self._lost_updates = LostUpdates(config, fields.entity.name, routes, conflicts)
         self._limits = {
@@ -165,6 +167,7 @@ class Merger:
             for deletion, shares in remote.deletions:
                 keep_shares(record, editors, deletion, shares)
             self._merge_edits(record, editors)
+            self._voided_edits.log(record)
             self._lost_updates.note(work, record, editors, before, lacks_steps=remote.lack_steps)
 
     def _branches(self, work: Work, record: Record) -> dict[str, Link]:

@@ -1,0 +1,75 @@
+"""Logs the edits that a deletion has made void, if the system that deleted the record had not got them.
+
+The deletion and the edit can be merged in either order.  An edit counts only while its own row still has the value, so
+the ones that have been overwritten since, or deleted with their rows, are not logged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.equality import equal
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.spec import STORE
+from crdtsync.hub.stages.merge.conflicts import Conflicts
+from crdtsync.hub.stages.merge.policies import Candidate, Policies
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, REPLACING, Time, is_dated
+from crdtsync.hub.store.links.link import Link, Written
+from crdtsync.hub.store.links.marks import Basis
+
+
+class VoidedEdits:
+    """Looks at the records of one entity.  `routes` are those that read them."""
+
+    def __init__(self, routes: Sequence[Route], policies: Policies, conflicts: Conflicts) -> None:
+        self._routes, self._policies, self._conflicts = routes, policies, conflicts
+
+    def log(self, record: Record) -> None:
+        """Call it after a merge."""
+        merged = record.merged
+        if merged.deleted_at == NEVER or merged.moved is not None or merged.open_conflict(EXISTS):
+            return
+        deleter = next((each for each in self._routes if _deleted_at(_link(record, each)) == merged.deleted_at), None)
+        system, link_name = (deleter.flow.system, deleter.flow.link) if deleter else (STORE, STORE)
+        deletion = Candidate(system, link_name, merged.deleted_at, None, None, NEVER)
+        for route in (each for each in self._routes if each.two_way and each is not deleter):
+            link = _link(record, route)
+            for name, edit in link.edits.items() if link.exists else ():
+                is_void = name != EXISTS and (edit.time <= merged.deleted_at or not merged.exists)
+                if is_void and self._is_in_row(link, name) and edit.time > _last_received(record, deleter, name):
+                    lost = Candidate(route.flow.system, route.flow.link, edit.time, edit.value, edit.old, edit.after)
+                    self._conflicts.log_voided(record, name, self._policies.field(name), lost, deletion)
+
+    def _is_in_row(self, link: Link, name: str) -> bool:
+        """Return whether the application has changed the field to the value that its row has now.
+
+        The hub need not write a repeated value or a cascade elsewhere, so it could not tell whether they had arrived.
+        """
+        edit, mark = link.edits[name], link.marks.get(name)
+        if equal(edit.value, edit.old) or (mark is not None and mark.time == edit.time and mark.followed):
+            return False
+        is_entered = is_dated(edit.time) and link.basis(name, edit.time) >= Basis.REPORTED
+        return is_entered and self._policies.field(name).merge in REPLACING and link.has(name, edit.value)
+
+
+def _link(record: Record, route: Route) -> Link:
+    return record.links[route.link_prefix]
+
+
+def _deleted_at(link: Link) -> Time:
+    """Return when the system has last deleted its row, also if it has inserted it again since."""
+    edit = link.edits.get(EXISTS)
+    if edit is None or (edit.value and edit.old is not False):
+        return NEVER
+    return edit.after if edit.value else edit.time
+
+
+def _last_received(record: Record, deleter: Route | None, name: str) -> Time:
+    """Return the time of a field's last edit that the deletion was meant for.
+
+    A system that the hub does not send the field to deletes the record whatever it has had until then.
+    """
+    if deleter is None or not deleter.two_way or not deleter.mapper.sends(name):
+        return record.merged.deleted_at
+    return _link(record, deleter).written.get(name, Written()).seen

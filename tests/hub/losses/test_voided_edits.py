@@ -1,0 +1,46 @@
+"""An edit that loses to another system's deletion is in the conflict log, unless that system had got it."""
+
+import pytest
+
+from crdtsync.hub.operations import views
+from tests.hub.losses.site import execute, flow, rows
+
+EDIT, DELETION = "UPDATE items SET name = 'Light' WHERE id = '1'", "DELETE FROM items WHERE id = '1'"
+
+
+@pytest.fixture
+def pair(site):
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10), ('2', 'Desk', 90)")
+    site.start(flow("erp") + flow("branch"))
+    return erp, branch
+
+
+@pytest.mark.parametrize("is_read_late", [0, 1])
+@pytest.mark.parametrize("is_edit_first", [True, False])
+def test_an_edit_that_the_deleting_system_had_not_got_is_logged_once(site, pair, is_edit_first, is_read_late):
+    pair[is_read_late].go_down()
+    for database, statement in [(pair[0], DELETION), (pair[1], EDIT)][:: -1 if is_edit_first else 1]:
+        execute(database, statement)
+        site.wait(1)
+    pair[is_read_late].come_up()
+    site.until(lambda: rows(pair[0]) == rows(pair[1]) == [("2", "Desk", 90)])
+    site.wait(3)
+    (entry,) = views.conflict_log(site.store)
+    assert (entry["key"], entry["field"], entry["winner"]) == ("1", "name", "erp")
+    assert entry["reason"] == "erp has deleted the record."
+    assert [(side["system"], side["value"]) for side in entry["sides"]] == [("branch", "Light"), ("erp", None)]
+
+
+@pytest.mark.parametrize("deleter", [0, 1])
+def test_the_deletion_of_rows_that_had_arrived_is_no_conflict(site, pair, deleter):
+    execute(pair[1], EDIT)
+    execute(pair[1], "INSERT INTO items VALUES ('3', 'Rug', NULL)")
+    execute(pair[0], "INSERT INTO items VALUES ('4', 'Mat', 5)")
+    site.wait(3)
+    execute(pair[0], "UPDATE items SET price = NULL WHERE id = '4'")
+    execute(pair[0], "REPLACE INTO items VALUES ('2', 'Desk', 90)")
+    site.wait(3)
+    execute(pair[deleter], "DELETE FROM items")
+    site.until(lambda: rows(pair[0]) == rows(pair[1]) == [])
+    assert not list(views.conflict_log(site.store))
