@@ -65,8 +65,9 @@ def command() -> None:
 def ca(directory: Path, name: str, days: float, force: bool, output: str) -> None:
     """Create a certificate authority (CA) in DIR.
 
-    Distribute DIR/ca.crt to every node and client. Keep DIR/ca.key secret and off the nodes: anyone who has it can
-    issue a node certificate and join the cluster.
+    Distribute DIR/ca.crt to every node and client. Keep DIR/ca.key secret: anyone who has it can issue a node
+    certificate and join the cluster. No node needs it, except an office from `crdtsync hub invite` until that site has
+    joined.
     """
     from crdtsync.security.issue import make_authority
 

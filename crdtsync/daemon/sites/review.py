@@ -31,6 +31,6 @@ def first_plan(directory: Path, settings: Config, own: HubConfig) -> Row:
             if not any(own.site in sites.load_file(store).sites for _ in looks(ADOPTION_SECONDS)):
                 hint = "See `crdtsync hub status` at the office, and repeat this command."
                 raise Unreachable("The office's hub does not have this site.", hint=hint, changed="")
-            return plan(own, node)
+            return plan(own, node, joining=own.site)
     finally:
         log.setLevel(level)

@@ -65,3 +65,19 @@ def test_two_sites(tmp_path, monkeypatch):
 
         leeds.end(signal.SIGKILL), office.end()
         assert start(restart, CRDTSYNC_INVITE=token, CRDTSYNC_DATABASE=till.url).name == "leeds"
+
+
+def test_the_commands_that_init_suggests_lead_to_an_invitation(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    SQLite(tmp_path / "erp.db").run("CREATE TABLE stock (id INTEGER PRIMARY KEY, name TEXT)")
+    said = succeed("hub", "init", "hub.toml", "--from", "sqlite:///erp.db", "--two-way").err
+    said = re.sub(r"\b(0\.0\.0\.0|127\.0\.0\.1):\d+", "127.0.0.1:0", said).replace("HOST", "office.example")
+    *set_up, start, invite = (shlex.split(line, comments=True) for line in re.findall(r"^  crdtsync (.*)", said, re.M))
+    for command in set_up:
+        succeed(*command)
+    office = Process(*start[1:], CRDTSYNC_SERVE="127.0.0.1:0")
+    try:
+        office.wait_for(READY)
+        assert succeed(*invite).out.strip()
+    finally:
+        office.end(signal.SIGKILL)

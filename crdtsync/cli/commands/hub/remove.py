@@ -51,7 +51,7 @@ def remove(remote: Remote, file: Path | None, site: str | None, wait: float, yes
     directory, and then at the default address.
 
     Without FILE, it cleans up the database of a site, after a removal at the office. If the site's directory is lost,
-    pass --url and --force.
+    pass --url and --force. That is refused while a hub is running with the database.
 
     The exit code is 1 if the removal is not finished.
     """
@@ -96,7 +96,7 @@ def _has_no_directory(remote: Remote, request: Request) -> bool:
 
 def _clean_up_by_names(request: Request, *, yes: bool) -> int:
     from crdtsync.hub.operations.errors import Rejected
-    from crdtsync.hub.runtime.removal.clean_up import clean_up_by_names
+    from crdtsync.hub.runtime.removal.clean_up import LOSS_OF_PAIRS, clean_up_by_names
     from crdtsync.hub.store.inventory.removed_sites import CLEAN_UP_IF_LOST
 
     if not request.force or len(request.urls) != 1 or request.tables or request.unused:
@@ -104,7 +104,8 @@ def _clean_up_by_names(request: Request, *, yes: bool) -> int:
             "Neither FILE nor a site's directory is here.",
             hint=f"To keep a site that has lost its directory, invite it again. {CLEAN_UP_IF_LOST}",
         )
-    say("Go on only if the site has been removed at its office. Its log of unsent changes is deleted too.")
+    say("Go on only if the site has been removed at its office, and leaves for good. To keep it, invite it again.")
+    say(LOSS_OF_PAIRS)
     work = clean_up_by_names(request)
     return _confirm_and_run(work.plan(), work.carry_out, Path(), yes=yes)
 
@@ -162,10 +163,11 @@ def _is_removed_site(store: State) -> bool:
 def _clean_up(config: HubConfig | None, store: State, request: Request, *, is_stopped: bool, yes: bool) -> int:
     """Undo the hub's objects at a site that was removed."""
     from crdtsync.hub.config import parse
-    from crdtsync.hub.runtime.removal.clean_up import clean_up
+    from crdtsync.hub.runtime.removal.clean_up import LOSS_OF_PAIRS, clean_up
 
     config = config or parse("")
     with clean_up(config, store, request, is_stopped=is_stopped) as work:
+        say(LOSS_OF_PAIRS)
         return _confirm_and_run(work.plan(), work.carry_out, config.path, yes=yes)
 
 

@@ -17,6 +17,7 @@ import click
 from crdtsync.cli.commands.hub.common import plural
 from crdtsync.cli.commands.hub.directories import Advice, advice_for
 from crdtsync.cli.commands.hub.finding import Migrations, stored_decisions
+from crdtsync.cli.commands.hub.invite import PORT_OPTIONS
 from crdtsync.cli.commands.start import is_running
 from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import FilePath, output_option
@@ -25,6 +26,10 @@ from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
     from crdtsync.hub.schema.setup.request import Request
+
+OFFICE_OPTIONS = (
+    f"--name office --tls-ca certs/ca.crt --tls-cert certs/office.crt --tls-key certs/office.key {PORT_OPTIONS}"
+)
 
 node_option = click.option(
     "--node", type=click.Path(exists=True, file_okay=False, path_type=Path), metavar="DIR",
@@ -156,7 +161,7 @@ def _say_next_steps(file: Path, passwords: dict[str, str], advice: Advice, migra
     advice = advice._replace(is_office=is_office)
     _suggest_plan_and_start(file, advice, is_new=is_new)
     if is_office and is_new:
-        say(f"  crdtsync hub invite NAME{advice.node_option}      # for each site. It says how to give the node TLS")
+        say(f"  crdtsync hub invite NAME{advice.node_option}      # for each site")
 
 
 def _suggest_plan_and_start(file: Path, advice: Advice, *, is_new: bool) -> None:
@@ -168,7 +173,12 @@ def _suggest_plan_and_start(file: Path, advice: Advice, *, is_new: bool) -> None
     if not is_new and is_running(Path(advice.directory)):
         say(f"{reload}      # the hub is running. Restart it instead if it needs a new variable")
         return
-    say(f"  crdtsync start {directory} --hub {name} {advice.start_options}")
+    options = advice.start_options
+    if advice.is_office and is_new and not advice.has_node:
+        say("  crdtsync tls ca certs      # sites connect with TLS")
+        say("  crdtsync tls node office --ca certs --host HOST      # HOST is where the sites reach this machine")
+        options += f" {OFFICE_OPTIONS}"
+    say(f"  crdtsync start {directory} --hub {name} {options}")
     if not is_new:
         say(f"{reload}      # in place of the start, if the hub is running and needs no new variable")
 

@@ -38,7 +38,10 @@ class Known(Struct, frozen=True):
         return max((mark.counter for mark in found.marks if mark.hub == self.hub), default=0)
 
     def behind(self, found: Identity) -> Known:
-        """Return this from before the mark in `found`.  The hub then finds that its state lacks what it has done."""
+        """Return a copy whose counters are lower than that of this hub's mark in `found`.
+
+        A hub that starts with the copy finds the mark ahead of its state, and recovers as after its own restore.
+        """
         earlier = max(min(self.counter_in(found) - 1, self.counter), 0)
         return msgspec.structs.replace(self, counter=earlier, left=min(self.left, earlier))
 

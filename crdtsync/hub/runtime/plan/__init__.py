@@ -10,6 +10,7 @@ are compared with it.  The gate's policy says what would wait.  Neither a system
 |-------------|------------------------------------------------------------------------|
 | `planner`   | runs the steps, and reports a system that fails                        |
 | `sources`   | reads the systems, and the edits of services, into the copy            |
+| `arrival`   | compares the rows of a joining database with the earlier records       |
 | `subsets`   | computes which rows a system with a subset gets                        |
 | `targets`   | finds the writes to each system                                        |
 | `actions`   | finds the shipments, cancellations and notes that would be sent        |

@@ -14,6 +14,7 @@ from crdtsync.hub.kit.effects import Action, Effect
 from crdtsync.hub.operations.comparison import KeySet
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.records.flow_conflicts import Kind
+from crdtsync.hub.runtime.plan.arrival import ArrivingTable
 from crdtsync.hub.spec import Flow, HubConfig
 
 ACTIONS: tuple[Action, ...] = ("create", "change", "delete")
@@ -63,6 +64,7 @@ class Outcome:
         self.systems = {name: SystemOutcome(name, system.type) for name, system in config.systems.items()}
         self.effects: list[Effects] = []
         self.emails = {name: Counter[str]() for name in config.systems if is_shop(config, name)}  # by kind
+        self.arrival: list[ArrivingTable] | None = None  # if the plan is for a joining system
         self._questions: list[Question] = []
         self._held: dict[str, list[tuple[KeySet, Question]]] = {}  # by entity
 
@@ -101,4 +103,5 @@ class Outcome:
             "questions": [{"number": number, **vars(question)} for question, number in numbers.items()],
             "emails": {system: dict(kinds) for system, kinds in self.emails.items()},
             "totals": totals,
+            **({} if self.arrival is None else {"arrival": [vars(table) for table in self.arrival]}),
         }

@@ -27,6 +27,7 @@ from crdtsync.hub.rules.triggers.advice import foresee
 from crdtsync.hub.runtime import continuity, reconfiguration
 from crdtsync.hub.runtime.inventories import take_inventory
 from crdtsync.hub.runtime.plan.actions import Actions, prepare_actions
+from crdtsync.hub.runtime.plan.arrival import Arrival
 from crdtsync.hub.runtime.plan.new_tables import with_new_tables
 from crdtsync.hub.runtime.plan.outcome import Outcome, Question
 from crdtsync.hub.runtime.plan.sources import Progress, Source, SourceReading, compute_derived, merge_service_edits
@@ -44,11 +45,12 @@ from crdtsync.hub.store.inventory import usage
 from crdtsync.hub.store.inventory.leftovers import leftovers
 
 
-def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done, total: None) -> Row:
+def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done, total: None, joining: str = "") -> Row:
     """What a start with this file would do, ready for JSON and with personal data masked.
 
     `nodes` are open nodes or clients that hold the hub's buckets between them; one is usually enough.  Without any, or
     if no hub has run there, it plans a first start.  docs/reference/hub/safeguards.md describes the result.
+    If `joining` names a new system, the result also has `arrival`, with an `ArrivingTable` for each table of that.
 
     Raises ConfigError if a start would refuse the file, QueryError if a derived entity's query fails, and the errors of
     a node that cannot be read.
@@ -65,7 +67,7 @@ def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done,
         note_addresses(pipeline.state, pipeline.routes)
         usage.note_file(config, copy)
         with closing(Systems(pipeline.config, pipeline.state, pipeline.routes)) as systems:
-            outcome = Planner(pipeline, previous, systems, progress).run()
+            outcome = Planner(pipeline, previous, systems, progress).run(joining)
         left = [each.as_row(str(config.path), config.systems) for each in leftovers(copy, config.flows)]
     for system, text in notes:
         outcome.note(system, text)
@@ -80,7 +82,7 @@ class Planner:
         self._left_out: set[str] = set()  # the systems and flows that wait or have failed
         self._begun: set[str] = set()  # the flows of actions that can have something to send
 
-    def run(self) -> Outcome:
+    def run(self, joining: str) -> Outcome:
         routes = list(self._pipeline.routes.values())
         for name in self._config.systems:
             with self._reporting(name, name):
@@ -97,7 +99,10 @@ class Planner:
             if not entity.sql:
                 merge_service_edits(self._pipeline, entity.name)
         self._begun = prepare_actions(self._pipeline)
+        arrival = Arrival(self._pipeline, joining) if joining else None
         self._read(routes)
+        if arrival is not None:
+            self._outcome.arrival = [] if joining in self._left_out else arrival.tables()
         compute_derived(self._pipeline)
         for name in (name for name, system in self._config.systems.items() if system.subset):
             with self._reporting(name, name):

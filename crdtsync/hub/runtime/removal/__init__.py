@@ -20,6 +20,7 @@ Each step can be repeated, so the same request finishes a removal that was kille
 | `steps`    | the plan, and the steps in their order                      |
 | `sites`    | takes a site out, without reaching its database             |
 | `clean_up` | undoes the hub's objects at a site that has been removed    |
+| `liveness` | finds out from a database whether a hub is running with it  |
 | `returns`  | lets a site's database come back with a new node            |
 """
 

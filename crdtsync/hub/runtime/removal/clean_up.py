@@ -6,11 +6,13 @@ directory, the objects are found by their names.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import crdtsync
 from crdtsync.hub.config import parse
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import Rejected
@@ -19,6 +21,7 @@ from crdtsync.hub.operations.sites import is_removed_here, systems_by_site
 from crdtsync.hub.operations.status import heartbeats
 from crdtsync.hub.runtime.removal.access import Access
 from crdtsync.hub.runtime.removal.hubs import AGAIN
+from crdtsync.hub.runtime.removal.liveness import is_in_use
 from crdtsync.hub.runtime.removal.scope import Part, Request
 from crdtsync.hub.runtime.removal.undoing import Undoing
 from crdtsync.hub.schema.setup.addresses import target_address
@@ -32,19 +35,25 @@ from crdtsync.hub.store.inventory.usage import TableUse, Usage
 from crdtsync.hub.store.state import State
 
 COPIED = (state.FORMAT_KEY, state.IDENTITIES, state.NOTES, state.POSITIONS, OBJECTS, USAGE)
+LOSS_OF_PAIRS = (
+    "The clean-up destroys the site's log of unsent changes, and the id pairs that say which of its rows are which of "
+    "the office's. If the database joins again after that, edited rows can exist twice, and deleted rows come back."
+)
 
 
 class CleanUp:
     """Its plan and its outcome have the form of `Removal`'s."""
 
-    def __init__(self, undoings: list[Undoing]) -> None:
-        self._undoings = undoings
+    def __init__(self, undoings: list[Undoing], check: Callable[[], None] = lambda: None) -> None:
+        """`check` is called before anything is removed, and may raise Rejected."""
+        self._undoings, self._check = undoings, check
 
     def plan(self) -> Row:
         systems = [each.look().as_row() for each in self._undoings]
         return {"whole": False, "tables": [], "delivers": False, "edits_file": False, "systems": systems, "notes": []}
 
     def carry_out(self) -> Row:
+        self._check()
         systems = [each.carry_out(force=False).as_row() for each in self._undoings]
         return {"complete": not any(each["error"] for each in systems), "undelivered": [], "systems": systems}
 
@@ -71,7 +80,7 @@ def clean_up(config: HubConfig, store: State, request: Request, *, is_stopped: b
 def clean_up_by_names(request: Request) -> CleanUp:
     """Find the objects of a site whose directory is lost, in the database at the request's one URL.
 
-    Raises Rejected and NotFound.
+    Raises Rejected and NotFound.  Its `carry_out` raises Rejected if a hub is running with the database.
     """
     config = parse("")
     address = target_address(request.urls[0], config.folder, "--url")
@@ -83,7 +92,23 @@ def clean_up_by_names(request: Request) -> CleanUp:
         raise Rejected(f"Hubs have this database as {listed(marked)}.", hint="Name the one to go with --system.")
     systems, usage = request.systems or marked, Usage(address.type, tables, is_recorded=False)
     access = Access(config, None, request)
-    return CleanUp([Undoing(Part(name, usage, [], None), None, access, systems) for name in systems])
+    undoings = [Undoing(Part(name, usage, [], None), None, access, systems) for name in systems]
+    return CleanUp(undoings, partial(_refuse_running_hub, access, list(systems), address.type))
+
+
+def _refuse_running_hub(access: Access, systems: list[str], type: str) -> None:
+    for name in systems:
+        try:
+            with access.connected(name, type) as connection:
+                is_used = connection is not None and is_in_use(connection.connector)
+        except Unavailable as error:
+            raise Rejected(f"Cannot find out whether a hub uses this database. {error}", hint=AGAIN) from None
+        if is_used:
+            raise Rejected(
+                f"A running hub uses this database as the system {name}. Nothing has been removed.",
+                hint="Check the URL. To take a site out, run `crdtsync hub remove FILE --site NAME` at its office, "
+                f"and stop its node. {AGAIN}",
+            )
 
 
 def _systems(store: State, *, force: bool, is_stopped: bool) -> list[str]:

@@ -23,6 +23,9 @@ from crdtsync.hub.operations.reading import Row, wait_until
 from crdtsync.hub.operations.reload import reload
 from crdtsync.hub.operations.sites import AWAY, absence, systems_by_site
 from crdtsync.hub.operations.status import differing_files, heartbeats, runner_of, status
+from crdtsync.hub.rules.identity import former_sites
+from crdtsync.hub.rules.identity.former_sites import FormerSite
+from crdtsync.hub.runtime.removal.clean_up import LOSS_OF_PAIRS
 from crdtsync.hub.runtime.removal.hubs import AGAIN, HALT_SECONDS, Hubs
 from crdtsync.hub.runtime.removal.scope import Request, Scope
 from crdtsync.hub.runtime.removal.steps import PATIENCE_SECONDS, undeliverable
@@ -60,7 +63,14 @@ class SiteRemoval:
             )
         if not self._hubs.are_running():
             raise Rejected("No hub is running.", hint=f"Start this node with --hub. {AGAIN}")
+        self._terms = self._terms_of_systems(file, written)
         self._scope = Scope(file, store, Request(systems=written)) if written else None
+
+    def _terms_of_systems(self, file: HubConfig, written: list[str]) -> dict[str, FormerSite]:
+        terms = {system: FormerSite(self._name, file.systems[system].subset, "") for system in written}
+        if (entry := registry.load(self._store, self._name)) is not None and entry.system in self._systems:
+            terms[entry.system] = FormerSite(entry.name, entry.where, entry.source)
+        return terms
 
     def _site_in(self, found: Row) -> Row | None:
         """Return the site's row of a status, unless it has never run or an earlier attempt has stopped it."""
@@ -105,11 +115,13 @@ class SiteRemoval:
         if self._scope is not None:
             remarks += differing_files(heartbeats(self._store))
             remarks += [f"The node {node} is away. Give it the changed file." for node in self._hubs.absent_nodes()]
+        for terms in self._terms.values() if self._scope is None else ():
+            remarks.append(
+                f"To bring it back with all that it has not sent, do not clean up, and invite it again: {terms.command}"
+            )
         if self._systems:
-            remarks.append(f"The rest is done at {name}. {removed_sites.CLEAN_UP}")
-            remarks.append(removed_sites.CLEAN_UP_IF_LOST)
-        if self._systems and self._scope is None:
-            remarks.append(f"Until then, `crdtsync hub invite {name}` brings it back with all that it has not sent.")
+            remarks.append(f"If it leaves for good, the rest is done at {name}. {removed_sites.CLEAN_UP}")
+            remarks += [removed_sites.CLEAN_UP_IF_LOST, LOSS_OF_PAIRS]
         return [f"The site {name} is removed.", *remarks]
 
     def _own_systems(self) -> list[str]:
@@ -132,6 +144,8 @@ class SiteRemoval:
         store = self._store
         if (entry := registry.load(store, self._name)) is not None:  # or its token could fetch a later certificate
             registry.save(store, replace(entry, invitation="", expires=0))
+        for system, terms in self._terms.items():
+            former_sites.save(store, system, terms)
         if self._systems:
             known = {name: row for name in self._systems if (row := store.rows.get(state.IDENTITIES + name))}
             removed_sites.save(store, self._name, RemovedSite(self._systems, self._earlier.identities | known))

@@ -1,10 +1,11 @@
 """Decides at the office whether a site may join with its database, and as which system.  It changes nothing.
 
-| the database                                        | joins as                                                     |
-|-----------------------------------------------------|--------------------------------------------------------------|
+| the database                                        | joins as                                                      |
+|-----------------------------------------------------|---------------------------------------------------------------|
 | has rows, and the mark of this or of a removed site | that system, whose links, position and ids the store has kept |
-| has rows of its own, and no such mark               | a new system, whose rows are paired as at any first start    |
-| has no rows                                         | a new system                                                 |
+| has rows of its own, and no such mark               | a new system, whose rows are paired as at any first start     |
+| has no rows, and is this site's                     | that system, unless the site has had rows: then it is refused |
+| has no rows otherwise                               | a new system                                                  |
 """
 
 from __future__ import annotations
@@ -21,8 +22,9 @@ from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.kit.waiting import looks
 from crdtsync.hub.rules.descriptions.description import Description
-from crdtsync.hub.rules.identity import known, owners
-from crdtsync.hub.schema.setup.site_contents import Contents, misfits, unrelated_entities
+from crdtsync.hub.rules.identity import former_sites, known, owners
+from crdtsync.hub.rules.identity.former_sites import FormerSite
+from crdtsync.hub.schema.setup.site_contents import Contents, misfits, tables_with_links, unrelated_entities
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import sites
 from crdtsync.hub.store.first_copies import was_ever_read
@@ -45,8 +47,10 @@ class Admission(NamedTuple):
 def admit(config: HubConfig, store: State, site: Site, contents: Contents, *, force: bool = False) -> Admission:
     """`force` admits rows that have nothing in common with the office's.  Raises InvitationRefused."""
     found = contents.identity
-    if found is None or not contents.has_rows:
+    if found is None:
         return Admission(site, "empty")
+    if not contents.has_rows:
+        return Admission(site, _arrival_without_rows(config, store, site, found))
     if system := _former_system(store, site, found):
         return Admission(replace(site, system=system), "returning")
     if not contents.has_own_rows:
@@ -63,6 +67,24 @@ def admit(config: HubConfig, store: State, site: Site, contents: Contents, *, fo
             hint=f"Check the URL. If they do belong there, repeat this command with --force. {STILL_VALID}",
         )
     return Admission(site, "returning" if is_unheard else "with rows")
+
+
+def _arrival_without_rows(config: HubConfig, store: State, site: Site, found: Identity) -> Arrival:
+    """Let a site continue with its own empty tables, unless they would read as deletions.  Raises InvitationRefused."""
+    before = known.load(store, site.system)
+    # An SQLite file that the hub has created gets its first mark only with its first change.
+    is_same_file = before is not None and not before.left and owners.is_no_copy(before, found)
+    has_mark = site.system in owners.present_systems(store, found) or _has_run_unheard(store, site, found)
+    if not (is_same_file or has_mark):
+        return "empty"
+    if tables := tables_with_links(store, config.flows_of(site.system)):
+        raise InvitationRefused(
+            f"This is the database of {site.name}, but its tables are empty, and it has had rows in {listed(tables)}. "
+            "They would be deleted at every other site.",
+            hint=f"Restore the database, and repeat this command. {STILL_VALID} To fill it from the office instead, "
+            f"run `crdtsync hub remove FILE --site {site.name} --force` there, and invite the site again.",
+        )
+    return "returning"
 
 
 def _former_system(store: State, site: Site, found: Identity) -> str:
@@ -84,7 +106,32 @@ def _former_system(store: State, site: Site, found: Identity) -> str:
     usages = usage.load_all(store)
     removed = [name for name in owners.removed_systems(store, found) if name in usages]
     fitting = [name for name in removed if usages[name].type.replace("mariadb", "mysql") == site.type]
-    return fitting[-1] if fitting and site.state != "joined" else ""
+    if not fitting or site.state == "joined":
+        return ""
+    _refuse_other_terms(store, site, fitting[-1])
+    return fitting[-1]
+
+
+def _refuse_other_terms(store: State, site: Site, system: str) -> None:
+    """A returning database gets no review, so its invitation must not change which rows it has."""
+    former = former_sites.load(store, system, site)
+    if former == FormerSite(site.name, site.where, site.source):
+        return
+    rows = f"the rows with {former.where}" if former.where else "all rows"
+    anew = (
+        f"To let it join as a new site, whose rows are compared with the office's, run `crdtsync hub remove --system "
+        f"{system} --url URL --force` here, and repeat this command. {STILL_VALID}"
+    )
+    back = (
+        f"To bring it back, run `{former.command}` at the office, and use that token. Once it has joined, another "
+        "`hub invite --where` changes its rows. "
+    )
+    namesake = sites.load(store, former.name)
+    raise InvitationRefused(
+        f"This is the database of the removed site {former.name}, which had {rows} of {former.source}. The invitation "
+        "has another name, condition or source.",
+        hint=anew if namesake is not None and namesake.state == "joined" else back + anew,
+    )
 
 
 def _has_run_unheard(store: State, site: Site, found: Identity) -> bool:

@@ -15,12 +15,13 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.ids import column_of, field_of
 from crdtsync.hub.config.renames import naming_of
+from crdtsync.hub.config.routes import link_name
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.mapping.fields import Fields
-from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.records.stored import load_published, read_link, read_record
 from crdtsync.hub.rules.ids.recorded import record_keys
 from crdtsync.hub.spec import Flow, HubConfig, Naming
 from crdtsync.hub.store import state
@@ -130,6 +131,22 @@ def misfits(flow: Flow, model: TableDefinition, table: SiteTable) -> Iterator[st
             yield f"{flow.resource}.{column.name} is {theirs[name].kind} here, and {column.kind} at the office."
     for own in (each for name, each in theirs.items() if each.is_required and name not in ours):
         yield f"{flow.resource}.{own.name} needs a value, but the office has no such column."
+
+
+def tables_with_links(store: State, flows: Sequence[Flow]) -> list[str]:
+    """Return the tables that these flows read, and in which their system has a row as far as the hub knows."""
+    return sorted({flow.resource for flow in flows if flow.inbound and _has_linked_row(store, flow)})
+
+
+def _has_linked_row(store: State, flow: Flow) -> bool:
+    records, links = state.merged_prefix(flow.entity), state.link_prefix(flow.entity, link_name(flow))
+    for keys in record_keys(store, records):
+        for record, own in zip(store.rows.packed(records, keys), store.rows.packed(links, keys), strict=True):
+            merged, held = read_record(record)
+            found = [held.get(link_name(flow)), None if own is None else read_link(own, merged)]
+            if merged.exists and any(link is not None and link.exists for link in found):
+                return True
+    return False
 
 
 def unrelated_entities(config: HubConfig, store: State, contents: Contents) -> list[str]:
