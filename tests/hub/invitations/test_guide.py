@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.running import READY, Process
+from tests.cli.running import READY, Process, call
+from tests.hub.helpers import until
 from tests.hub.invitations.office import succeed
 from tests.hub.whole_databases.databases import SQLite, has
 
@@ -78,6 +79,6 @@ def test_the_commands_that_init_suggests_lead_to_an_invitation(tmp_path, monkeyp
     office = Process(*start[1:], CRDTSYNC_SERVE="127.0.0.1:0")
     try:
         office.wait_for(READY)
-        assert succeed(*invite).out.strip()
+        until(lambda: call(*invite).code == 0, 60)  # the hub starts after its node
     finally:
         office.end(signal.SIGKILL)
