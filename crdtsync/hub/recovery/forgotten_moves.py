@@ -13,6 +13,12 @@ from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.proofs import is_old_record, key_fields
+from crdtsync.hub.store.logs.verifications import OpenGap
+
+
+def may_hide_moves(gap: OpenGap, route: Route) -> bool:
+    """Return whether a move may have left no echo.  With local ids it never does, as only the pair changes."""
+    return gap.at_takeover and route.exact and route.two_way and (gap.lost_at > 0 or route.flow.has_local_ids)
 
 
 class ForgottenMoves:
@@ -44,7 +50,9 @@ class ForgottenMoves:
         has_had = self._equal_fields(key, row)
         others = [self._equal_fields(other, row) for other in self._places.get(key).records]
         others += [] if former is None else [self._equal_fields(key, former)]
-        if all(sum(each.values()) < sum(has_had.values()) for each in others) and self._may_be_its_row(key, has_had):
+        is_likeliest = all(sum(each.values()) < sum(has_had.values()) for each in others)
+        is_paired = self._route.flow.has_local_ids  # only the hub gives a row the key that another system has chosen
+        if is_paired or (is_likeliest and self._may_be_its_row(key, has_had)):
             self._work.flush()
             self._follow(key)
             self._work.flush(atomic=True)

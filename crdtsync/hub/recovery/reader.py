@@ -13,7 +13,7 @@ from crdtsync.hub.mapping.pages import Finding, Origin, Reading, chunks
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.finder import RecoveringFinder
-from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves
+from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves, may_hide_moves
 from crdtsync.hub.recovery.old_deletions import POSTPONED, OldDeletions
 from crdtsync.hub.rules.extension import Reader
 from crdtsync.hub.stages.edits.records import RecordReader
@@ -45,7 +45,7 @@ class RecoveringReader:
                 return reading.finding("unchanged")
             if gap and self._may_follow_hidden_move(work, reading):
                 return reading.finding("ignored")  # the comparison looks the move up, and then reads the row
-            if gap and gap.at_takeover and gap.lost_at:
+            if gap and may_hide_moves(gap, self._route):
                 self._note_forgotten_move(work, reading.key, reading)
         return self._reader.take(work, reading, self._finder)
 
@@ -63,8 +63,12 @@ class RecoveringReader:
 
     def _note_forgotten_move(self, work: Work, key: str, reading: Reading) -> None:
         event, moves = reading.arrival.event, ForgottenMoves(work, self._route)
-        was_there = event.type != "insert" and reading.arrival.origin.kind == "stream"
-        if was_there and moves.is_awaited(former_key := reading.old_key or key):
+        is_new_row = event.type == "insert" and not self._flow.has_local_ids  # a pair outlasts its row
+        if (
+            reading.arrival.origin.kind == "stream"
+            and not is_new_row
+            and moves.is_awaited(former_key := reading.old_key or key)
+        ):
             moves.take_row(former_key, reading.values or {})
 
     def _may_follow_hidden_move(self, work: Work, reading: Reading) -> bool:

@@ -15,7 +15,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import forgotten_increments
 from crdtsync.hub.recovery.changed_keys import with_former_keys
 from crdtsync.hub.recovery.doubled_rows import report_doubles
-from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves
+from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves, may_hide_moves
 from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
 from crdtsync.hub.recovery.link_notes import LinkNotes
 from crdtsync.hub.recovery.questions import Questions
@@ -96,7 +96,7 @@ class SourceRecovery(SourcePass):
     def _finish_moves(self) -> Steps[None]:
         """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
         gap, route, store = self._gap, self._side.route, self._job.pipeline.state
-        may_be_forgotten = gap.at_takeover and gap.lost_at > 0 and route.exact and route.two_way
+        may_be_forgotten = may_hide_moves(gap, route)
         if may_be_forgotten:  # the other logs show which records were renamed
             yield from self._timing.catch_up(self._clock.time(), with_rivals=True)
         if Places(Work(store), route).any:
