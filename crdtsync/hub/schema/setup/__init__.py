@@ -9,7 +9,10 @@ These modules write a new file:
 | `entities`   | makes an entity of each                                           |
 | `interleaving` | chooses between ranges, interleaved ids and local ids           |
 | `references` | declares the references whose table a type column names           |
-| `structures` | recognises the numbers and trees that an application maintains    |
+| `structures` | recognises the keys and trees that an application maintains       |
+| `table_roles` | guesses from its name what a table holds                         |
+| `document_numbers`, `next_numbers`, `likely_counters` | guess such columns       |
+| `decisions`  | says what to decide about all these before a second site writes   |
 | `counters`   | declares the columns of `--counters`, and names likely ones       |
 | `targets`    | finds or names the table of each entity in a target               |
 | `migrations` | knows the tables in which frameworks note their migrations        |

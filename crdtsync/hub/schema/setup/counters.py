@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import shlex
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
@@ -13,17 +11,9 @@ from crdtsync.hub.config.ids import column_of, field_of, holds_rows
 from crdtsync.hub.config.toml_text import TomlText
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
 from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.schema.setup.likely_counters import NUMBERS, is_level, likely_counters
 from crdtsync.hub.schema.setup.names import listed
-from crdtsync.hub.schema.setup.structures import structure_of, words
 from crdtsync.hub.spec import Flow, HubConfig
-
-NUMBERS = ("integer", "decimal", "float")
-LIKELY = re.compile(
-    r"balance$|^num_|(^|_)(quantity|qty|stock|on_?hand|reserved|allocated|sold|count|views|hits|likes|votes|points"
-    r"|credits|downloads|visits|ytd)(_|$)"
-)
-UNLIKELY = re.compile(r"(^|_)(id|min|minimum|max|maximum|limit|threshold|per|is|has|status)(_|$)")
-SUGGESTED_MAX = 20
 
 
 class SourceColumn(NamedTuple):
@@ -72,29 +62,24 @@ class Counters:
         return str(toml)
 
     def notes(self) -> Iterator[str]:
-        """Yield what was declared or, without `--counters`, what might be."""
+        """Yield what was declared."""
         if self._chosen:
             yield f"Counters, whose changes in all databases add up: {listed([each.name for each in self._chosen])}."
             yield from (f"{name} is no counter, since {reason}." for name, reason in self._skipped.items())
-        else:
-            yield from self._suggest()
 
-    def _suggest(self) -> Iterator[str]:
-        """Yield a note about the two-way columns that look like counters, and whose policy the file does not state."""
+    def likely(self) -> list[str]:
+        """Return the undecided two-way columns that look like counters, with the levels first."""
         assert self._config.written is not None
         entities, names = tomllib.loads(self._config.written.text).get("entities", {}), []
-        for each in filter(_looks_like_counter, self._columns):
+        tables = (table for (system, _), table in self._tables.items() if system == self._source)
+        guessed = {f"{table.name}.{column.name}" for table in tables for column in likely_counters(table)}
+        candidates = [each for each in self._columns if each.name in guessed and each not in self._chosen]
+        for each in sorted(candidates, key=lambda each: not is_level(each.table, each.column)):
             if each.flow is not None and self._config.two_way(each.flow) and not self._obstacle(each):
-                written = each.written_in(entities) or {}
-                if isinstance(written, dict) and "merge" not in written:
+                written, has_writer = each.written_in(entities) or {}, self._config.entities[each.flow.entity].writer
+                if isinstance(written, dict) and "merge" not in written and not has_writer:
                     names.append(each.name)
-        if names:
-            more = f" and {len(names) - SUGGESTED_MAX} more" if len(names) > SUGGESTED_MAX else ""
-            yield (
-                f"These columns may be counters: {', '.join(names[:SUGGESTED_MAX])}{more}. If two databases change one "
-                "at the same time, only the later change counts. Name those whose changes should add up, as in: "
-                f"crdtsync hub init {shlex.quote(str(self._config.path))} --counters {shlex.quote(names[0])}"
-            )
+        return names
 
     def _matches(self, pattern: str) -> list[SourceColumn]:
         """Return the columns that match a pattern.  Raises Rejected unless one of them can be a counter."""
@@ -152,11 +137,6 @@ def _can_hold(theirs: Column, ours: Column) -> bool:
     if theirs.dialect == "sqlite" and ours.kind == "decimal":
         return True
     return theirs.kind in NUMBERS and not (theirs.kind == "integer" and (ours.kind == "float" or ours.scale))
-
-
-def _looks_like_counter(candidate: SourceColumn) -> bool:
-    name = words(candidate.column.name)
-    return bool(LIKELY.search(name)) and not UNLIKELY.search(name) and structure_of(candidate.table) != "counters"
 
 
 def _write(toml: TomlText, counter: SourceColumn, written: Any) -> None:

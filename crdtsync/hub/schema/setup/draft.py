@@ -22,6 +22,7 @@ from crdtsync.hub.schema.setup import entities, interleaving, migrations, refere
 from crdtsync.hub.schema.setup.addresses import Address, addresses, shop_database
 from crdtsync.hub.schema.setup.connections import connected_to
 from crdtsync.hub.schema.setup.counters import Counters
+from crdtsync.hub.schema.setup.decisions import Decisions
 from crdtsync.hub.schema.setup.existing_rows import choose_ids
 from crdtsync.hub.schema.setup.notes import (
     GUARDS,
@@ -33,7 +34,6 @@ from crdtsync.hub.schema.setup.notes import (
 )
 from crdtsync.hub.schema.setup.request import Outcome, Request
 from crdtsync.hub.schema.setup.selection import select
-from crdtsync.hub.schema.setup.structures import about_structures
 from crdtsync.hub.schema.setup.targets import target_of
 from crdtsync.hub.schema.setup.text import hub_text, systems_text
 from crdtsync.hub.spec import HubConfig
@@ -73,6 +73,8 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     subjects, targets = entities.subjects(usable, two_way=request.two_way, ids=choice.ids), []
     with connected_to(source, path, insecure=request.insecure) as connector:
         _keep_ids(subjects, connector, earlier, two_way=request.two_way)
+        assert isinstance(connector, NumbersRows)
+        decisions = Decisions(source.name, subjects if request.two_way else [], connector.numbering())
     for address in everything[1:]:
         with connected_to(address, path, insecure=request.insecure) as connector:
             found[address.name] = connector.catalogue().tables()
@@ -93,24 +95,28 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
 
     draft = partial(hub_text, systems, source, selection, subjects, targets, two_way=request.two_way)
     load = partial(parse, path=path, environment={**os.environ, **passwords})
-    counters = Counters(load(draft()), source.name, found, request.counters)
+    drafted = load(draft())
+    counters = Counters(drafted, source.name, found, request.counters)
     merged = targets if request.two_way else []
     about_rows = choose_ids(source.name, subjects, merged, lambda: load(counters.declared_in(draft())))
     about_references = references.keep_needed(subjects)
     write_file(path, counters.declared_in(draft()))
 
-    verb = "kept in step with" if request.two_way else "copied to"
-    summary = (
-        f"Tables of {source.name} that are {verb} {', '.join(each.name for each in everything[1:]) or 'its sites'}"
-    )
-    notes = [f"{summary}: {len(subjects)}.", *notes, *about_migrations, *loose_ends(subjects)]
+    summary = _summary(everything, len(subjects), two_way=request.two_way)
+    notes = [summary, *notes, *about_migrations, *loose_ends(subjects)]
     notes += [*about_references, *choice.notes]
     notes += [note for target in targets for note in about_target(target, two_way=request.two_way)]
     notes += about_schemas(source, targets)
     notes += [*about_rows, *counters.notes()]
-    notes += [*about_structures(subjects, source.name), *about_locks(written)] if request.two_way else []
+    notes += about_locks(written) if request.two_way else []
     notes += [GUARDS.format(", ".join(each.name for each in written))] if written else []
-    return Outcome(notes, passwords)
+    return Outcome([*notes, *decisions.notes(drafted, counters)], passwords)
+
+
+def _summary(databases: Sequence[Address], tables: int, *, two_way: bool) -> str:
+    source, *targets = (each.name for each in databases)
+    verb = "kept in step with" if two_way else "copied to"
+    return f"Tables of {source} that are {verb} {', '.join(targets) or 'its sites'}: {tables}."
 
 
 def _earlier_file(path: Path, passwords: Mapping[str, str]) -> HubConfig | None:

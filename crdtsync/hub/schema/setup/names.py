@@ -18,10 +18,10 @@ def plain_name(text: str, fallback: str) -> str:
     return name if name[:1].isalpha() else f"{fallback}_{name}".rstrip("_")
 
 
-def listed(names: Sequence[str]) -> str:
+def listed(names: Sequence[str], most: int = LISTED_MAX) -> str:
     """For a sentence, which stays short however many there are."""
-    more = f" and {len(names) - LISTED_MAX} more" if len(names) > LISTED_MAX else ""
-    return ", ".join(names[:LISTED_MAX]) + more
+    more = f" and {len(names) - most} more" if len(names) > most else ""
+    return ", ".join(names[:most]) + more
 
 
 class Names:

@@ -33,6 +33,7 @@ from crdtsync.hub.schema.setup import (
 from crdtsync.hub.schema.setup.addresses import Address
 from crdtsync.hub.schema.setup.connections import connected, connected_to
 from crdtsync.hub.schema.setup.counters import Counters
+from crdtsync.hub.schema.setup.decisions import Decisions, about_counters
 from crdtsync.hub.schema.setup.entities import Subject
 from crdtsync.hub.schema.setup.existing_rows import choose_ids
 from crdtsync.hub.schema.setup.flow_tables import FlowTables
@@ -44,7 +45,6 @@ from crdtsync.hub.schema.setup.request import Outcome, Request
 from crdtsync.hub.schema.setup.returning import FindDecisions, Returning
 from crdtsync.hub.schema.setup.revised_text import Revision
 from crdtsync.hub.schema.setup.selection import Selection, select
-from crdtsync.hub.schema.setup.structures import about_structures
 from crdtsync.hub.schema.setup.targets import Target, target_of
 from crdtsync.hub.spec import HubConfig, Ids
 
@@ -103,7 +103,7 @@ class _Steps:
         elif request.counters:
             counters = self._counters(self._layout.config)
             self._editor.toml = TomlText(counters.declared_in(str(self._editor.toml)))
-            self._notes += counters.notes()
+            self._notes += [*counters.notes(), *about_counters(self._layout.config, counters.likely())]
         return Outcome([*self._about_directions(), *self._notes], self._passwords)
 
     def _counters(self, config: HubConfig) -> Counters:
@@ -150,8 +150,9 @@ class _Steps:
         about_rows = choose_ids(layout.source, subjects.all, returning.without_linked(layout.source, write), write)
         about_rows += returning.notes() if self._filled else []
         references.keep_needed(subjects.all)
-        self._notes += [*selection.notes, *subjects.notes, *self._about(revision, write()), *about_rows]
-        self._notes += counters.notes()
+        config, two_way_now = write(), (subjects.all if gaining else subjects.new) if revision.is_two_way else []
+        self._notes += [*selection.notes, *subjects.notes, *self._about(revision, config), *about_rows]
+        self._notes += [*counters.notes(), *Decisions(layout.source, two_way_now, db).notes(config, counters)]
 
     def _let_source_read(self, selection: Selection) -> None:
         """A table that is named comes back also if only the source's `except` has kept it out."""
@@ -333,8 +334,6 @@ class _Steps:
         yield from (notes.COPY_TURNS.format(name) for name in revision.turned if name in self._filled)
         yield from notes.about_lakes(layout.config, config)
         gaining = revision.gaining
-        if revision.is_two_way:
-            yield from about_structures(subjects.all if gaining else subjects.new, layout.source)
         if gaining:
             yield from notes.about_locks([self._source, *(each for each in self._named if each.name in gaining)])
         for name in gaining:

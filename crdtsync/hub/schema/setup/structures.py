@@ -1,9 +1,8 @@
-"""Recognises the numbers and trees that an application maintains itself, which two sites cannot both extend."""
+"""Recognises the keys and trees that an application maintains itself, which two sites cannot both extend."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.schema.setup.entities import Subject
@@ -12,10 +11,6 @@ from crdtsync.hub.schema.setup.entities import Subject
 BOUNDS = (("lft", "rgt"), ("lft", "rght"), ("left", "right"), ("lt", "rt"))
 PATHS = {"ancestry", "parent_path", "mpath", "materialized_path", "materialised_path", "tree_path", "id_path"}
 BESIDE_A_PATH = {"depth", "level", "numchild"}
-COUNTER_TABLE = re.compile(r"(^|_)(counters?|sequences?|seq|numbering|number_?(range|serie)s?|hilo)(_|$)")
-COUNTER_COLUMN = re.compile(
-    r"(^|_)(next|last|current)_?(val|value|number|num|no|nr|id|hi)$|(^|_)(number|no|id)_next$|^counter$"
-)
 # Any of two values under one key will do in these.
 DISPOSABLE = re.compile(r"cache|session|transient|(^|_)locks?$")
 
@@ -25,23 +20,22 @@ def words(name: str) -> str:
     return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name.rpartition(".")[2]).lower()
 
 
-def structure_of(table: TableDefinition) -> str:
-    """Return what a table holds that only one site at a time can maintain, or an empty string."""
+def tree_in(table: TableDefinition) -> str:
+    """Return how a table stores a tree that only one site at a time can maintain, or an empty string."""
     names = {words(column.name): column for column in table.columns}
     numbers = {name for name, column in names.items() if column.kind in ("integer", "decimal")}
     has_parent = any("parent" in name for name in names) or any(key.table == table.name for key in table.foreign_keys)
     for left, right in BOUNDS:
         for name in sorted(numbers) if left == "lft" or has_parent else ():
             if left in name and (other := name.replace(left, right)) in numbers:
-                return f"a tree, as a nested set in {names[name].name} and {names[other].name}"
+                return f"a nested set in {names[name].name} and {names[other].name}"
     has_path = "path" in names and (has_parent or not BESIDE_A_PATH.isdisjoint(names))
     for name, column in names.items():
         if name in PATHS or column.declared == "ltree" or (name == "path" and has_path):
-            return f"a tree, as a materialised path in {column.name}"
+            return f"a materialised path in {column.name}"
     if all(any(name.startswith(word) for name in names) for word in ("ancestor", "descendant")):
-        return "a tree, as a closure table"
-    is_counter = any(map(COUNTER_COLUMN.search, numbers)) or (numbers and COUNTER_TABLE.search(words(table.name)))
-    return "counters" if is_counter else ""
+        return "a closure table"
+    return ""
 
 
 def can_clash(subject: Subject) -> bool:
@@ -54,13 +48,3 @@ def can_clash(subject: Subject) -> bool:
     if subject.is_one_way or not has_values or DISPOSABLE.search(words(subject.table.name)):
         return False
     return not any(column.generated for column in columns) and any(column.kind != "uuid" for column in columns)
-
-
-def about_structures(subjects: Sequence[Subject], source: str) -> Iterator[str]:
-    """For a file that writes these tables in both directions."""
-    two_way = (subject for subject in subjects if not subject.is_one_way)
-    if found := [f"{each.table.name} ({kind})" for each in two_way if (kind := structure_of(each.table))]:
-        yield (
-            f"Only one site may write these tables, since the application maintains their numbers: {', '.join(found)}. "
-            f'Give each of their entities writer = "{source}", and the hub reports a write at another site.'
-        )
