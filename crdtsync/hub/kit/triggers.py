@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from dataclasses import dataclass
+import re
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol
 
 ANY_COLUMN = "*"
@@ -23,6 +24,20 @@ class TableChange:
 
 
 @dataclass(frozen=True, slots=True)
+class Check:
+    """Describes a trigger that can refuse a row."""
+
+    dialect: str
+    digest: str  # of its condition, its code and its routines
+    words: frozenset[str]  # the names and numbers in those, in lower case
+    messages: frozenset[str]  # a fixed part of each error message.  An empty one stands for a message that is computed
+    is_pure: bool  # it does nothing else
+
+    def is_quoted_in(self, reason: str) -> bool:
+        return any(re.search(rf"(?<!\w){re.escape(each)}(?!\w)", reason) for each in self.messages if each)
+
+
+@dataclass(frozen=True, slots=True)
 class Trigger:
     """Its effects include those of the routines that it calls.  One that is disabled has none."""
 
@@ -35,10 +50,39 @@ class Trigger:
     unreadable: str = ""  # why it may do more than that, such as "it runs dynamic SQL"
     is_guarded: bool = False
     address: Any = None  # by which its database finds it again
+    check: Check | None = None
 
     @property
     def label(self) -> str:
         return f"{self.table}.{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class RunningCheck:
+    """A trigger that can refuse the hub's writes."""
+
+    label: str
+    check: Check
+    is_direct: bool  # the flow's writes set it off, and not only those of another trigger
+    remedy: str  # a sentence
+
+
+@dataclass(frozen=True, slots=True)
+class FlowChecks:
+    """What the checking triggers of a system mean for the writes of one flow."""
+
+    running: Sequence[RunningCheck] = ()
+    counters: Mapping[str, str] = field(default_factory=dict)  # by field, the label of a skipped trigger that checks it
+
+    def explain(self, reason: str, *, is_explained: bool) -> str:
+        """Return the sentences to add to a database's refusal.  `is_explained`: a constraint may have caused it."""
+        said = reason.partition(" refused the row: ")[2]
+        quoted = [each for each in self.running if each.check.is_quoted_in(said)]
+        if found := [each for each in quoted if each.is_direct] or quoted:
+            return "".join(f" That is the message of the trigger {each.label}. {each.remedy}" for each in found)
+        suspects = (each for each in self.running if each.is_direct and "" in each.check.messages)
+        hints = (f" That may come from the trigger {each.label}. {each.remedy}" for each in suspects)
+        return "".join(hints) if said and not is_explained else ""
 
 
 class GuardRefused(Exception):

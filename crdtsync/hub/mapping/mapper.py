@@ -11,6 +11,7 @@ from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.expressions import MISSING
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.kit.spelling import EMPTY_KEY, joined_key, key_text, split_key
+from crdtsync.hub.kit.triggers import FlowChecks
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.offers import offers_of, ruled_fields
 from crdtsync.hub.mapping.pages import Invalid
@@ -57,6 +58,7 @@ class Mapper:
         self._listed = {} if flow.all_columns else fields.converters  # the fields that stand in for a `map`
         self.table_columns: frozenset[str] | None = None  # if `schema/tables/` has set them, it writes no others
         self.stamped_fields: frozenset[str] = frozenset()  # that only this system's triggers set; see `outbound/stamps`
+        self.checks = FlowChecks()  # as `schema/trigger_keeper` has last found them
 
     def reading_columns(self) -> Columns | None:
         """None unless the flow reads plain columns, without a condition or a transform."""

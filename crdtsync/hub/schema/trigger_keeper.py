@@ -168,23 +168,29 @@ class TriggerKeeper:
         changes = self._without_those_that_wait(advice.wanted_guards(self._system, verdicts))
         guarded = [each.trigger for each in verdicts if each.trigger.is_guarded]
         self._inventory.note(*map(_guard_of, [*guarded, *(each.trigger for each, is_wanted in changes if is_wanted)]))
+        labels = {trigger.label for trigger in guarded}
         for verdict, is_wanted in changes:
             subject = advice.subject(self._system, verdict)
             try:
                 triggers.set_guard(verdict.trigger, is_wanted=is_wanted)
             except GuardRefused as error:
                 refusals.append(advice.refused(self._system, verdict, str(error), is_wanted=is_wanted))
-                holds |= dict.fromkeys(verdict.set_off_by if is_wanted else (), refusals[-1])
+                holds |= dict.fromkeys(
+                    verdict.set_off_by if is_wanted and not verdict.is_optional else (), refusals[-1]
+                )
             else:
+                (labels.add if is_wanted else labels.discard)(verdict.trigger.label)
                 self._inventory.forget(*([] if is_wanted else [_guard_of(verdict.trigger)]))
                 log.info("%s %s.", subject, f"has got a guard: {verdict.reason}" if is_wanted else "has lost its guard")
         self._holds = holds
+        self._tell_mappers_of_checks(verdicts, labels)
         return refusals
 
     def _without_those_that_wait(self, changes: list[tuple[Verdict, bool]]) -> list[tuple[Verdict, bool]]:
         """Only the main hub knows what all partitions have delivered, so it alone takes a needed guard out."""
         config = self._pipeline.config
-        needed = {each.trigger.label for each, is_wanted in changes if each.needs_guard and not is_wanted}
+        leaving = (each for each, is_wanted in changes if not is_wanted)
+        needed = {each.trigger.label for each in leaving if each.needs_guard and not each.is_optional}
         given_up = {*needed, *(self._notes.get(GIVEN_UP) or ())} if self._system.guard_triggers is False else ()
         self._note(GIVEN_UP, sorted(given_up) or None)
         if self._is_drained or not needed:
@@ -229,6 +235,11 @@ class TriggerKeeper:
         by_flow = self._notes.get(STAMPED) or {}
         for flow in self._pipeline.config.flows_of(self._system.name):
             self._pipeline.routes[flow.name].mapper.stamped_fields = frozenset(by_flow.get(flow.name, ()))
+
+    def _tell_mappers_of_checks(self, verdicts: list[Verdict], guarded: set[str]) -> None:
+        config, checks = self._pipeline.config, [each for each in verdicts if each.trigger.check]
+        for flow in config.flows_of(self._system.name):
+            self._pipeline.routes[flow.name].mapper.checks = advice.checks_of(config, flow, checks, guarded)
 
     def _note(self, name: str, value: object) -> None:
         if self._notes.get(name) != value:

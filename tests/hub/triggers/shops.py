@@ -28,6 +28,9 @@ class PostgresShop(Postgres):
             f"CREATE OR REPLACE TRIGGER {name} {event} FOR EACH ROW EXECUTE FUNCTION {name}()",
         )
 
+    def add_check(self, name, event, condition, message):
+        self.add_trigger(name, event, f"IF {condition} THEN RAISE '{message}'; END IF")
+
     def add_stamp(self):
         """A counter stands in for the time, so that a second run shows."""
         self.add_trigger("stamp", "BEFORE UPDATE OF name, stamp ON product", "NEW.stamp := coalesce(NEW.stamp, 0) + 1")
@@ -51,6 +54,10 @@ class MySQLShop(MariaDB):
     def add_trigger(self, name, event, statement):
         self.run(f"DROP TRIGGER IF EXISTS {name}", f"CREATE TRIGGER {name} {event} FOR EACH ROW {statement}")
 
+    def add_check(self, name, event, condition, message):
+        refusal = f"SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = '{message}'"
+        self.add_trigger(f"`{name}`", event, f"IF {condition} THEN {refusal}; END IF")
+
     def add_stamp(self):
         self.add_trigger("stamp", "BEFORE UPDATE ON product", "SET NEW.stamp = coalesce(NEW.stamp, 0) + 1")
 
@@ -69,6 +76,9 @@ class MySQLShop(MariaDB):
 class SQLiteShop(SQLite):
     def add_trigger(self, name, event, statement):
         self.run(f"DROP TRIGGER IF EXISTS {name}", f"CREATE TRIGGER {name} {event} BEGIN {statement}; END")
+
+    def add_check(self, name, event, condition, message):
+        self.add_trigger(name, event, f"SELECT RAISE(ABORT, '{message}') WHERE {condition}")
 
     def add_stamp(self):
         stamp = "UPDATE product SET stamp = coalesce(stamp, 0) + 1 WHERE sku = NEW.sku"

@@ -140,6 +140,28 @@ def test_postgres_keeps_conditions_states_and_comments_of_every_sort(database, t
 
 
 @long
+def test_postgres_knows_a_check_by_its_condition_and_its_functions_but_not_by_its_guard(database, triggers_of):
+    (shop,) = shops(database, "postgres")
+    limit = "CREATE OR REPLACE FUNCTION most() RETURNS int STABLE LANGUAGE sql AS 'SELECT {}'"
+    trigger = "CREATE TRIGGER {} BEFORE INSERT ON sale FOR EACH ROW WHEN ({}) EXECUTE FUNCTION a()"
+    shop.run(limit.format(10))
+    shop.add_check("a", "BEFORE INSERT ON sale", "NEW.amount > most()", "too many")
+    shop.run(
+        *(trigger.format(name, f"NEW.amount > {n} AND NEW.sku > ''") for name, n in zip("bcd", "112", strict=True))
+    )
+    triggers = triggers_of(shop)
+
+    def digests():
+        return [each.check.digest for _, each in sorted(read(triggers).items())]
+
+    a, b, c, d = before = digests()
+    set_all(triggers, is_wanted=True)
+    assert b == c and len({a, b, d}) == 3 and digests() == before
+    shop.run(limit.format(20))
+    assert set(digests()).isdisjoint(before)
+
+
+@long
 def test_postgres_prints_what_the_owner_of_a_table_has_to_run(database, triggers_of):
     (shop,) = shops(database, "postgres")
     lower_stock(shop)

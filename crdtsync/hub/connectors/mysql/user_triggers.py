@@ -108,6 +108,7 @@ class MySQLTriggers(Triggers):
                 unreadable=body.unreadable,
                 is_guarded=guards.unguarded(each.text, each.sql_mode) != each.text,
                 address=database,
+                check=body.check("mysql", may_stamp=each.timing == "BEFORE"),
             )
 
     def _routines_called(
@@ -134,7 +135,8 @@ class MySQLTriggers(Triggers):
 
 def _body_of_trigger(definition: Definition) -> Body:
     """In MariaDB's mode ORACLE, the row is `:NEW`."""
-    found = tokens(guards.split(definition.text, definition.sql_mode)[1], guards.lexicon_of(definition.sql_mode))
+    mode = definition.sql_mode
+    found = tokens(guards.split(guards.unguarded(definition.text, mode), mode)[1], guards.lexicon_of(mode))
     return body_of([token for token in found if token.word != ":"])
 
 

@@ -15,8 +15,9 @@ from crdtsync.hub.connectors.postgres.database import Database, Transaction, exp
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.sql import quote
-from crdtsync.hub.connectors.sql.tokens import find, tokens
+from crdtsync.hub.connectors.sql.tokens import Token, find, tokens
 from crdtsync.hub.connectors.sql.trigger_bodies import Body, Name, body_of
+from crdtsync.hub.connectors.sql.trigger_checks import condition_of
 from crdtsync.hub.kit.triggers import GuardRefused, Trigger, Triggers
 
 FIRST_USER_OID = 16384
@@ -49,13 +50,16 @@ RULES = f"""
     SELECT rulename, ev_class::int8, ev_type, ev_enabled, pg_get_ruledef(oid) FROM pg_rewrite
     WHERE oid >= {FIRST_USER_OID} AND ev_type != '1' ORDER BY oid
 """
-# A function that is not volatile cannot write.  Nor does one that an extension has written in C, except for dblink's.
+# A function that an extension has written in C does not write, except for dblink's.  One that is not volatile cannot
+# write either, but may be a part of a check.
 ROUTINES = f"""
     SELECT p.oid::int8, lower(nspname), lower(proname), lanname,
-        coalesce(pg_get_function_sqlbody(p.oid), prosrc), proargmodes && '{{o,b}}'
+        coalesce(pg_get_function_sqlbody(p.oid), prosrc), proargmodes && '{{o,b}}',
+        provolatile = 'v' OR prorettype = 'trigger'::regtype
     FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_language l ON l.oid = prolang
     WHERE p.oid IN (SELECT tgfoid FROM pg_trigger WHERE NOT tgisinternal)
-        OR p.oid >= {FIRST_USER_OID} AND provolatile = 'v' AND (lanname NOT IN ('c', 'internal') OR proname ~ '^dblink'
+        OR p.oid >= {FIRST_USER_OID} AND (
+            provolatile = 'v' AND (lanname NOT IN ('c', 'internal') OR proname ~ '^dblink')
             OR NOT EXISTS (SELECT FROM pg_depend WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'e'))
 """
 TABLES = f"""
@@ -144,6 +148,13 @@ class PostgresTriggers(Triggers):
         return f"Have the function's owner run: GRANT EXECUTE ON FUNCTION {function} TO {user};" if function else ""
 
 
+def _condition(definition: str) -> list[Token]:
+    """Return what a trigger's definition adds to its function: its columns, its WHEN and its arguments."""
+    found = tokens(guards.unguarded(definition), guards.LEXICON)
+    action = max(place for place, token in enumerate(found) if token.word == "FUNCTION") - 1
+    return [*condition_of(found[:action]), *(token for token in found[action:] if token.depth)]
+
+
 class _Code:
     """The routines and tables of a database, by the names that a trigger's text can have for them."""
 
@@ -171,16 +182,17 @@ class _Code:
         body = self._body(function)
         if (named := KNOWN_FUNCTIONS.get(self._routines[function][0])) and body.unreadable:
             body = Body(stamps=set(bytes.fromhex(arguments).decode(errors="replace").lower().split("\0")[:-1][named]))
-        body = self._whole(body if state in FIRES else Body())
+        body, may_stamp = self._whole(body if state in FIRES else Body()), bits & BEFORE_EACH_ROW == BEFORE_EACH_ROW
         return Trigger(
             name,
             self._table(table),
             frozenset(event for event, bit in EVENT_BITS.items() if bits & bit and not self._tables[table][1]),
-            stamps=frozenset(body.stamps if bits & BEFORE_EACH_ROW == BEFORE_EACH_ROW else ()),
+            stamps=frozenset(body.stamps if may_stamp else ()),
             changes=body.table_changes(self._tables_called),
             unreadable=body.unreadable,
             is_guarded=guards.unguarded(definition) != definition,
             address=self._tables[table][0],
+            check=body.check("postgres", _condition(definition), may_stamp=may_stamp),
         )
 
     def rule(self, name: str, table: int, event: str, state: str, definition: str) -> Trigger:
@@ -198,7 +210,10 @@ class _Code:
         )
 
     def _read_routine(self, oid: int) -> Body:
-        name, language, source, has_outputs = self._routines[oid]
+        name, language, source, has_outputs, may_write = self._routines[oid]
+        if not may_write:
+            read = body_of(tokens(source, guards.LEXICON))
+            return Body(calls=read.calls, code=read.code)
         if language not in ("plpgsql", "sql"):
             return Body(
                 unreadable=f"the function {name} is written in {'C' if language in ('c', 'internal') else language}"

@@ -7,6 +7,7 @@
 | `dialect`, `cascade`, `put_back`                  | read whole rows with their cascades, and put them back  |
 | `formula_reader`, `formula_writer`, `closest`     | translate checks and indexes between kinds              |
 | `definitions`                                     | read and edit the SQL of columns, views and triggers    |
+| `trigger_bodies`, `trigger_checks`                | what a trigger changes, and how it refuses rows         |
 | `table_modes`, `ddl`, `checks`                    | outboxes and history tables; create tables; `hub check` |
 | `table_sources`, `share_filter`, `log_progress`   | read: rows as events, a partition's rows, the backlog   |
 | `row_owners`, `refusals`                          | write: whose row it is, and which rows are refused      |

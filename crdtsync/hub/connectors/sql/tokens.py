@@ -25,6 +25,7 @@ class Token(NamedTuple):
     start: int
     end: int
     depth: int  # of parentheses.  A parenthesis itself counts as outside
+    text: str  # as it is written
 
 
 def tokens(text: str, dialect: re.Pattern[str]) -> list[Token]:
@@ -40,7 +41,7 @@ def _tokens(text: str, dialect: re.Pattern[str]) -> Iterator[Token]:
         word = found.upper() if kind in ("word", "sign") else ""
         name = found[1:-1].replace(found[-1] * 2, found[-1]) if kind == "name" else found if kind == "word" else ""
         depth -= word == ")"
-        yield Token(word, name.lower(), match.start(), match.end(), depth)
+        yield Token(word, name.lower(), match.start(), match.end(), depth, found)
         depth += word == "("
 
 

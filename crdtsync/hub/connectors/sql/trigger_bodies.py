@@ -11,12 +11,13 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 
 from crdtsync.hub.connectors.sql.tokens import Token
-from crdtsync.hub.kit.triggers import ANY_COLUMN, TableChange, TriggerEvent
+from crdtsync.hub.connectors.sql.trigger_checks import Code, check_of, code_of
+from crdtsync.hub.kit.triggers import ANY_COLUMN, Check, TableChange, TriggerEvent
 
 Name = tuple[str, str]
 
 EVERY_COLUMN = frozenset([ANY_COLUMN])
-END = Token(";", "", 0, 0, 0)
+END = Token(";", "", 0, 0, 0, ";")
 MODIFIERS = {"INTO", "FROM", "ONLY", "TABLE", "IGNORE", "LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "QUICK"}
 NOT_A_STATEMENT = {".", "FOR", "DO", "KEY", "ON", "OR"}  # before a verb, as in FOR UPDATE
 BEFORE_A_STATEMENT = {";", "BEGIN", "THEN", "ELSE", "LOOP"}
@@ -33,6 +34,7 @@ class Body:
     unreadable: str = ""
     passed: set[str] = field(default_factory=set)  # the row's columns that it gives to procedures
     has_outputs: bool = False  # it is a procedure that sets arguments
+    code: set[Code] = field(default_factory=set)
 
     def with_routines(self, routines: Callable[[Name], Sequence[Body]]) -> Body:
         """`routines` gives those that a name may stand for."""
@@ -40,11 +42,17 @@ class Body:
         while waiting:
             for routine in routines(waiting.pop()):
                 whole.changes |= routine.changes
+                whole.code |= routine.code
                 whole.stamps |= self.passed if routine.has_outputs else set()
                 whole.unreadable = whole.unreadable or routine.unreadable
                 waiting += sorted(routine.calls - whole.calls)
                 whole.calls |= routine.calls
         return whole
+
+    def check(self, dialect: str, condition: Sequence[Token] = (), *, may_stamp: bool = False) -> Check | None:
+        """`condition` limits the rows for which the trigger runs.  `may_stamp`: what it sets in the row is stored."""
+        has_effects = bool(self.changes or self.unreadable or (may_stamp and self.stamps))
+        return check_of(dialect, {*self.code, code_of(condition)}, has_effects=has_effects)
 
     def table_changes(self, tables: Callable[[Name], Sequence[str]]) -> tuple[TableChange, ...]:
         """`tables` gives the values of `TableChange.table` that a name may stand for."""
@@ -58,7 +66,7 @@ def body_of(found: Sequence[Token]) -> Body:
 
 class _Reader:
     def __init__(self, found: Sequence[Token]) -> None:
-        self._tokens, self._body = [END, *found, END, END, END, END], Body()
+        self._tokens, self._body = [END, *found, END, END, END, END], Body(code={code_of(found)})
 
     def read(self) -> Body:
         for place in range(1, len(self._tokens) - 4):

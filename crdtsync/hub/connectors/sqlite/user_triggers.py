@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.tokens import find, tokens
 from crdtsync.hub.connectors.sql.trigger_bodies import body_of
+from crdtsync.hub.connectors.sql.trigger_checks import condition_of
 from crdtsync.hub.connectors.sqlite import guards
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.kit.triggers import Trigger, Triggers
@@ -52,13 +53,15 @@ def replace_trigger(db: Transaction, name: str, change: Callable[[str], str]) ->
 
 
 def _trigger(name: str, table: str, definition: str, resources: dict[str, str]) -> Trigger:
-    found = tokens(definition, guards.LEXICON)
-    body = body_of(found[guards.body_start(found) :])
+    found = tokens(plain := guards.unguarded(definition), guards.LEXICON)
+    start = guards.body_start(found)
+    body = body_of(found[start:])
     return Trigger(
         name,
         resources.get(table, table),
         frozenset([found[find(found, "INSERT", "UPDATE", "DELETE") or 0].word]),
         changes=body.table_changes(lambda written: [resources.get(written[1], written[1])]),
-        is_guarded=guards.unguarded(definition) != definition,
+        is_guarded=plain != definition,
         address=table,
+        check=body.check("sqlite", condition_of(found[:start])),
     )

@@ -1,15 +1,17 @@
-"""What the status, a plan and a check say about the triggers of a system."""
+"""What the status, a plan, a check and a dead letter say about the triggers of a system."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing
 
 from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.kit.triggers import FlowChecks, RunningCheck
+from crdtsync.hub.rules.triggers.checks import checked_counters
 from crdtsync.hub.rules.triggers.survey import Survey, copied_tables, is_written_database
 from crdtsync.hub.rules.triggers.verdicts import Verdict
-from crdtsync.hub.spec import HubConfig, System
+from crdtsync.hub.spec import Flow, HubConfig, System
 from crdtsync.hub.store.state import State
 
 
@@ -32,7 +34,7 @@ def warnings(system: System, verdicts: Sequence[Verdict], lacking_privilege: str
         yield f"The hub cannot see the triggers in {system.name}, so they may run twice. Run: {lacking_privilege}"
     for each in (each for each in verdicts if each.trigger.kind != "column"):
         has_guard = each.trigger.is_guarded and system.guard_triggers is None
-        if each.needs_guard and not (system.guard_triggers or has_guard):
+        if each.needs_guard and not (system.guard_triggers or has_guard or each.is_optional):
             yield (
                 f"{subject(system, each)} runs again for the hub's writes: {each.reason}. To let the hub guard it, set "
                 f"guard_triggers = true under {table}, and run: crdtsync hub reload"
@@ -49,6 +51,31 @@ def warnings(system: System, verdicts: Sequence[Verdict], lacking_privilege: str
                 f'{each.doubt} If that is right, add triggers.{json.dumps(each.trigger.label)} = "{choice}" under '
                 f'{table}, and otherwise "{other}". Then run: crdtsync hub reload'
             )
+
+
+def checks_of(config: HubConfig, flow: Flow, verdicts: Sequence[Verdict], guarded: Collection[str]) -> FlowChecks:
+    """`guarded` has the labels of the triggers that have a guard now."""
+    running = [
+        RunningCheck(each.trigger.label, check, flow.resource in each.set_off_by, _way_to_skip(config, flow, each))
+        for each in verdicts
+        if (check := each.trigger.check) and each.trigger.label not in guarded
+    ]
+    return FlowChecks(running, checked_counters(flow, (v.trigger for v in verdicts if v.trigger.label in guarded)))
+
+
+def _way_to_skip(config: HubConfig, flow: Flow, verdict: Verdict) -> str:
+    system = config.systems[flow.system]
+    lines = [] if system.guard_triggers else ["guard_triggers = true"]
+    lines += [] if verdict.needs_guard else [f'triggers.{json.dumps(verdict.trigger.label)} = "guard"']
+    if not lines:
+        return "The status says why it has no guard yet."
+    step = (
+        " in the site's own file, start its node with that as --hub" if config.site else ", run `crdtsync hub reload`"
+    )
+    return (
+        f"To skip it for the hub's writes, set {' and '.join(lines)} under [systems.{system.name}]{step}, and replay "
+        "this letter."
+    )
 
 
 def foresee(config: HubConfig, store: State | None, connector: Connector) -> tuple[list[str], list[str]]:
@@ -101,6 +128,8 @@ def undecided(system: System, error: Unavailable) -> str:
 
 
 def refused(system: System, verdict: Verdict, why: str, *, is_wanted: bool) -> str:
+    if is_wanted and verdict.is_optional:
+        return f"{subject(system, verdict)} has no guard, so it may refuse rows that have passed it elsewhere. {why}"
     if is_wanted:
         return f"{subject(system, verdict)} would run again for the hub's writes, which wait for its guard. {why}"
     return f"{subject(system, verdict)} should run for the hub's writes, but keeps its guard. {why}"

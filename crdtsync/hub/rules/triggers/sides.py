@@ -33,13 +33,14 @@ class Side:
         describe: Callable[[str], TableDefinition | None] | None = None,
         *,
         is_hidden: bool = False,
+        is_described: bool = True,
         awaits_copy: Callable[[str], bool] = lambda table: False,
     ) -> None:
-        """`is_hidden`: it may have triggers that the hub cannot see.
+        """`is_hidden`: it may have triggers that the hub cannot see.  `is_described`: they have been read.
 
         `awaits_copy` says whether the hub has yet to create a table there, together with its triggers.
         """
-        self.awaits_copy = awaits_copy
+        self.awaits_copy, self.is_described = awaits_copy, is_described
         self.name, self.triggers, self.is_hidden, self._describe = name, triggers, is_hidden, describe
         flows = [flow for flow in flows if not flow.dry_run and not flow.movements]
         self.writers = grouped([flow for flow in flows if flow.outbound], lambda flow: flow.resource)

@@ -113,7 +113,15 @@ class Origin:
             return False
 
         triggers = [*self.reading.triggers, *copies]
-        return Side(self.name, self.reading.flows, triggers, describe, is_hidden=is_hidden, awaits_copy=awaits_copy)
+        return Side(
+            self.name,
+            self.reading.flows,
+            triggers,
+            describe,
+            is_hidden=is_hidden,
+            is_described=self._is_described,
+            awaits_copy=awaits_copy,
+        )
 
     def _table(self, resource: str) -> TableDefinition | None:
         """Raises Unavailable."""
@@ -189,7 +197,10 @@ class Survey:
         had_twins = set(StoredNotes(self._store, self._system).get(WITH_TWINS) or ()) if self._store else set()
         verdicts = Judge(side, others, chosen, had_twins, self._is_copying, has_own_tables).verdicts()
         unread = (origin for origin in self.origins if origin.reading.version is UNREAD)
-        for origin in unread if any(each.reason and each.trigger.label not in chosen for each in verdicts) else ():
+        is_in_doubt = any(
+            each.reason and not each.is_optional and each.trigger.label not in chosen for each in verdicts
+        )
+        for origin in unread if is_in_doubt else ():
             raise Unavailable(f"The triggers of {origin.name} cannot be looked at. {origin.failure}")
         return [self._with_guard_kept(each, side, others, had_twins) for each in verdicts]
 
@@ -201,7 +212,8 @@ class Survey:
         if not is_being_migrated(self._running, self._store, verdict, side, others):
             return verdict
         self.is_provisional, has_twin = True, trigger.label in had_twins
-        return Verdict(trigger, True, "its tables are being migrated", set_off_by=verdict.set_off_by, has_twin=has_twin)
+        reason, tables = "its tables are being migrated", verdict.set_off_by
+        return Verdict(trigger, True, reason, set_off_by=tables, has_twin=has_twin, is_optional=verdict.is_optional)
 
     def _copied_to(self, system: str) -> list[Trigger]:
         tables = copied_tables(self._config, self._system, system)

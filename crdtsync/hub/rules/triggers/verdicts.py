@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from crdtsync.hub.kit.triggers import ANY_COLUMN, Trigger
+from crdtsync.hub.rules.triggers.checks import is_passed_elsewhere
 from crdtsync.hub.rules.triggers.sides import KEY, Effect, Side, fields_in, touched
 from crdtsync.hub.spec import Flow
 
@@ -22,6 +23,7 @@ class Verdict:
     stamped: set[Effect] = field(default_factory=set)  # what it sets in the rows that the hub writes, for others to get
     set_off_by: set[str] = field(default_factory=set)  # the hub's writes to these tables
     has_twin: bool = False  # its guard is due to another system's trigger, or to one that was there
+    is_optional: bool = False  # it only checks, so it does no damage without its guard, and no write waits for that
 
 
 class Cause(NamedTuple):
@@ -66,12 +68,15 @@ class Judge:
     def _apply_choice(self, verdict: Verdict) -> None:
         if (choice := self._chosen.get(verdict.trigger.label)) is not None:
             verdict.needs_guard, verdict.reason, verdict.doubt = choice == "guard", "the hub file says so", ""
+            verdict.is_optional = False
         if verdict.needs_guard:
             verdict.stamped = set()
 
     def _verdict(self, trigger: Trigger, causes: list[Cause]) -> Verdict:
         if not causes:
             return Verdict(trigger, False)
+        if trigger.check is not None and trigger.check.is_pure:
+            return self._only_checking(trigger)
         effects, own = self._effects(trigger)
         if not effects:
             return self._unreadable(trigger, causes) if trigger.unreadable else Verdict(trigger, False)
@@ -87,6 +92,11 @@ class Judge:
         elif trigger.unreadable and not verdict.needs_guard:
             verdict.doubt = f"The hub cannot tell all that it changes, since {trigger.unreadable}."
         return verdict
+
+    def _only_checking(self, trigger: Trigger) -> Verdict:
+        is_passed = is_passed_elsewhere(trigger, self._side.writers.get(trigger.table, ()), self._others)
+        reason = "it only checks rows, which have passed the same check where they were written" if is_passed else ""
+        return Verdict(trigger, is_passed, reason, is_optional=True)
 
     def _effects(self, trigger: Trigger) -> tuple[set[Effect], list[str]]:
         """What it changes of what the hub writes, and the names of all else that it changes."""

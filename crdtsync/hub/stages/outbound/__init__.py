@@ -20,6 +20,7 @@
 | `resends`          | sends those once more to a target that is not verified                    |
 | `numbers`          | numbers two-way deliveries, and fences those that got no answer           |
 | `stamps`           | what only this system's triggers set in a written row becomes an edit     |
+| `skipped_checks`   | reports stock that is oversold while a trigger's check is skipped         |
 | `items`            | builds a write in the system's shape                                      |
 | `moves`            | changes the keys of a system's rows in place, in an order that frees each |
 | `carried_rows`     | the rows whose keys the database changes along with their parent's        |

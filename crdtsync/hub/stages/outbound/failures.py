@@ -114,6 +114,9 @@ class Failures:
 
     def _add(self, work: Work, key: str, item: Item, result: Result, attempts: int) -> None:
         flow, write, reason = self._flow, item.write, self.scrub(result.reason, item)
+        reason += self._route.mapper.checks.explain(
+            result.reason, is_explained=result.curable or result.is_out_of_bounds
+        )
         letter = dead_letters.delivery(work.clock.time(), flow, key, key=key, correlation=write.correlation)
         id, payload = letter["id"], None if write.deleted else item.values
         curable, known = result.curable and self._keeps_trying, work.get(state.DEAD_LETTERS + id)

@@ -33,6 +33,7 @@ from crdtsync.hub.stages.outbound.items import item_for_intent
 from crdtsync.hub.stages.outbound.missing_rows import MissingRows, has_found_no_row
 from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
+from crdtsync.hub.stages.outbound.skipped_checks import watch_totals
 from crdtsync.hub.stages.outbound.stamps import expect_stamps, reentered_values, take_stamps, take_unanswered_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
 from crdtsync.hub.stages.outbound.subsets import Subset
@@ -371,6 +372,7 @@ class TwoWay:
             if self._taken_keys is not None:
                 self._taken_keys.refuse(work, items, results)
             self._learn_spellings(work, items, results)
+            watch_totals(work, self._route, items, results)
             note_unseen_fields(work, self._route, items)
             creations = self._pipeline.in_flight.creations[self._flow.entity].pop(self._route.link_prefix, None)
             left = self._settled.confirm(work.entity(self._flow.entity), items, results, creations, now)
