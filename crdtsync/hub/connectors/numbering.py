@@ -112,6 +112,17 @@ class Numbering(ABC):
         """Like `CanWrite.write`, for new rows.  It ignores `key_data`.  Returns each id, or None with a refusal."""
         raise NotImplementedError
 
+    def draw_for(self, flow: Flow, rows: Sequence[Mapping[str, Any]]) -> Sequence[int]:
+        """Return an id for each of the rows that `insert` has refused, or none.  Nobody else will get those."""
+        return ()
+
+    def has_given_sql(self, flow: Flow, id: int) -> str:
+        """Return a condition that holds until the counter may have gone back before an id that it has given.
+
+        It is empty if a rollback returns ids to the counter.
+        """
+        return ""
+
     # -- for a database that gives the id of a deleted row to a new one
 
     def watch(self, flow: Flow) -> None:  # noqa: B027

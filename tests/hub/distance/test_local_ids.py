@@ -225,6 +225,36 @@ def test_a_trial_leaves_nothing_behind(far):
     assert far.deliver(customers=[insert(2, name="Ben")]) is None
 
 
+def refuse_twin(far, *, at_once):
+    """Write an order whose name the far database has already."""
+    twin = insert("shop-1", name="o1", customer=1)
+    assert not (at_once and far.deliver(orders=[twin]))
+    (result,) = far.connector.write(far.flows["orders"], [twin])
+    return result.status == "rejected"
+
+
+@pytest.mark.parametrize("at_once", [True, False])
+def test_the_retries_of_a_refused_row_use_the_id_that_it_has_drawn(far, at_once):
+    assert refuse_twin(far, at_once=at_once)
+    first = far.own_order("first")
+    assert all(refuse_twin(far, at_once=at_once) for _ in range(3))
+    assert far.own_order("second") == first + 1
+    far.db.run("UPDATE orders SET name = 'old' WHERE name = 'o1'")
+    assert not refuse_twin(far, at_once=False)
+    assert far.db.run("SELECT id FROM orders WHERE name = 'o1'") == [(first - 1,)]
+    assert first == 3 or not at_once
+
+
+@pytest.mark.parametrize("mishap", ["taken", "set back"])
+def test_a_refused_row_gives_up_an_id_that_is_no_longer_safe(far, kind, mishap):
+    assert refuse_twin(far, at_once=True)
+    back = "SELECT setval('orders_id_seq', 1)" if kind == "postgres" else "ALTER TABLE orders AUTO_INCREMENT = 2"
+    far.db.run(back if mishap == "set back" else "INSERT INTO orders (id, name) VALUES (2, 'own')")
+    far.db.run("UPDATE orders SET name = 'old' WHERE name = 'o1'")
+    assert not refuse_twin(far, at_once=False)
+    assert far.own_order("next") == far.db.run("SELECT count(*) FROM orders")[0][0]
+
+
 def test_a_counter_may_count_in_tens(far, kind):
     tens = "ALTER SEQUENCE orders_id_seq INCREMENT 10" if kind == "postgres" else "SET auto_increment_increment = 10"
     far.connector._tables.db.query(tens)

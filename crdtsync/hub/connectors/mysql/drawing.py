@@ -13,7 +13,8 @@ from typing import Any
 import pymysql
 
 from crdtsync.hub.connectors.mysql import queries, refusals, values
-from crdtsync.hub.connectors.mysql.database import Database, error_number, quote
+from crdtsync.hub.connectors.mysql.database import Database, error_number, quote, text_literal
+from crdtsync.hub.connectors.mysql.sessions import PROCESS
 from crdtsync.hub.connectors.mysql.tables import Relation, last_id
 from crdtsync.hub.connectors.mysql.writer import Writer
 from crdtsync.hub.connectors.sql.drawing_ahead import COUNTED_MAX
@@ -51,6 +52,12 @@ class Drawer:
         ids = range(given + 1, (highest if is_far else last) + 1)
         return ids if has_all and not has_row_in(self._db, self._table, self._id, ids) else _none_after(last)
 
+    def draw_for(self, rows: Sequence[Mapping[str, Any]]) -> range:
+        """See `Numbering.draw_for`.  It draws none if the counter skips numbers, which other servers may have."""
+        if self._db.one("SELECT @@auto_increment_increment") != 1:
+            return range(0)
+        return self.draw_up_to(last_id(self._db, self._table) + min(len(rows), COUNTED_MAX), rows[:1])
+
     def _try(self, row: Mapping[str, Any], id: str, count: int) -> None:
         """A statement draws the ids of all its rows when it inserts the first.  The second one ends it."""
         with suppress(_Undo, values.Unfit, UnicodeError):
@@ -66,6 +73,11 @@ class Drawer:
             except pymysql.MySQLError as error:
                 if error_number(error) != FAILURE and not refusals.blames_the_row(error):
                     raise
+
+
+def has_given_sql(table: Relation, process: str, id: int) -> str:
+    """See `Numbering.has_given_sql`.  A restart can set the counter back."""
+    return f"CAST({PROCESS} AS BINARY) = {text_literal(process)} AND {queries.counter(table.full_name)} >= {id}"
 
 
 def has_row_in(db: Database, table: Relation, column: str, ids: range) -> bool:

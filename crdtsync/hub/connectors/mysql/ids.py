@@ -11,7 +11,7 @@ from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.mysql import horizon
 from crdtsync.hub.connectors.mysql.batches import raw_results
 from crdtsync.hub.connectors.mysql.database import quote, table_name, text_literal, unavailable_on_error
-from crdtsync.hub.connectors.mysql.drawing import Drawer
+from crdtsync.hub.connectors.mysql.drawing import Drawer, has_given_sql
 from crdtsync.hub.connectors.mysql.inserter import Inserter
 from crdtsync.hub.connectors.mysql.queries import STATUS, about
 from crdtsync.hub.connectors.mysql.rows import version_at
@@ -84,6 +84,14 @@ class MySQLNumbering(Numbering):
     def insert(self, flow: Flow, writes: Sequence[Write]) -> list[tuple[int | None, Result]]:
         with self._inserter_for(flow) as inserter:
             return inserter.insert(writes)
+
+    def draw_for(self, flow: Flow, rows: Sequence[Mapping[str, Any]]) -> Sequence[int]:
+        with self._inserter_for(flow) as inserter:
+            return Drawer(inserter).draw_for(rows)
+
+    def has_given_sql(self, flow: Flow, id: int) -> str:
+        with unavailable_on_error():
+            return has_given_sql(self._tables.require(flow.resource), self._db.running_process(), id)
 
 
 def _reserving(table: Relation, highest: int) -> list[str]:

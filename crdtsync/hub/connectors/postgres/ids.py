@@ -31,6 +31,7 @@ from crdtsync.hub.spec import Flow
 
 STEPS_MAX = 200_000  # take about 50 ms
 LOCKED_STEPS_MIN = 1000  # fewer are cheaper than an ALTER
+SERVER_START = "pg_postmaster_start_time()::text"
 RANGE_GAP_MIN = 50_000  # unused numbers, beyond which those of a two-way table are taken for another database's range
 
 
@@ -47,6 +48,14 @@ class Sequence(NamedTuple):
     @property
     def advice(self) -> str:
         return f"Run: GRANT USAGE, UPDATE ON SEQUENCE {self.name} TO {self.role};"
+
+    @property
+    def last_sql(self) -> str:
+        return f"coalesce(pg_sequence_last_value({self.oid}), {self.start - self.step})"
+
+    def has_given_sql(self, server_start: str, number: int) -> str:
+        """See `Numbering.has_given_sql`.  A crash can set a sequence back."""
+        return f"{SERVER_START} = {sql.literal(server_start)} AND {self.last_sql} >= {number}"
 
     def last(self, db: Database) -> int:
         """The last number that was handed out.  That of a sequence which was not used since it was set is unknown."""
@@ -247,7 +256,7 @@ class PostgresNumbering(Numbering):
             is_within = last < highest <= (last + sequence.maximum) // 2  # it keeps half of its numbers
             if is_within and (sequence.may_set or sequence.is_near(self._db, highest)):
                 given, last = sequence.advance(self._db, highest), highest
-            server_start = self._db.one("SELECT pg_postmaster_start_time()::text")
+            server_start = self._db.one(f"SELECT {SERVER_START}")
             return Drawn(range(given + 1, last + 1), str(sequence.oid), server_start)
 
     def take(self, flow: Flow, count: int, above: int) -> list[int]:
@@ -260,6 +269,10 @@ class PostgresNumbering(Numbering):
         if min(ids) <= above:
             raise Unavailable(f"{flow.resource} has an id beyond the end of {sequence.name}. Raise its MAXVALUE.")
         return ids
+
+    def has_given_sql(self, flow: Flow, id: int) -> str:
+        with unavailable_on_error():
+            return self._sequence(flow).has_given_sql(self._db.one(f"SELECT {SERVER_START}"), id)
 
     def _sequence(self, flow: Flow) -> Sequence:
         sequence = sequences_of(self._db, flow.resource).get(sql.key_columns(flow)[0])

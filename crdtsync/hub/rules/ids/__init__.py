@@ -30,6 +30,7 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `locating`   | translates only the keys of writes, for locks and look-ups           |
 | `at_once`    | translates a whole delivery ahead, so that it is a single request    |
 | `original_ids` | chooses for them the ids that they have where they were made       |
+| `unused_ids` | remembers the ids of refused rows for their retries                  |
 | `equal_ids`  | does that job beside databases with ranges, which agree on every id  |
 | `assigned_ids` | chooses those ids ahead, if several nodes have to agree on them    |
 | `connecting` | makes a system's connector, with the wrapper where it needs one      |

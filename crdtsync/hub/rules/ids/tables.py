@@ -41,6 +41,7 @@ from crdtsync.hub.rules.ids.pairs import HAS_BLOCKS, KEPT, SET_UP, Pair, Pairs, 
 from crdtsync.hub.rules.ids.reading import Reader
 from crdtsync.hub.rules.ids.recorded import IdRequest, RecordedTable
 from crdtsync.hub.rules.ids.types import Types
+from crdtsync.hub.rules.ids.unused_ids import UnusedIds
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
@@ -87,6 +88,7 @@ class Tables:
         self.columns = id_columns(config, self._system)  # by resource
         self.local = {table.flow.entity: table for table in self.columns.values() if table.id}  # by entity
         self.generated: set[str] = set()  # the entities whose ids the database generates
+        self.unused_ids: dict[str, UnusedIds] = defaultdict(UnusedIds)  # by entity
         self._id_columns: dict[str, Column] = {}  # by entity
         self._pairs: dict[str, Pairs | None] = {}  # by entity
         self._kept: dict[str, range] = {}  # by entity

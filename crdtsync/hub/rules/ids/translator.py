@@ -23,7 +23,7 @@ from crdtsync.hub.connector import (
     Write,
 )
 from crdtsync.hub.connectors.sql.drawing_ahead import DrawsAhead
-from crdtsync.hub.kit.row_locks import Holders, Locked, RowLocks
+from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.mapping.pages import chunks
@@ -31,7 +31,7 @@ from crdtsync.hub.recovery import reused_ids
 from crdtsync.hub.rules.extension import RowMatcher, extension_of
 from crdtsync.hub.rules.ids import origins
 from crdtsync.hub.rules.ids.assigned_ids import assign_ids
-from crdtsync.hub.rules.ids.at_once.translation import DrawnIds, Translation
+from crdtsync.hub.rules.ids.at_once.translation import Translation
 from crdtsync.hub.rules.ids.locating import locate
 from crdtsync.hub.rules.ids.loose import LooseReferences
 from crdtsync.hub.rules.ids.pairs import Keys, Pairs
@@ -70,7 +70,6 @@ class Translator(Connector):
         self._assigns_ids = matches_rows and assigns_ids(config.whole, inner.system.name)
         self._in_transaction = self._is_locked = self._defers = False
         self._unusable: dict[str, Unavailable] = {}  # by entity, why its table is not ready for this transaction
-        self._unused_ids: DrawnIds = {}  # of the last request that met a lock, so that its next attempt draws no more
         vars(self).update({name: getattr(inner, name) for name in UNTRANSLATED})
 
     def _translates(self, flow: Flow) -> bool:
@@ -286,17 +285,17 @@ class Translator(Connector):
         translation = Translation(
             self._config, self._store, self._inner, self._tables, unusable=self._unusable, matched=self._matchers
         )
-        if (translated := translation.of(request, self._unused_ids)) is None:
+        translated, drawn = translation.of(request), translation.drawn_ids()
+        for entity, ids in drawn.items():
+            self._tables.unused_ids[entity].note(ids)
+        if translated is None:
             return None
-        drawn, known = translation.drawn_ids(), translation.known_keys()
-        if any(self._unused_ids.get(entity, {}).keys() & ids.keys() for entity, ids in drawn.items()):
-            self._unused_ids = {}
-        try:
-            answers = self._inner.write_at_once(translated)
-        except Locked:
-            self._unused_ids = drawn or self._unused_ids
-            raise
-        return answers and self._answers_with_keys(request, answers, known)
+        known = translation.known_keys()
+        if (answers := self._inner.write_at_once(translated)) is None:
+            return None
+        for entity, ids in drawn.items():
+            self._tables.unused_ids[entity].forget(ids)
+        return self._answers_with_keys(request, answers, known)
 
     def _answers_with_keys(
         self, request: SingleRequest, answers: list[list[Result]], known: dict[str, Keys]

@@ -24,6 +24,7 @@ from crdtsync.hub.rules.ids.loose import LooseReferences
 from crdtsync.hub.rules.ids.pairs import ID_MAX, Keys, Pair, Pairs
 from crdtsync.hub.rules.ids.referrers import RenamedId
 from crdtsync.hub.rules.ids.tables import Tables
+from crdtsync.hub.rules.ids.unused_ids import DrawnId
 from crdtsync.hub.spec import Flow
 
 ROUNDS_MAX = 3  # of rows that refer to those of the round before.  Then the rest is tried at once
@@ -287,7 +288,11 @@ class Writer:
             self._results.update(zip(places, results, strict=True))
 
     def _insert(self, pairs: Pairs, places: Places) -> None:
-        ids = self._kept_ids(pairs, places)
+        ids, keys = self._kept_ids(pairs, places), self._own_keys
+        unused, agreed = self._tables.unused_ids[self._flow.entity], set(ids if self._equal_ids else ())
+        unused.forget(keys[place] for place in ids)
+        earlier = unused.take(pairs, (keys[place] for place in places), ids.values())
+        ids |= {place: earlier[keys[place]].id for place in places if keys[place] in earlier}
         rest = self._in_order_of_keys([place for place in places if place not in ids])
         if rest and self._takes_ids(pairs):
             ids |= self._new_ids(pairs, rest, ids)
@@ -295,12 +300,26 @@ class Writer:
         self._apply(list(ids), ids)
         if rest:
             ids |= self._insert_unnumbered(pairs, rest)
+        refused = [place for place in places if self._results[place].status == "rejected" and place not in agreed]
+        unused.note({keys[place]: earlier[keys[place]] for place in refused if keys[place] in earlier})
+        unused.note(self._ids_for_retries(pairs, [place for place in refused if keys[place] not in earlier], ids))
         failed = [place for place in ids if self._results[place].status != "ok"]
         for place in failed:
             if self._results[place].status == "stale":  # an application has inserted a row with just this id
                 self._results[place] = Result("retry", f"Another row has taken the id {ids[place]}.")
             del ids[place]
         self._pair(pairs, ids)
+
+    def _ids_for_retries(self, pairs: Pairs, refused: Places, ids: Ids) -> dict[str, DrawnId]:
+        """Return the ids of refused rows.  Where the database has not told one, it draws another for the retries."""
+        if not refused or self._flow.entity not in self._tables.generated:
+            return {}
+        found = {place: ids[place] for place in refused if place in ids}
+        if lacking := [place for place in refused if place not in ids and self._results[place].curable]:
+            found |= zip(lacking, pairs.db.draw_for(self._flow, list(map(self._sample, lacking))), strict=False)
+        if not (condition := found and pairs.db.has_given_sql(self._flow, max(found.values()))):
+            return {}
+        return {self._own_keys[place]: DrawnId(id, condition) for place, id in found.items()}
 
     def _may_insert_chains(self) -> bool:
         is_plain_insert = self._flow.creates and self._matcher is None

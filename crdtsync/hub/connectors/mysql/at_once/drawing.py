@@ -14,7 +14,7 @@ import pymysql
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql.batches import each_raw_result
 from crdtsync.hub.connectors.mysql.database import LOCKED, Database, error_number, quote, text_literal
-from crdtsync.hub.connectors.mysql.drawing import has_row_in
+from crdtsync.hub.connectors.mysql.drawing import has_given_sql, has_row_in
 from crdtsync.hub.connectors.mysql.literals import literals_of
 from crdtsync.hub.connectors.mysql.queries import allows_trial, counter
 from crdtsync.hub.connectors.mysql.refusals import PACKET_MARGIN
@@ -135,8 +135,7 @@ class _Trial:
                 own = range(last + 1, last + 1)
             elif step == 1:
                 ids = own
-        condition = f"CAST({PROCESS} AS BINARY) = {text_literal(process)} AND {self._last} >= {own.stop - 1}"
-        return Supply(Drawn(own, self._table.sql, process), ids, condition)
+        return Supply(Drawn(own, self._table.sql, process), ids, has_given_sql(self._table, process, own.stop - 1))
 
 
 def _count_given(ids: str) -> str:

@@ -11,11 +11,10 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import Drawn
 from crdtsync.hub.connectors.postgres.at_once.requests import KnownTable
 from crdtsync.hub.connectors.postgres.database import PATIENCE, WITHHELD, Database
-from crdtsync.hub.connectors.postgres.ids import rows_of_each
+from crdtsync.hub.connectors.postgres.ids import SERVER_START, rows_of_each
 from crdtsync.hub.connectors.sql.drawing_ahead import Answers, Counter, Demand, Supply
 from crdtsync.hub.connectors.sql.single_requests import UNWRITABLE, KnownTables
 
-SERVER_START = "pg_postmaster_start_time()::text"
 REFUSED = (*UNWRITABLE, *WITHHELD, psycopg2.DataError, psycopg2.InternalError)  # the last: a sequence is gone
 
 
@@ -39,13 +38,14 @@ class _Draw:
         self._table, self._column = table.relation, sql.key_columns(demand.flow)[0]
         self._sequence = sequence = table.sequences[self._column]
         self._demand = demand._replace(id_max=min(demand.id_max, sequence.maximum))
-        self._last = f"coalesce(pg_sequence_last_value({sequence.oid}), {sequence.start - sequence.step})"
 
     def query(self) -> str:
         """Its row has where the sequence stood, its step, and a text with the server's start and the new ids."""
         oid = self._sequence.oid
         counter = Counter(str(oid), self._table.rows, sql.quote(self._column), "s.given", "s.step", _count_given)
-        state = f"SELECT {self._last}::numeric, seqincrement FROM pg_sequence WHERE seqrelid = {oid} OFFSET 0"
+        state = (
+            f"SELECT {self._sequence.last_sql}::numeric, seqincrement FROM pg_sequence WHERE seqrelid = {oid} OFFSET 0"
+        )
         counted = f"SELECT s.*, {self._demand.count_sql(counter)} wanted FROM ({state}) s (given, step) OFFSET 0"
         ids = f"SELECT string_agg(nextval({oid})::text, ',') FROM generate_series(1, wanted::int)"
         return f"SELECT given, step, concat_ws(',', {SERVER_START}, ({ids})) FROM ({counted}) c WHERE wanted >= 0"
@@ -61,7 +61,7 @@ class _Draw:
             if id == foreign:
                 foreign -= int(step)
         drawn = Drawn(range(foreign + 1, last + 1), str(self._sequence.oid), server_start)
-        return Supply(drawn, ids, f"{SERVER_START} = {sql.literal(server_start)} AND {self._last} >= {last}")
+        return Supply(drawn, ids, self._sequence.has_given_sql(server_start, last))
 
 
 def _count_given(ids: str) -> str:

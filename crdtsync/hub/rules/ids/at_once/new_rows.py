@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple
 
 from crdtsync.hub.connectors.sql.drawing_ahead import Demand, Supply
 from crdtsync.hub.connectors.sql.single_requests import NeedsSteps
@@ -13,19 +12,15 @@ from crdtsync.hub.rules.ids.blocks import split
 from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.rules.ids.original_ids import SAMPLES
 from crdtsync.hub.rules.ids.tables import Tables
-
-
-class DrawnId(NamedTuple):
-    id: int
-    condition: str  # of its `Supply`
+from crdtsync.hub.rules.ids.unused_ids import DrawnId
 
 
 class NewRows:
     """Takes turns of `demand`, `note` and `assign` while rows are `lacking` an id."""
 
-    def __init__(self, tables: Tables, excerpt: Excerpt, drafts: list[Draft], earlier: Mapping[str, DrawnId]) -> None:
-        """`earlier` has, by key, the ids of an attempt that has given way to a lock."""
+    def __init__(self, tables: Tables, excerpt: Excerpt, drafts: list[Draft]) -> None:
         entity = excerpt.flow.entity
+        earlier = tables.unused_ids[entity].by_key
         self._excerpt, self._drafts = excerpt, drafts
         self._originals, self._reserved = tables.original_ids(excerpt), tables.kept(entity)
         self._has_equal_ids = tables.equal_ids(excerpt) is not None  # those are not drawn here

@@ -13,11 +13,12 @@ from crdtsync.hub.kit.row_locks import RowLocks
 from crdtsync.hub.kit.single_requests import Call, Preamble, SingleRequest
 from crdtsync.hub.rules.ids.at_once.drafts import Draft
 from crdtsync.hub.rules.ids.at_once.excerpts import Excerpt
-from crdtsync.hub.rules.ids.at_once.new_rows import DrawnId, NewRows
+from crdtsync.hub.rules.ids.at_once.new_rows import NewRows
 from crdtsync.hub.rules.ids.locating import entities_of, locate
 from crdtsync.hub.rules.ids.loose import LooseReferences
 from crdtsync.hub.rules.ids.pairs import Keys, parsed
 from crdtsync.hub.rules.ids.tables import Tables
+from crdtsync.hub.rules.ids.unused_ids import DrawnId
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
 
@@ -47,10 +48,10 @@ class Translation:
         self._new_rows: dict[str, NewRows] = {}  # by entity
         self._is_asking = False
 
-    def of(self, request: SingleRequest, earlier: DrawnIds) -> SingleRequest | None:
+    def of(self, request: SingleRequest) -> SingleRequest | None:
         """Return None if it needs steps, which also show whose table is at fault.  Raises Unavailable."""
         try:
-            return self._translated(request, earlier)
+            return self._translated(request)
         except (NeedsSteps, Unavailable):
             if self._is_asking:
                 raise
@@ -62,7 +63,7 @@ class Translation:
     def known_keys(self) -> dict[str, Keys]:
         return {entity: excerpt.known_keys() for entity, excerpt in self._excerpts.items() if excerpt.is_used}
 
-    def _translated(self, request: SingleRequest, earlier: DrawnIds) -> SingleRequest:
+    def _translated(self, request: SingleRequest) -> SingleRequest:
         drafts = [(call, self._drafts_of(call)) for call in request.calls]
         keys = self._wanted_keys([draft for _, some in drafts for draft in some], [*request.awaited, *request.wanted])
         for entity, some in keys.items():
@@ -71,7 +72,7 @@ class Translation:
         for entity in self._excerpts.keys() & keys.keys() & set(self._matched):
             if len(self._excerpts[entity].ids(keys[entity])[0]) < len(keys[entity]):
                 raise NeedsSteps
-        self._number_new_rows(drafts, earlier)
+        self._number_new_rows(drafts)
         calls = [_with_writes(call, some) for call, some in drafts]
         awaited, wanted = self._located(request.awaited), self._located(request.wanted)
         return request._replace(calls=calls, awaited=awaited, wanted=wanted, preamble=self._preamble(calls))
@@ -104,10 +105,10 @@ class Translation:
                 keys[entity] |= {str(key) for write in writes if (key := write.key_data.get(column)) is not None}
         return {entity: some for entity, some in keys.items() if some}
 
-    def _number_new_rows(self, drafts: list[tuple[Call, list[Draft]]], earlier: DrawnIds) -> None:
+    def _number_new_rows(self, drafts: list[tuple[Call, list[Draft]]]) -> None:
         for entity, excerpt in self._excerpts.items():
             if own := [draft for call, some in drafts if call.flow.entity == entity for draft in some if draft.new]:
-                self._new_rows[entity] = NewRows(self._tables, excerpt, own, earlier.get(entity, {}))
+                self._new_rows[entity] = NewRows(self._tables, excerpt, own)
         unfinished = list(self._new_rows.values())
         for turn in range(DRAWS_MAX):
             self._ask({rows: demand for rows in unfinished if (demand := rows.demand(is_first=not turn))})
