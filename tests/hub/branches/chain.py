@@ -41,6 +41,7 @@ class Chain:
         )
         for site in self.sites:
             text += f'[systems.{site}]\ntype = "sqlite"\npath = "{site}.db"\nnodes = ["{site}"]\n'
+            text += "guard_triggers = true\n"
             for table in TABLES:
                 text += f'[[flows]]\nsystem = "{site}"\nentity = "{table}"\nresource = "{table}"\nall_columns = true\n'
                 text += f'direction = "{"out" if site in self._one_way else "both"}"\n'
