@@ -10,6 +10,7 @@ One node at a time merges, so nodes never fight over a field.
 | `conflicts`         | the conflict log, and the conflicts that wait for a person          |
 | `voided_edits`      | logs the edits that have lost to a deletion                         |
 | `creations`         | conflicts about a key that two databases have both generated        |
+| `time_stamps`       | the fields in which two new rows may differ and still be one        |
 | `starts`            | conflicts about a counter that had different values at the start    |
 | `lost_updates`      | counts concurrent edits, and keeps the amounts that a number lost   |
 | `counter_questions` | asks whether such a number is a counter                             |

@@ -1,6 +1,8 @@
 """Two databases have each given a generated key to a new row, before either had the other's.
 
-With `key_clash = "conflict"`, a key that the application has chosen counts too.
+With `key_clash = "conflict"`, a key that the application has chosen counts too.  Rows under such a key are one row if
+they differ only in counters, which add up, and in the fields of `time_stamps.py`.
+
 If the rows differ, that is a conflict of the kind `creation` about the whole record.  The record keeps the values that
 it has, and no database is updated.  The conflict ends when a person chooses a row, when the rows become equal, or when
 one of them is deleted or gets another key.  Such a deletion is not passed on, since it is not about the other row.
@@ -28,9 +30,10 @@ from crdtsync.hub.records.merged import WHOLE_RECORD, ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.keys import as_id
-from crdtsync.hub.spec import Field
+from crdtsync.hub.spec import Field, HubConfig
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
+from crdtsync.hub.stages.merge.time_stamps import ignorable_stamps
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
@@ -81,9 +84,9 @@ class Creator(NamedTuple):
 class Creations:
     """Of one entity."""
 
-    def __init__(self, routes: Sequence[Route], conflicts: Conflicts) -> None:
+    def __init__(self, config: HubConfig, routes: Sequence[Route], conflicts: Conflicts) -> None:
         """`routes` are those that read its records."""
-        self._routes, self._conflicts = routes, conflicts
+        self._config, self._routes, self._conflicts = config, routes, conflicts
         # With local ids, the rows under one of the hub's keys are always one record.
         shared = [route for route in routes if route.mapper.fields.entity.ids != "local"]
         self._ask_above = next((route.mapper.fields.entity.ask_above for route in shared), None)
@@ -101,7 +104,7 @@ class Creations:
             return None
         rows = [each for each in creators if self._has_its_own_row(record, each)]
         if len(rows) > 1:
-            if is_open and not _differ(rows, _started_counters(rows)):
+            if is_open and self._have_become_equal(work, record, rows):
                 self._conflicts.close(record, WHOLE_RECORD, "lapsed", None, reason="The rows have become equal.")
                 return _values(rows[0], _started_counters(rows))
             if is_open or self._collide(work, record, rows):
@@ -155,9 +158,7 @@ class Creations:
         if not record.inserted and (_has_received(later, earlier.edit.time) or _has_received(earlier, later.edit.time)):
             return False
         # Under a chosen key, such as a day, both sites may have begun one sum.
-        fields = rows[0].route.flow.fields
-        sums = {name for name, field in fields.items() if field.merge in ACCUMULATING}
-        ignored = set() if _is_generated(work, rows) else sums
+        ignored = set() if _is_generated(work, rows) else _sums(rows) | self._stamps(work, record, rows)
         if earlier.edit.time <= INITIAL:  # an insert may have replaced an old row that the hub had yet to read
             ignored.update(shared_counters(earlier.route.flow))
         if _differ(rows, ignored) and not _may_be_copies(rows):
@@ -165,6 +166,17 @@ class Creations:
         record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
         record.merged_changed = True
         return False
+
+    def _have_become_equal(self, work: Work, record: Record, rows: list[Creator]) -> bool:
+        """Return whether one row can stand for all.  Two counters may be equal by chance, so then the stamps count."""
+        stamps = set() if _sums(rows) else self._stamps(work, record, rows)
+        return not _differ(rows, stamps.union(_started_counters(rows)))
+
+    def _stamps(self, work: Work, record: Record, rows: list[Creator]) -> set[str]:
+        """Return the time stamps in which the rows may differ.  Under a generated key there are none."""
+        if _is_generated(work, rows) or all(each.edit.time <= INITIAL for each in rows):
+            return set()
+        return ignorable_stamps(self._config, rows[0].route.flow, record.key, [_values(each) for each in rows])
 
     def _differed_at_start(self, work: Work, record: Record, rows: list[Creator]) -> bool:
         """Whether two-way tables had different rows before the hub, of which nobody has been told."""
@@ -272,6 +284,10 @@ def _replaces_deleted_row(row: Creator, deleter: Creator) -> bool:
     if row.edit.old is not False or row.edit.after <= created_at:
         return False
     return created_at <= INITIAL or _has_received(row, created_at) or _has_received(deleter, created_at)
+
+
+def _sums(rows: list[Creator]) -> set[str]:
+    return {name for name, field in rows[0].route.flow.fields.items() if field.merge in ACCUMULATING}
 
 
 def _started_counters(rows: list[Creator]) -> list[str]:

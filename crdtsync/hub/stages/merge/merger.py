@@ -70,7 +70,7 @@ class Merger:
         self._totals = [Total(name, parts, self._ledgers) for name, parts in fields.totals.items()]
         self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())
         self.moved_rows = MovedRows(fields, self._single_ledgers)
-        self._creations, self._undated = Creations(routes, conflicts), UndatedEdits(routes, conflicts)
+        self._creations, self._undated = Creations(config, routes, conflicts), UndatedEdits(routes, conflicts)
         self._voided_edits = VoidedEdits(routes, self._policies, conflicts)
         self.starts = Starts(fields.entity, routes, conflicts)
         self._lost_updates = LostUpdates(config, fields.entity.name, routes, conflicts)

@@ -1,0 +1,49 @@
+"""Finds the time stamps in which two new rows under one chosen key may differ and still be one row.
+
+Two sites never create a row at the same moment, so `created_at` and `updated_at` say nothing about what it stands for.
+Any other date, such as `ordered_on`, is a part of its content.
+
+A key with a number in it may be the next one of a series at both sites.  Two sales of one article then differ in
+nothing but their time stamps, so those count, unless the row only keeps totals.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from crdtsync.hub.mapping.sameness import seconds_of
+from crdtsync.hub.rules.privacy.joins import key_fields, row_of
+from crdtsync.hub.spec import Flow, HubConfig
+
+_EVENT = "(creat(ed?|ion)|insert(ed)?|add(ed)?|updated?|modif(y|ied|ication)|changed?|edit(ed)?|write|touched)"
+_TIME = "(at|on|date|time|datetime|timestamp|ts|dt|utc|gmt)"
+_STAMP = re.compile(f"({_TIME}|last)*{_EVENT}{_TIME}*")  # matches a name in lower case, without its underscores
+_EVENT_ALONE = re.compile(f"(last)?{_EVENT}")  # a number with such a name, as in `change`, need not be a time
+
+
+def ignorable_stamps(config: HubConfig, flow: Flow, key: str, rows: Sequence[Mapping[str, Any]]) -> set[str]:
+    """Return the fields of these rows that only say when a row was created or changed."""
+    stamps = {name for row in rows for name, value in row.items() if _is_stamp(name, value)}
+    return stamps if stamps and (not _may_be_serial(flow, key) or _keeps_totals(config, flow)) else set()
+
+
+def _is_stamp(name: str, value: Any) -> bool:
+    letters = name.lower().replace("_", "")
+    is_time = seconds_of(value) is not None or not _EVENT_ALONE.fullmatch(letters)
+    return bool(_STAMP.fullmatch(letters)) and is_time
+
+
+def _may_be_serial(flow: Flow, key: str) -> bool:
+    """Return whether a part of the key has a digit, and is neither a date nor a reference."""
+    names = key_fields([flow])
+    row = row_of(names, key, {})
+    parts = [row.get(name, key) for name in names if name not in flow.foreign_keys] if names else [key]
+    return any(re.search(r"\d", part) and seconds_of(part) is None for part in parts)
+
+
+def _keeps_totals(config: HubConfig, flow: Flow) -> bool:
+    """Return whether the entity has a counter, and no children as a document would."""
+    has_children = any(flow.entity in each.foreign_keys.values() for each in config.entities.values())
+    return not has_children and any(field.merge == "sum" for field in flow.fields.values())

@@ -1,0 +1,63 @@
+"""An office and a branch with SQLite databases and the file of `hub init`, in virtual time."""
+
+from contextlib import closing, contextmanager
+
+from crdtsync.hub.operations import actions, views
+from crdtsync.hub.operations.status import status
+from crdtsync.hub.store.first_copies import COPIED
+from tests.hub.cases.dimensions import BRANCH, OFFICE, Setting
+from tests.hub.cases.hubs import VirtualHubs
+from tests.hub.cases.sites import Site
+from tests.hub.clock import clock
+
+
+class Business:
+    def __init__(self, layout, folder, stack):
+        self._setting, self._folder, self._stack = Setting("natural-plain", layout=layout), folder, stack
+        self.sites = {
+            name: stack.enter_context(closing(Site(name, self._setting, folder / f"{name}.db")))
+            for name in (OFFICE, BRANCH)
+        }
+
+    def start(self, *statements):
+        """The statements fill the office's database.  If it has `items.quantity`, that is a counter."""
+        self.run(OFFICE, *statements)
+        has_counter = "quantity" in self.sites[OFFICE].column_names("items")
+        setting = self._setting._replace(table="natural-counter") if has_counter else self._setting
+        self.hubs = VirtualHubs(setting, self._folder, list(self.sites.values()), lambda system: None)
+        self._stack.enter_context(self.hubs).start()
+        self.until(self._is_copied)
+
+    def _is_copied(self):
+        copies = [has_ended for _, has_ended in self.hubs.store.rows.items(COPIED)]
+        return bool(copies) and all(copies) and not status(self.hubs.store)["problems"]
+
+    def until(self, condition):
+        assert clock.virtual.run_until(condition, 40, every=0.5), (self.conflicts(), self.letters())
+
+    def run(self, site, *statements):
+        for statement in ("BEGIN", *statements, "COMMIT"):
+            self.sites[site].run(statement)
+
+    @contextmanager
+    def outage(self, heard_first=OFFICE):
+        """The hub learns of what happens in it only afterwards, and of one site's changes before the other's."""
+        with self.hubs.not_hearing(BRANCH if heard_first == OFFICE else OFFICE):
+            with self.hubs.not_hearing(heard_first):
+                yield
+                self.hubs.work(1)
+            self.hubs.work(2)
+        self.hubs.work(3)
+
+    def rows(self, query):
+        """Return the sorted rows of the office, and those of the branch."""
+        return [sorted(tuple(row.values()) for row in site.run(query)) for site in self.sites.values()]
+
+    def conflicts(self):
+        return {f"{each['entity']}:{each['key']}": each for each in views.conflict_log(self.hubs.store, status="open")}
+
+    def answer(self, record, side):
+        actions.resolve(self.hubs.store, self.conflicts()[record]["id"], side=side, by="test", reason="Seen.", wait=0)
+
+    def letters(self):
+        return list(views.dead_letters(self.hubs.store))
