@@ -101,7 +101,8 @@ class Pipeline:
         readers = [route for route in routes if route.flow.inbound and not (route.flow.movements or route.flow.dry_run)]
         readers.sort(key=lambda route: (route.traits.gives_way, systems.index(route.flow.system)))
         fields = Fields(self.config.entities[entity], self.cipher, self.state)
-        return Merger(self.config, fields, readers, links, Conflicts(self.state, self.stats))
+        conflicts = Conflicts(self.state, self.stats)
+        return Merger(self.config, fields, readers, links, conflicts, lambda name: self.mergers[name].creations)
 
     @property
     def merging(self) -> bool:

@@ -7,6 +7,9 @@ If the rows differ, that is a conflict of the kind `creation` about the whole re
 it has, and no database is updated.  The conflict ends when a person chooses a row, when the rows become equal, or when
 one of them is deleted or gets another key.  Such a deletion is not passed on, since it is not about the other row.
 
+Two new rows that refer to such a record are different even if their values are equal, since each has its own parent.
+`outbound/ordered/disputed_parents.py` holds back the other rows that refer to it.
+
 A row that the hub has inserted is a copy, even if only its echo says so, as after a restore of the hub or a failover.
 Rows that a backfill has found in both databases are one record, unless they differ and the entity has `ask_above`.
 Ranges and interleaving imply it: rows that got one id while nothing kept the ids apart are two rows.
@@ -15,7 +18,7 @@ Other sources, such as a payment's webhook, use a key to name a record that exis
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import combinations
 from typing import Any, NamedTuple
 
@@ -28,8 +31,10 @@ from crdtsync.hub.records.generated_keys import has_generated_key, keys_can_clas
 from crdtsync.hub.records.joining import shared_counters
 from crdtsync.hub.records.merged import WHOLE_RECORD, ConflictMark
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.keys import as_id
+from crdtsync.hub.rules.privacy.joins import key_fields, row_of, texts
 from crdtsync.hub.spec import Field, HubConfig
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
@@ -56,8 +61,13 @@ REASON = (
     'again and delete the old one. Choosing a side overwrites the other row. ids = "local" prevents such conflicts.'
 )
 REASON_FOR_CHOSEN_KEY = (
-    "Two databases have inserted different rows under this key. To keep both, give one of them another key, and check "
-    "the rows that refer to it. Choosing a side overwrites the other row."
+    "Two databases have inserted different rows under this key. To keep both, give one of them another key, together "
+    "with the rows that refer to it. Choosing a side overwrites the other row, and the chosen row gets the children of "
+    "both."
+)
+REASON_FOR_CHILD = (
+    "Two databases have inserted a row under this key, and have different rows for its parent {}. Resolve that "
+    "conflict first. If this one is still open afterwards, choose a side, which overwrites the other row."
 )
 REASON_AT_START = (
     "Two databases had different rows under this key before the hub started. If it is one row that was edited, choose "
@@ -84,20 +94,23 @@ class Creator(NamedTuple):
 class Creations:
     """Of one entity."""
 
-    def __init__(self, config: HubConfig, routes: Sequence[Route], conflicts: Conflicts) -> None:
-        """`routes` are those that read its records."""
+    def __init__(
+        self, config: HubConfig, routes: Sequence[Route], conflicts: Conflicts, creations_of: Callable[[str], Creations]
+    ) -> None:
+        """`routes` are those that read its records.  `creations_of` finds this object for another entity."""
         self._config, self._routes, self._conflicts = config, routes, conflicts
+        self._creations_of = creations_of
         # With local ids, the rows under one of the hub's keys are always one record.
         shared = [route for route in routes if route.mapper.fields.entity.ids != "local"]
         self._ask_above = next((route.mapper.fields.entity.ask_above for route in shared), None)
         self._are_ids_apart = any(route.mapper.fields.entity.ids != "shared" for route in shared)
-        self._matter = len(shared) > 1 and any(route.two_way for route in shared)
+        self.are_watched = len(shared) > 1 and any(route.two_way for route in shared)
 
     def review(self, work: Work, record: Record, *, has_remote_edits: bool) -> dict[str, Any] | None:
         """Open, update or close the conflict.  Returns the values that the record must get in spite of its edits."""
         is_open = bool(record.merged.open_conflict(WHOLE_RECORD))
         is_news = has_remote_edits or record.inserted or record.edited is None or EXISTS in record.edited
-        if not (is_open or (self._matter and is_news)):
+        if not (is_open or (self.are_watched and is_news)):
             return None
         creators = self._creators(work, record)
         if len(creators) < 2 and not is_open:
@@ -115,6 +128,19 @@ class Creations:
         if rows and (is_open or self._was_deleted_unseen(work, record, rows[0], creators)):
             return _values(rows[0])
         return None
+
+    def is_disputed(self, work: Work, record: Record, children: Collection[str] = ()) -> bool:
+        """Return whether the record has a conflict of this kind, or will get one from edits that await their merge.
+
+        `children` are the names of the records that have led to this one, at which a cycle of references ends.
+        """
+        if record.merged.open_conflict(WHOLE_RECORD):
+            return True
+        links = ((route.flow.link, work.link(record, route.link_prefix)) for route in self._routes)
+        if not record.to_merge and all(is_merged(record.merged, name, link) for name, link in links):
+            return False
+        rows = [each for each in self._creators(work, record) if self._has_its_own_row(record, each)]
+        return len(rows) > 1 and bool(self._are_different(work, record, rows, children))
 
     def first(self, work: Work, record: Record) -> str:
         """The link whose row is the older."""
@@ -143,38 +169,62 @@ class Creations:
         return creator.edit.time > record.merged.deleted_at or creator.name in record.inserted
 
     def _collide(self, work: Work, record: Record, rows: list[Creator]) -> bool:
+        are_different = self._are_different(work, record, rows)
+        if are_different is False:  # the mark keeps them from being compared again
+            record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", rows[-1].edit.time)
+            record.merged_changed = True
+        return bool(are_different)
+
+    def _are_different(
+        self, work: Work, record: Record, rows: list[Creator], children: Collection[str] = ()
+    ) -> bool | None:
+        """Return whether the rows stand for different things, or None if there is no reason to compare them."""
         earlier, later = rows[0], rows[-1]
         mark = record.merged.conflicts.get(WHOLE_RECORD)
         if mark is not None and mark.since is not None and later.edit.time <= mark.since:
-            return False
+            return None
         if self._differed_at_start(work, record, rows):
             return True
         if not any(each.route.two_way for each in rows) or not _has_new_row(work, record, rows):
-            return False
+            return None
         if not any(keys_can_clash(work.state, each.route) for each in rows):
-            return False
+            return None
         if sum(not _is_supplement(each, rows) for each in rows) < 2:
-            return False
+            return None
         if not record.inserted and (_has_received(later, earlier.edit.time) or _has_received(earlier, later.edit.time)):
-            return False
+            return None
         # Under a chosen key, such as a day, both sites may have begun one sum.
         ignored = set() if _is_generated(work, rows) else _sums(rows) | self._stamps(work, record, rows)
         if earlier.edit.time <= INITIAL:  # an insert may have replaced an old row that the hub had yet to read
             ignored.update(shared_counters(earlier.route.flow))
-        if _differ(rows, ignored) and not _may_be_copies(rows):
-            return True
-        record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
-        record.merged_changed = True
-        return False
+        if _may_be_copies(rows):
+            return False
+        return _differ(rows, ignored) or bool(self._disputed_parent(work, record, rows, children))
+
+    def _disputed_parent(self, work: Work, record: Record, rows: list[Creator], children: Collection[str] = ()) -> str:
+        """Return the name of a disputed record to which all of these new rows refer, or ""."""
+        flow, children = rows[0].route.flow, {*children, record.name}
+        if _are_old(rows) or not flow.foreign_keys:
+            return ""
+        both = [row_of(key_fields([flow]), record.key, _values(each)) for each in rows]
+        for field, entity in (each for each in flow.foreign_keys.items() if each[1] in self._config.entities):
+            (first, *others), creations = {texts(row, [field]) for row in both}, self._creations_of(entity)
+            if first and not others and creations.are_watched and f"{entity}:{first[0]}" not in children:
+                # The unit of work is being merged, so it must not get further records.
+                is_loaded = entity in work.entities and first[0] in work.entities[entity].expanded
+                reader = work if is_loaded else Work(work.state)
+                if creations.is_disputed(reader, parent := reader.record(entity, first[0]), children):
+                    return parent.name
+        return ""
 
     def _have_become_equal(self, work: Work, record: Record, rows: list[Creator]) -> bool:
         """Return whether one row can stand for all.  Two counters may be equal by chance, so then the stamps count."""
         stamps = set() if _sums(rows) else self._stamps(work, record, rows)
-        return not _differ(rows, stamps.union(_started_counters(rows)))
+        return not (_differ(rows, stamps.union(_started_counters(rows))) or self._disputed_parent(work, record, rows))
 
     def _stamps(self, work: Work, record: Record, rows: list[Creator]) -> set[str]:
         """Return the time stamps in which the rows may differ.  Under a generated key there are none."""
-        if _is_generated(work, rows) or all(each.edit.time <= INITIAL for each in rows):
+        if _is_generated(work, rows) or _are_old(rows):
             return set()
         return ignorable_stamps(self._config, rows[0].route.flow, record.key, [_values(each) for each in rows])
 
@@ -217,10 +267,16 @@ class Creations:
         for system, each in zip(systems, rows, strict=True):
             name = system if systems.count(system) == 1 else each.name
             sides.append(Candidate(name, each.name, each.edit.time, _shown(each), None, NEVER))
-        are_old = all(each.edit.time <= INITIAL for each in rows)
         reason = REASON if _is_generated(work, rows) else REASON_FOR_CHOSEN_KEY
-        self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, REASON_AT_START if are_old else reason)
+        if parent := self._disputed_parent(work, record, rows):
+            reason = REASON_FOR_CHILD.format(parent)
+        self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, REASON_AT_START if _are_old(rows) else reason)
         record.merged.conflicts[WHOLE_RECORD].since = rows[-1].edit.time
+
+
+def _are_old(rows: list[Creator]) -> bool:
+    """Return whether all rows are from before the hub."""
+    return all(each.edit.time <= INITIAL for each in rows)
 
 
 def _is_generated(work: Work, rows: list[Creator]) -> bool:
@@ -292,7 +348,7 @@ def _sums(rows: list[Creator]) -> set[str]:
 
 def _started_counters(rows: list[Creator]) -> list[str]:
     """Return the counters that `starts.py` compares, since the rows are from before the hub."""
-    return shared_counters(rows[0].route.flow) if all(each.edit.time <= INITIAL for each in rows) else []
+    return shared_counters(rows[0].route.flow) if _are_old(rows) else []
 
 
 def _values(creator: Creator, without: Collection[str] = ()) -> dict[str, Any]:

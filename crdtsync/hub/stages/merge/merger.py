@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
@@ -53,11 +53,18 @@ class Merger:
     """Merges the records of one entity."""
 
     def __init__(
-        self, config: HubConfig, fields: Fields, routes: list[Route], links: dict[str, LinkInfo], conflicts: Conflicts
+        self,
+        config: HubConfig,
+        fields: Fields,
+        routes: list[Route],
+        links: dict[str, LinkInfo],
+        conflicts: Conflicts,
+        creations_of: Callable[[str], Creations],
     ) -> None:
         """`routes` are those that read the entity's records, the one with the preferred initial values first.
 
         `links` are, by prefix, all whose edits are merged, including those of flows that were removed.
+        `creations_of` returns the `creations` of any entity's merger.
         """
         specs = fields.entity.fields
         self.fields, self._routes, self.conflicts = fields, routes, conflicts
@@ -70,7 +77,8 @@ class Merger:
         self._totals = [Total(name, parts, self._ledgers) for name, parts in fields.totals.items()]
         self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())
         self.moved_rows = MovedRows(fields, self._single_ledgers)
-        self._creations, self._undated = Creations(config, routes, conflicts), UndatedEdits(routes, conflicts)
+        self.creations = Creations(config, routes, conflicts, creations_of)
+        self._undated = UndatedEdits(routes, conflicts)
         self._voided_edits = VoidedEdits(routes, self._policies, conflicts)
         self.starts = Starts(fields.entity, routes, conflicts)
         self._lost_updates = LostUpdates(config, fields.entity.name, routes, conflicts)
@@ -155,7 +163,7 @@ class Merger:
             self._delete(record, remote.deleted_at)
             self._lost_updates.note(work, record, editors, before, lacks_steps=False)
         self.starts.review(work, record, editors, has_remote_edits=has_remote_edits)
-        survivor = self._creations.review(work, record, has_remote_edits=has_remote_edits)
+        survivor = self.creations.review(work, record, has_remote_edits=has_remote_edits)
         if survivor is not None:
             self._keep_row(work, record, survivor, 0)
         if record.merged.open_conflict(WHOLE_RECORD):
@@ -211,7 +219,7 @@ class Merger:
     def _hold(self, work: Work, record: Record, editors: list[Editor]) -> None:
         """While two rows claim a record, it stays as it is.  A new one starts from the older row."""
         if not record.merged.exists:
-            first = self._creations.first(work, record)
+            first = self.creations.first(work, record)
             self._merge_edits(record, [editor for editor in editors if editor.link == first])
 
     def _keep_row(self, work: Work, record: Record, values: dict[str, Any], at: float) -> None:
@@ -392,7 +400,7 @@ class Merger:
         """Decide a conflict with a person's value, which is typed and sealed already.  Merge the record afterwards."""
         if name != WHOLE_RECORD:
             record.cause.time = self.overrule(work, record, name, value, work.clock.time())
-        elif (values := self._creations.chosen(work, record, value)) is not None:
+        elif (values := self.creations.chosen(work, record, value)) is not None:
             record.cause.time = work.clock.time()
             self._keep_row(work, record, values, record.cause.time)
         else:

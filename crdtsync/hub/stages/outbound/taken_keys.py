@@ -19,13 +19,33 @@ from crdtsync.hub.store.links.edit import Version
 REMEMBERED_MAX = 100_000  # rows.  One that is forgotten costs another wait for the log
 
 
+def has_found_row(item: Item, result: Result) -> bool:
+    """Return whether an insert has left alone a row that had its key."""
+    return result.status == "stale" and item.write.only_new and not item.renamed_to
+
+
 class TakenKeys:
-    """Serves one flow into a system with an exact log.  Only the task that writes the flow uses it."""
+    """Serves one flow into a system with an exact log.  Only the task that writes the flow changes it."""
 
     def __init__(self, route: Route, has_read_rows: Callable[[float], bool]) -> None:
         """`has_read_rows` says whether the hub has been shown all rows that the table had at a time."""
         self._route, self._has_read_rows = route, has_read_rows
         self._found: dict[str, tuple[Version, float]] = {}  # by key, the link's version and when the row was found
+
+    @property
+    def any(self) -> bool:
+        return bool(self._found)
+
+    def __contains__(self, key: str) -> bool:
+        """Return whether the last insert under a key has found a row."""
+        return key in self._found
+
+    def has_unread_row(self, work: Work, key: str) -> bool:
+        """Return whether it has, and the hub has learnt nothing of that row since."""
+        if (found := self._found.get(key)) is None:
+            return False
+        link = work.link(work.record(self._route.flow.entity, key), self._route.link_prefix)
+        return not link.exists and link.version == found[0]
 
     def refuse(self, work: Work, items: list[Item], results: list[Result]) -> None:
         """Change the results of such inserts to `rejected`."""
@@ -34,7 +54,7 @@ class TakenKeys:
         if len(self._found) > REMEMBERED_MAX:
             self._found.clear()
         for index, item in enumerate(items):
-            if results[index].status == "stale" and item.write.only_new and not item.renamed_to:
+            if has_found_row(item, results[index]):
                 results[index] = self._refusal(work, item.write.key) or results[index]
             else:
                 self._found.pop(item.write.key, None)

@@ -61,7 +61,7 @@ class TwoWay:
 
         `missing`, `has_read_until` and `taken_keys` are for an exact log.  `subset` decides when rows may leave.
         """
-        self._has_read_until, self._taken_keys = has_read_until, taken_keys
+        self._has_read_until, self.taken_keys = has_read_until, taken_keys
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
@@ -369,8 +369,8 @@ class TwoWay:
         if self._missing is not None:
             self._missing.note(items, results, now)
         with self._pipeline.work() as work:
-            if self._taken_keys is not None:
-                self._taken_keys.refuse(work, items, results)
+            if self.taken_keys is not None:
+                self.taken_keys.refuse(work, items, results)
             self._learn_spellings(work, items, results)
             watch_totals(work, self._route, items, results)
             note_unseen_fields(work, self._route, items)

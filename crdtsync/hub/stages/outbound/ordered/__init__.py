@@ -1,30 +1,31 @@
 """One writer for all flows into a database: in the order of its foreign keys, and a source's transaction as one.
 
-| module           | job                                                                   |
-|------------------|-----------------------------------------------------------------------|
-| `grouping`       | which flows take part in a turn of the loop                           |
-| `dependencies`   | which flows wait for another, and under which condition               |
-| `absent_flows`   | awaits a flow that has a part of a transaction, and cannot write yet  |
-| `finder`         | what is due in a turn, and how much of it fits into a transaction     |
-| `window`         | the next whole transactions in the change log                         |
-| `whole_pages`    | a first copy's pages of new records, which need no window             |
-| `rewinding`      | the records as they were at the end of a window                       |
-| `tables`         | foreign keys and unique keys, and the order that follows from them    |
-| `transaction`    | writes a set of records, and repeats what another write has cured     |
-| `at_once`        | sends an ordinary transaction as one request                          |
-| `locking`        | what a transaction locks first                                        |
-| `overtaking`     | leaves out of a turn what depends on a row that stays locked          |
-| `ties`           | which changes depend on each other                                    |
-| `waiting`        | the groups of records that wait for such rows                         |
-| `log_places`     | where the changes of a two-way turn begin in the change log           |
-| `late_plans`     | keeps later transactions out of a turn's retries                      |
-| `cascades`       | holds back a deletion whose cascade would reach rows that are to stay |
-| `moving_parents` | which rows go before a parent's change of key, and which after it     |
-| `moving_turns`   | whether a turn changes keys, or writes its records                    |
-| `detours`        | the preliminary writes that break a cycle                             |
-| `cycles`         | the rows that need each other, and are written together               |
-| `joint`          | one transaction for all partitions, in the main hub                   |
-| `rounds`         | a partition's side of that                                            |
+| module             | job                                                                   |
+|--------------------|-----------------------------------------------------------------------|
+| `grouping`         | which flows take part in a turn of the loop                           |
+| `dependencies`     | which flows wait for another, and under which condition               |
+| `absent_flows`     | awaits a flow that has a part of a transaction, and cannot write yet  |
+| `finder`           | what is due in a turn, and how much of it fits into a transaction     |
+| `window`           | the next whole transactions in the change log                         |
+| `whole_pages`      | a first copy's pages of new records, which need no window             |
+| `rewinding`        | the records as they were at the end of a window                       |
+| `tables`           | foreign keys and unique keys, and the order that follows from them    |
+| `transaction`      | writes a set of records, and repeats what another write has cured     |
+| `at_once`          | sends an ordinary transaction as one request                          |
+| `locking`          | what a transaction locks first                                        |
+| `overtaking`       | leaves out of a turn what depends on a row that stays locked          |
+| `ties`             | which changes depend on each other                                    |
+| `waiting`          | the groups of records that wait for such rows                         |
+| `log_places`       | where the changes of a two-way turn begin in the change log           |
+| `late_plans`       | keeps later transactions out of a turn's retries                      |
+| `cascades`         | holds back a deletion whose cascade would reach rows that are to stay |
+| `moving_parents`   | which rows go before a parent's change of key, and which after it     |
+| `disputed_parents` | holds back a row whose parent's key may be another row's there        |
+| `moving_turns`     | whether a turn changes keys, or writes its records                    |
+| `detours`          | the preliminary writes that break a cycle                             |
+| `cycles`           | the rows that need each other, and are written together               |
+| `joint`            | one transaction for all partitions, in the main hub                   |
+| `rounds`           | a partition's side of that                                            |
 
 - A flow without a window plans under the lock that found its changes.  A later plan leaves out what has changed since.
 - Requests and retries are rewound to the cursors too, or a repair would be ahead of the rest of the copy.

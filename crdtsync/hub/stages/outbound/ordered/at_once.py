@@ -6,28 +6,28 @@ written step by step; see `transaction.py`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 
-from crdtsync.hub.connector import Connector
+from crdtsync.hub.connector import Connector, Result
 from crdtsync.hub.kit.row_locks import Locked
 from crdtsync.hub.kit.single_requests import Call, DeferredLook
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
-from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 
 UNDISTURBED_ROWS_MAX = 200  # where no application is at work.  For more, the bulk statements of the steps are cheaper
 UNEXPLAINED_LOCKS_MAX = 4  # then the steps show which table is locked
 
+Held = Callable[[str, Sequence[Item]], Mapping[str, Result]]  # gives the items of a flow that wait for their parents
+
 
 class AtOnce:
     """Serves all attempts at one batch."""
 
-    def __init__(self, parts: Mapping[str, Part], tables: Tables, parents: MovingParents, locking: Locking) -> None:
-        self._parts, self._tables, self._locking = parts, tables, locking
-        self._moving_parents = parents
+    def __init__(self, parts: Mapping[str, Part], tables: Tables, held: Held, locking: Locking) -> None:
+        self._parts, self._tables, self._held, self._locking = parts, tables, held, locking
         self._needs_steps, self._unexplained_locks = False, 0
 
     def may_try(self, connector: Connector) -> bool:
@@ -52,7 +52,7 @@ class AtOnce:
     def _awaits_others(self, flow: str, part: Part) -> bool:
         """What a cascade destroys shows only under its parent's lock, and once the children's changes are written."""
         cascades = self._tables[flow].cascades and any(item.write.deleted for item in part.items)
-        return bool(cascades or self._moving_parents.held(flow, part.items))
+        return bool(cascades or self._held(flow, part.items))
 
     def _send(self, connector: Connector, look: DeferredLook | None) -> bool:
         batches, calls = self._in_order(), []

@@ -20,6 +20,7 @@ from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.ordered.absent_flows import AbsentFlows
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
 from crdtsync.hub.stages.outbound.ordered.dependencies import Dependencies, waiting_briefly
+from crdtsync.hub.stages.outbound.ordered.disputed_parents import DisputedParents
 from crdtsync.hub.stages.outbound.ordered.finder import Finder, pieces_of
 from crdtsync.hub.stages.outbound.ordered.late_plans import LatePlans
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
@@ -259,9 +260,20 @@ class Grouping(Batches):
     def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
         cascades = Cascades(self._pipeline, tables := self._read_tables(), self._system)
         parents = MovingParents(self._pipeline.state, tables, self._system)
+        disputes = DisputedParents(self._pipeline, tables, self._system)
         locking, late_plans = Locking(self._pipeline, self._worker, tables), self._late_plans
         batch = Transaction(
-            dues, attempts, tables, cascades, parents, self._compounds, locking, late_plans, self._clock, self._subset
+            dues,
+            attempts,
+            tables,
+            cascades,
+            parents,
+            disputes,
+            self._compounds,
+            locking,
+            late_plans,
+            self._clock,
+            self._subset,
         )
         batch.giving_way = locking.giving_way
         return batch

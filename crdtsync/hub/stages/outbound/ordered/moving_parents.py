@@ -37,7 +37,7 @@ class MovingParents:
         for reference in self._tables[flow].references if items else ():
             parent = self._deliveries[reference.parent]
             if parent.route.moves_rows and (places := Places(Work(self._store), parent.route)).any:
-                for item, key in _parent_keys(items, reference, parent):
+                for item, key in parent_keys(items, reference, parent):
                     if (place := places.get(key)).records or place.doomed or place.move:
                         reason = f"It refers to {parent.flow.entity}:{key}, and another row has yet to leave that key."
                         held[item.write.key] = Result("rejected", reason, curable=True)
@@ -57,7 +57,7 @@ class MovingParents:
         return piece
 
 
-def _parent_keys(items: Sequence[Item], reference: Reference, parent: Delivery) -> Iterator[tuple[Item, str]]:
+def parent_keys(items: Sequence[Item], reference: Reference, parent: Delivery) -> Iterator[tuple[Item, str]]:
     """Each item that sets the reference, with the key of the record that it refers to."""
     for item in items:
         is_update = item.intent is not None and not item.intent.creates

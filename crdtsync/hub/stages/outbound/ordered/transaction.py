@@ -4,7 +4,7 @@ An ordinary batch is one request; see `at_once.py`.  Any other takes these steps
 
 1. Rows are created and updated, parents first.  If one is refused, the rows that it refers to are added.
    Rows that need each other are written together; see `cycles.py`.  A row waits while another record's row has
-   its parent's key; see `moving_parents.py`.
+   its parent's key; see `moving_parents.py` and `disputed_parents.py`.
 2. Rows are deleted, children first, unless their cascade would reach too far; see `cascades.py`.
 3. What was refused is repeated for as long as that helps.
 4. Rows that are still in each other's way take a detour; see `detours.py`.  If the real write of one fails after all,
@@ -29,6 +29,7 @@ from crdtsync.hub.stages.outbound.giving_way import forbid_waits, send_or_queue
 from crdtsync.hub.stages.outbound.ordered import cycles, detours
 from crdtsync.hub.stages.outbound.ordered.at_once import AtOnce
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
+from crdtsync.hub.stages.outbound.ordered.disputed_parents import DisputedParents
 from crdtsync.hub.stages.outbound.ordered.late_plans import LatePlans
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
@@ -48,7 +49,7 @@ Items = Mapping[str, list[Item]]  # by flow
 
 
 class _DeadEnd(Exception):
-    """Undoes the transaction, since a row has only its preliminary values, or needs another attempt."""
+    """Undoes the transaction, since a row has only preliminary values or a wrong parent, or needs another attempt."""
 
 
 class Compounds(Protocol):
@@ -68,6 +69,7 @@ class Transaction(Batch):
         tables: Tables,
         cascades: Cascades,
         parents: MovingParents,
+        disputes: DisputedParents,
         compounds: Compounds,
         locking: Locking,
         late_plans: LatePlans,
@@ -77,8 +79,8 @@ class Transaction(Batch):
         """`dues` has the flows that may be written now, parents first."""
         super().__init__(dues, attempts)
         self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
-        self._moving_parents, self._locking, self._subset = parents, locking, subset
-        self._at_once = AtOnce(self.parts, tables, parents, locking)
+        self._moving_parents, self._disputes, self._locking, self._subset = parents, disputes, locking, subset
+        self._at_once = AtOnce(self.parts, tables, self._held_for_parents, locking)
         self._late_plans = late_plans
         self._has_retried = False  # it has started again for a row that needed another attempt
         self._written = 0  # items
@@ -298,7 +300,7 @@ class Transaction(Batch):
         flow = part.delivery.flow.name
         if known := part.results:
             items = [item for item in items if not (item.write.key in known and known[item.write.key].is_written)]
-        if held := self._cascades.held(flow, items, self.parts) | self._moving_parents.held(flow, items):
+        if held := self._cascades.held(flow, items, self.parts) | self._held_for_parents(flow, items):
             part.results |= held
             items = [item for item in items if item.write.key not in held]
         # The gate does not count a cascade among the rows of one call, and the log would show it as an edit.
@@ -307,6 +309,11 @@ class Transaction(Batch):
             results = self._call(part, batch)
             part.results.update(zip([item.write.key for item in batch], results, strict=True))
             self._written += sum([result.is_written for result in results])
+            if self._disputes.note(flow, batch, results) and self._is_atomic:
+                raise _DeadEnd
+
+    def _held_for_parents(self, flow: str, items: Sequence[Item]) -> dict[str, Result]:
+        return self._disputes.held(flow, items) | self._moving_parents.held(flow, items)
 
     def _call(self, part: Part, items: list[Item]) -> list[Result]:
         """Send items, without what an earlier write of this batch has done already, such as adding to a counter."""
