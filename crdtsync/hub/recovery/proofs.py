@@ -33,11 +33,11 @@ def is_old_record(entity: Entity, has_had: Mapping[str, bool], names: Collection
     return True if all(has_had[name] for name in compared) else None
 
 
-def distinct_texts(rows: Sequence[Mapping[str, Any]]) -> set[str]:
+def distinct_texts(rows: Sequence[Mapping[str, Any]], rows_min: int = DISTINCT_ROWS_MIN) -> set[str]:
     """Return the columns in which each of these rows has another text."""
     texts = (name for name, value in rows[0].items() if isinstance(value, str)) if rows else ()
     distinct = {name for name in texts if len({str(row.get(name)) for row in rows}) == len(rows)}
-    return distinct if len(rows) >= DISTINCT_ROWS_MIN else set()
+    return distinct if len(rows) >= rows_min else set()
 
 
 def key_fields(route: Route) -> set[str]:

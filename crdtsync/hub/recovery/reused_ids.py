@@ -35,6 +35,7 @@ from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle.conditions import LATEST_CHANGES, MustWait
 
 NEWCOMERS = "The database was restored, and has given new rows the ids of lost ones. They are new records."
+SUPPORTING_ROWS_MIN = 3  # that differ in a text, if it only has to confirm an equal serial number
 Translated = Iterable[tuple[Event, Event]]  # each event as the database has it, and with the hub's keys
 
 
@@ -46,7 +47,7 @@ class _Row(NamedTuple):
     key: str
     data: dict[str, Any]
     states: list[Snapshot]  # that the record has had
-    distinct: Collection[str] = ()  # the columns that are unique among the rows of its transaction
+    distinct: Collection[str] = ()  # the columns that are unique among the rows of its transaction or page
 
 
 def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
@@ -134,8 +135,12 @@ def _unproven(
         has_had = likeness(config, flow, _in_clear(fields, states), row.data)
         had = {column_of(path_of(config, flow, name) or "@"): each for name, each in has_had.items()}  # by column
         names = [had[column] for column in unique if column in had and _is_name(row.data[column])]
-        if all(had.get(column, True) for column in table.references):  # a repeated order has the same lines
-            names += [True for column in row.distinct if had.get(column) and column not in table.references]
+        texts = {row.data[column] for column in {*row.distinct} - table.references.keys() if had.get(column)}
+        if is_load and all(had.get(column, True) for column in table.references):  # a repeated order has the same lines
+            names += [True] * len(texts)
+        numbers = {row.data[column] for column in unique if had.get(column) and isinstance(row.data[column], str)}
+        if numbers and len(numbers | texts) > 1:  # a restore repeats a serial number, but hardly a second text with it
+            names.append(True)
         return is_old_record(config.entities[flow.entity], has_had, names) if states else None
 
     def left(rows: list[_Row]) -> list[_Row]:
@@ -147,8 +152,8 @@ def _unproven(
     def may_be_deleted(row: _Row) -> bool:
         """A deleted row must not come back as a new one, so a person decides unless the two have no text in common."""
         has_had = likeness(config, flow, states := _in_clear(fields, earlier[row.key]), row.data)
-        texts = {name for each in states for name, value in each.items() if _is_name(value)}
-        return not states or (is_old(row) is None and any(has_had.get(name) for name in texts))
+        texts = {name for each in states for name, value in each.items() if isinstance(value, str)}
+        return not states or (not flow.match_fields and any(has_had.get(name) for name in texts))
 
     rows = left(rows)  # the change log is long, and is read only for these
     earlier.update((row.key, []) for row in rows)
@@ -202,8 +207,9 @@ def pair_unlogged_newcomers(
     flow, highest_kept, rows = pairs.flow, 0, []
     prefix, fields = state.link_prefix(flow.entity, flow.link), _fields(config, store, flow)
     for page in pages:
-        work = Work(store)
-        for event, row in page:
+        work, listed = Work(store), list(page)
+        distinct = distinct_texts([row.data for _, row in listed], SUPPORTING_ROWS_MIN)
+        for event, row in listed:
             id, key = int(event.data[pairs.column]), str(row.data[pairs.column])
             link = work.link(work.record(flow.entity, key), prefix)
             if (exists := link.known.get(EXISTS)) is None:
@@ -212,7 +218,7 @@ def pair_unlogged_newcomers(
             if exists and all(likeness(config, flow, _in_clear(fields, states), row.data).values()):
                 highest_kept = max(highest_kept, id)
             else:
-                rows.append(_Row(id, int(link.version) + 1, key, row.data, states))
+                rows.append(_Row(id, int(link.version) + 1, key, row.data, states, distinct))
     rows = [row for row in rows if row.id > highest_kept]
     return _pair(pairs, _unproven(config, store, flow, rows, unique, is_load=False))
 
