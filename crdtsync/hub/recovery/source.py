@@ -158,11 +158,12 @@ class SourceRecovery(SourcePass):
 
     def _take_changed_keys(self) -> Steps[None]:
         missing = yield from self._missing_keys(with_deleted=True)
-        unknown, self._unknown = [each for each in self._compare_again(self._unknown) if _is_unknown(each)], []
+        held, self._unknown = self._unknown, []
+        unknown = [each for each in self._compare_again(held) if _is_unknown(each)]
         self.repairs.take(events := with_former_keys(self._job.pipeline.state, self._side, unknown, missing))
         self.tally.add_repaired(len(events))
         moved = set(map(self._side.key, events))
-        self._missed += [each for each in unknown if each.key not in moved]
+        self._missed += [each for each in held if each.key not in moved]
 
     def _missing_keys(self, *, with_deleted: bool = False) -> Steps[list[str]]:
         yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way

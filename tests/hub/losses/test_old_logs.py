@@ -98,8 +98,7 @@ def test_a_restored_hub_keeps_what_the_databases_agree_on(site, request, history
     assert [contents(each) for each in pair] == [right] * 2
     assert not site.status()
     if writer is None:
-        changes = [change for each, start in zip(pair, written, strict=True) for change in each.journal[start:]]
-        assert not [change for change in changes if change.before != change.after]
+        assert [len(each.journal) for each in pair] == written
 
 
 def test_a_row_that_has_nothing_in_common_with_a_renamed_record_is_not_its_moved_row(site):
