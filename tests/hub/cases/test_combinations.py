@@ -3,6 +3,7 @@
 import pytest
 
 from tests.hub.cases.covering import covering
+from tests.hub.cases.dimensions import Setting
 from tests.hub.cases.known_faults import FAULTS, INVISIBLE
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import check
@@ -16,6 +17,11 @@ pytestmark = pytest.mark.long
 @pytest.mark.parametrize("setting", covering(3 if LONG_PERCENT == 100 else 2), ids=str)
 def test_every_combination_keeps_the_laws(setting):
     check(run_on_sqlite(setting, pairs_of(setting)))
+
+
+def test_a_row_that_a_person_keeps_against_a_deletion_keeps_its_counter():
+    setting = Setting.parse("natural-counter,unseen-12,lost-log,between,sites")
+    check(run_on_sqlite(setting, [pair for pair in pairs_of(setting) if str(pair) == "delete/reinsert"]))
 
 
 @pytest.mark.parametrize("fault", expected_to_fail([*FAULTS, *INVISIBLE]))

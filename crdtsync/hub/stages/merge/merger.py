@@ -25,7 +25,7 @@ from crdtsync.hub.stages.merge.lost_updates import LostUpdates
 from crdtsync.hub.stages.merge.moved_rows import MovedRows
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain, replaces_rivals_null
 from crdtsync.hub.stages.merge.publishing import Earlier, publish, withdrawal
-from crdtsync.hub.stages.merge.reinserted_rows import keep_shares, restart_totals
+from crdtsync.hub.stages.merge.reinserted_rows import keep_shares, restart_totals, totals_of_kept_row
 from crdtsync.hub.stages.merge.remote_edits import take_remote_edits
 from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.stages.merge.starts import Starts
@@ -400,6 +400,9 @@ class Merger:
         """Decide a conflict with a person's value, which is typed and sealed already.  Merge the record afterwards."""
         if name != WHOLE_RECORD:
             record.cause.time = self.overrule(work, record, name, value, work.clock.time())
+            links = [work.link(record, route.link_prefix) for route in self._routes if route.two_way]
+            for counter, total in totals_of_kept_row(links, self._counters).items() if name == EXISTS and value else ():
+                self.overrule(work, record, counter, total, record.cause.time)
         elif (values := self.creations.chosen(work, record, value)) is not None:
             record.cause.time = work.clock.time()
             self._keep_row(work, record, values, record.cause.time)

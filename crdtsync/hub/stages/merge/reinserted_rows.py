@@ -7,13 +7,14 @@ cannot, since it may not know of the other site's change.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
 
 from crdtsync.hub.records.merged import TakenEdit
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.corrections import correct
-from crdtsync.hub.store.links.edit import EXISTS, Edit, is_reinsertion, time_of, total
+from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Edit, is_reinsertion, time_of, total
 from crdtsync.hub.store.links.link import Link
 
 
@@ -30,6 +31,13 @@ def restart_totals(record: Record, editors: list[Editor], branches: Mapping[str,
         present = total([each.value for each in candidates_of(merged, editors, name)])
         if (value := link.edits[name].in_form(of_counter=False).value) not in (present, None):
             correct(record, name, present, value, link.edits[name].time)
+
+
+def totals_of_kept_row(links: Iterable[Link], names: Collection[str]) -> dict[str, Any]:
+    """Return the counters of the row that was inserted again last, for a person who keeps it against a deletion."""
+    rows = [link for link in links if link.exists and is_reinsertion(link.edits.get(EXISTS))]
+    row = max(rows, key=lambda link: link.edits[EXISTS].time, default=Link())
+    return {name: value for name in names if (value := row.present(name)) not in (None, UNKNOWN)}
 
 
 def keep_shares(record: Record, editors: list[Editor], deletion: Edit, shares: Mapping[str, TakenEdit]) -> None:
