@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.operations import views
+from crdtsync.hub.operations import actions, views
 from tests.hub.losses.site import execute, flow, rows
 
 EDIT, DELETION = "UPDATE items SET name = 'Light' WHERE id = '1'", "DELETE FROM items WHERE id = '1'"
@@ -43,4 +43,19 @@ def test_the_deletion_of_rows_that_had_arrived_is_no_conflict(site, pair, delete
     site.wait(3)
     execute(pair[deleter], "DELETE FROM items")
     site.until(lambda: rows(pair[0]) == rows(pair[1]) == [])
+    assert not list(views.conflict_log(site.store))
+
+
+def test_an_edit_that_counts_again_when_its_record_returns_leaves_the_log(site):
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10), ('2', 'Desk', 90)")
+    site.start(flow("erp") + flow("branch", "in", 'name = "reader"') + flow("branch", "out", 'name = "writer"'))
+    actions.pause(site.store, "writer")
+    site.wait(1)
+    for database, statement in ((erp, DELETION), (branch, EDIT)):
+        execute(database, statement)
+        site.wait(1)
+    assert [each["field"] for each in views.conflict_log(site.store)] == ["name"]
+    execute(erp, "INSERT INTO items VALUES ('1', 'Light', 10)")
+    site.wait(1)
     assert not list(views.conflict_log(site.store))

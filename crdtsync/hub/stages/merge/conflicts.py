@@ -81,6 +81,12 @@ class Conflicts:
             outcome = {"winner": deletion.system, "status": "merged", "closed": row["time"]}
             record.rows[key] = row | outcome | {"reason": f"{deletion.system} has deleted the record."}
 
+    def withdraw_voided(self, record: Record, name: str, edit: Candidate) -> None:
+        """Remove such an entry, since the record is back and the edit counts again."""
+        key = state.CLOSED_CONFLICTS + _id(record, name, [edit])
+        if key in record.rows or self._rows.get(key) is not None:
+            record.rows[key] = None
+
     def open(
         self,
         record: Record,

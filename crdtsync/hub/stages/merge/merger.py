@@ -175,7 +175,6 @@ class Merger:
             for deletion, shares in remote.deletions:
                 keep_shares(record, editors, deletion, shares)
             self._merge_edits(record, editors)
-            self._voided_edits.log(record)
             self._lost_updates.note(work, record, editors, before, lacks_steps=remote.lack_steps)
 
     def _branches(self, work: Work, record: Record) -> dict[str, Link]:
@@ -215,6 +214,7 @@ class Merger:
             self._merge_existence(record, editors)
         if record.merged.exists:
             self._merge_fields(record, editors, record.edited if existed else None)
+        self._voided_edits.log(record, existed=existed)
 
     def _hold(self, work: Work, record: Record, editors: list[Editor]) -> None:
         """While two rows claim a record, it stays as it is.  A new one starts from the older row."""

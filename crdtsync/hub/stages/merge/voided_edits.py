@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.equality import equal
+from crdtsync.hub.records.merged import WHOLE_RECORD
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge.conflicts import Conflicts
@@ -25,10 +26,10 @@ class VoidedEdits:
     def __init__(self, routes: Sequence[Route], policies: Policies, conflicts: Conflicts) -> None:
         self._routes, self._policies, self._conflicts = routes, policies, conflicts
 
-    def log(self, record: Record) -> None:
-        """Call it after a merge."""
-        merged = record.merged
-        if merged.deleted_at == NEVER or merged.moved is not None or merged.open_conflict(EXISTS):
+    def log(self, record: Record, *, existed: bool) -> None:
+        """Call it after a merge, before which the record has `existed` or not."""
+        merged, has_returned = record.merged, record.merged.exists and not existed
+        if merged.deleted_at == NEVER or merged.moved or any(map(merged.open_conflict, (EXISTS, WHOLE_RECORD))):
             return
         deleter = next((each for each in self._routes if _deleted_at(_link(record, each)) == merged.deleted_at), None)
         system, link_name = (deleter.flow.system, deleter.flow.link) if deleter else (STORE, STORE)
@@ -37,9 +38,11 @@ class VoidedEdits:
             link = _link(record, route)
             for name, edit in link.edits.items() if link.exists else ():
                 is_void = name != EXISTS and (edit.time <= merged.deleted_at or not merged.exists)
+                side = Candidate(route.flow.system, route.flow.link, edit.time, edit.value, edit.old, edit.after)
                 if is_void and self._is_in_row(link, name) and edit.time > _last_received(record, deleter, name):
-                    lost = Candidate(route.flow.system, route.flow.link, edit.time, edit.value, edit.old, edit.after)
-                    self._conflicts.log_voided(record, name, self._policies.field(name), lost, deletion)
+                    self._conflicts.log_voided(record, name, self._policies.field(name), side, deletion)
+                elif has_returned and not is_void:  # as when a reload's deletions are merged before its inserts
+                    self._conflicts.withdraw_voided(record, name, side)
 
     def _is_in_row(self, link: Link, name: str) -> bool:
         """Return whether the application has changed the field to the value that its row has now.
