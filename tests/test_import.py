@@ -9,7 +9,7 @@ from importlib import import_module
 
 import pytest
 
-from crdtsync.support.moved import MOVED, MOVED_PACKAGES, MOVED_SINCE, PACKAGES_MOVED_SINCE, new_path
+from crdtsync.support.moved import MOVED, MOVED_LAST, MOVED_PACKAGES, MOVED_SINCE, PACKAGES_MOVED_SINCE, new_path
 
 HEAVY = ("numpy", "grpc", "click", "rich")
 
@@ -44,7 +44,7 @@ def test_an_old_path_works_as_the_first_import() -> None:
 
 
 def test_every_old_path_gives_the_moved_module() -> None:
-    for old, new in (MOVED | MOVED_SINCE).items():
+    for old, new in (MOVED | MOVED_SINCE | MOVED_LAST).items():
         assert import_module(f"crdtsync.{old}") is import_module(f"crdtsync.{new}")
 
 

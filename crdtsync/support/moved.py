@@ -170,11 +170,30 @@ PACKAGES_MOVED_SINCE = {
     "hub.stages.mapping": "hub.mapping",
     "hub.store.records": "hub.records",
 }
+# What has moved since 0.6.0, whose paths the last two tables give.
+MOVED_LAST = {
+    "hub.rules.ids.restores": "hub.recovery.reused_ids",
+    "hub.rules.migrations.refills": "hub.recovery.refills",
+    "hub.safety.verification.forgotten_rows": "hub.recovery.forgotten_rows",
+    "hub.safety.verification.loads": "hub.recovery.loads",
+    "hub.safety.verification.questions": "hub.recovery.questions",
+    "hub.safety.verification.rollbacks": "hub.recovery.rollbacks",
+    "hub.safety.verification.unmerged_edits": "hub.recovery.unmerged_edits",
+    "hub.stages.core.restores": "hub.recovery.restored_hub",
+    "hub.stages.edits.forgotten_increments": "hub.recovery.forgotten_increments",
+    "hub.stages.edits.recovery": "hub.recovery.rows",
+    "hub.stages.edits.restores": "hub.recovery.reverted",
+    "hub.stages.inbound.gaps": "hub.recovery.gaps",
+    "hub.stages.merge.counter_totals": "hub.recovery.counter_totals",
+    "hub.stages.merge.doubted_counts": "hub.recovery.doubted_counts",
+    "hub.stages.merge.undated": "hub.recovery.undated",
+}
 
 
 def new_path(old: str) -> str | None:
     """Return where a module is now, or None if it has not moved.  Both paths are below `crdtsync`."""
     new = _follow(_follow(old, MOVED, MOVED_PACKAGES), MOVED_SINCE, PACKAGES_MOVED_SINCE)
+    new = MOVED_LAST.get(new, new)
     return None if new == old else new
 
 
