@@ -1,4 +1,4 @@
-"""The known faults that show only on PostgreSQL or MariaDB.  Their witnesses need a server; see `known_faults`."""
+"""The known faults that show only on PostgreSQL.  Their witnesses need a server; see `known_faults`."""
 
 from tests.hub.cases.dimensions import OFFICE
 from tests.hub.cases.known_faults import EDITS, LOST_CHILDREN, REINSERTIONS, VALUES, Fault
@@ -23,26 +23,7 @@ def is_second_unlogged(setting):
     return is_unpublished or has_no_slot(setting)
 
 
-def is_reinserted_before_swap(setting, pair):
-    return is_swapped_unread(setting) and setting.first == OFFICE and pair and pair[0] in REINSERTIONS
-
-
 SERVER_FAULTS = [
-    Fault(
-        "swap-doubts-reinsertion",
-        "The gap of a replaced table opens before its earlier changes are read. So a row that was inserted again "
-        "passes for a loaded one, is found later, and undoes the other site's later change.",
-        "shared-plain,unseen-21,swap-table,between,mariadb reinsert/edit",
-        lambda setting, pair: is_reinserted_before_swap(setting, pair) and pair[1] not in REINSERTIONS,
-        {3: {"unlogged edit"}, 4: {*VALUES, "items.id", "items surplus", *LOST_CHILDREN}},
-    ),
-    Fault(
-        "swap-clashes-reinsertions",
-        "For the same reason, a row that both sites have inserted again clashes with itself.",
-        "shared-plain,unseen-21,swap-table,between,mariadb reinsert/reinsert",
-        lambda setting, pair: is_reinserted_before_swap(setting, pair) and pair[1] in REINSERTIONS,
-        {1: {"key letter", *VALUES}, 4: {"creation question", *(f"preview of {column}" for column in VALUES)}},
-    ),
     Fault(
         "restore-undoes-later-edit",
         "An edit that a restored database has made without a slot passes for a reverted value. The answer that keeps "
