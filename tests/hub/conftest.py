@@ -13,7 +13,7 @@ from tests.hub.clock import clock
 from tests.hub.servers.minio import bucket, minio_server  # noqa: F401
 from tests.hub.servers.mysql import mariadb_server, mariadb_url, mysql_server, mysql_url  # noqa: F401
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.servers.postgres import postgis_server, postgres_dsn, postgres_server  # noqa: F401
 
 FOLDERS_OF_SEEDS = ("careless", "cases", "randomised")  # their tests are long enough for servers on every worker
 

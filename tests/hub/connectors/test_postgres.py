@@ -21,7 +21,7 @@ from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.sql_contract import Items, SqlContract
 from tests.hub.contract import ENTITY, SECONDS, items
-from tests.hub.servers.postgres import PostgresServer, execute
+from tests.hub.servers.postgres import PostgresServer, execute, for_the_hub
 from tests.system.integration.waiting import until
 
 psycopg2 = pytest.importorskip("psycopg2")
@@ -42,7 +42,7 @@ def hub_file(dsn, flow="", resource="products", key='"sku"', direction="both", s
         [entities.product]
         [systems.erp]
         type = "postgres"
-        dsn = "{dsn}"
+        dsn = "{for_the_hub(dsn)}"
         {system}
         [[flows]]
         system = "erp"
@@ -650,7 +650,7 @@ def test_mistakes_in_the_file_are_explained(keys, message):
 @pytest.fixture
 def erp(db, relayed, postgres_server):
     """The keys of the system, and an outage of it."""
-    dsn, outage = relayed(db.dsn, postgres_server.port)
+    dsn, outage = relayed(for_the_hub(db.dsn), postgres_server.port)
     return f'type = "postgres"\ndsn = "{dsn}"', outage
 
 

@@ -1,6 +1,6 @@
 import pytest
 
-from tests.hub.servers.postgres import execute, postgis_server  # noqa: F401
+from tests.hub.servers.postgres import execute
 from tests.hub.whole_databases.conftest import connect  # noqa: F401
 from tests.hub.whole_databases.databases import Postgres
 
@@ -14,7 +14,7 @@ def pair(postgres_server):
 
 
 @pytest.fixture
-def newest_pair(postgis_server):  # noqa: F811
+def newest_pair(postgis_server):
     """The same on PostgreSQL 18 with PostGIS."""
     yield from two_databases(postgis_server)
 

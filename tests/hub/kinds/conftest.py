@@ -24,7 +24,7 @@ def database(request, tmp_path):
         server = request.getfixturevalue(f"{kind}_server")
         name = server.create_database()
         cleanup.callback(server.drop_database, name)
-        if kind == "postgres":
+        if kind in ("postgres", "postgis"):
             postgres.execute(server.dsn(), f"CREATE ROLE {role} LOGIN REPLICATION")
             postgres.execute(server.dsn(), f"ALTER DATABASE {name} OWNER TO {role}")
             return Postgres(server.dsn(name, role))

@@ -1,6 +1,11 @@
-"""A PostgreSQL server with logical decoding.  The tests of the hub share one, and each gets a database of its own."""
+"""A PostgreSQL server with logical decoding.  The tests of the hub share one, and each gets a database of its own.
+
+With HUB_TEST_POSTGRES=18, it is PostgreSQL 18 and not the system's.  With HUB_TEST_POSTGRES=hosted, the tests of the
+connector also connect it as on a hosted service; see `for_the_hub`.
+"""
 
 import itertools
+import os
 import shutil
 import signal
 import subprocess
@@ -26,6 +31,25 @@ SETTINGS = {
     "shared_buffers": "32MB",
     "fsync": "off",  # the tests kill the server, not the machine
 }
+VARIANT = os.environ.get("HUB_TEST_POSTGRES", "")
+assert VARIANT in ("", "18", "hosted"), "HUB_TEST_POSTGRES is 18 or hosted"
+# The role has the rights of the tables' owner, but is no superuser.  Its limits are so short that tests reach them.
+HOSTED_ROLE = """
+    CREATE ROLE hosted LOGIN REPLICATION IN ROLE postgres;
+    ALTER ROLE hosted SET statement_timeout = '1s'; ALTER ROLE hosted SET transaction_timeout = '1s';
+    ALTER ROLE hosted SET lock_timeout = '10ms'; ALTER ROLE hosted SET wal_sender_timeout = '1s';
+    ALTER ROLE hosted SET idle_session_timeout = '1s'; ALTER ROLE hosted SET idle_in_transaction_session_timeout = '1s'
+"""
+
+
+def for_the_hub(dsn):
+    """Return the DSN that a connector gets in place of a superuser's."""
+    return dsn.replace("//postgres@", "//hosted@") if VARIANT == "hosted" else dsn
+
+
+def programs_of_18():
+    folder = installed("postgis") / "bin"
+    return folder if folder.exists() else absent("PostgreSQL 18 is not installed (.ci/servers postgis)")
 
 
 def execute(dsn, statement, parameters=None):
@@ -63,6 +87,8 @@ class PostgresServer(Server):
         self.settings, self.numbers = {**SETTINGS, **settings}, itertools.count()
 
     def find_programs(self):
+        if VARIANT:
+            return programs_of_18()
         debian = sorted(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: -float(path.parent.name))
         return Path(program("initdb", *debian, advice="apt-get install postgresql")).resolve().parent
 
@@ -80,12 +106,14 @@ class PostgresServer(Server):
             return False
 
     def start(self):
-        if not (self.folder / "data").exists():
+        if is_new := not (self.folder / "data").exists():
             options = ["-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]
             subprocess.run(
                 [self.bin / "initdb", *options], cwd=self.folder, check=True, stdout=subprocess.DEVNULL, **self.user
             )
         super().start()
+        if is_new and VARIANT == "hosted":
+            execute(self.dsn(), HOSTED_ROLE)
 
     def kill(self):
         """An immediate shutdown, which needs crash recovery.  SIGKILL would leave the backends behind."""
@@ -154,8 +182,7 @@ class PostgisServer(PostgresServer):
     """PostgreSQL 18 with PostGIS, which is installed only for tests that are marked `long`."""
 
     def find_programs(self):
-        folder = installed("postgis") / "bin"
-        return folder if folder.exists() else absent("PostGIS is not installed (.ci/servers postgis)")
+        return programs_of_18()
 
 
 @pytest.fixture(scope="session")
