@@ -105,8 +105,7 @@ def test_postgres_hears_from_a_stream_that_is_busy_with_one_transaction(two_site
     fill(sites.far, {0: ""})
     ((name,),) = sites.far.run("SELECT current_database()")
     sites.far.run(f"ALTER DATABASE {name} SET wal_sender_timeout = '6s'")
-    sites.init(from_far=True)
-    sites.start()
+    start_with_short_timeout(sites, from_far=True)  # or the hub would raise that limit
     wait_for_notes(sites)
     sender = f"SELECT active_pid FROM pg_replication_slots WHERE database = '{name}'"
     before = sites.far.run(sender)

@@ -270,7 +270,7 @@ class Postgres(
                     held.write()
                     if not self._defers:
                         savepoint.query("SET CONSTRAINTS ALL IMMEDIATE")
-            except psycopg2.IntegrityError as error:
+            except psycopg2.Error as error:
                 raise BrokenReference(refusal(error).reason) from None
             finally:
                 self._held = None

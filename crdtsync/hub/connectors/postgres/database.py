@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import psycopg2
-from psycopg2 import errors, extensions
+from psycopg2 import errorcodes, errors, extensions
 from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Result, Unavailable
@@ -52,6 +52,10 @@ ONE_PLAN = "SET LOCAL plan_cache_mode = force_generic_plan; "
 COPY_CHUNK = 1 << 20  # bytes.  After each, the thread has to wait for the GIL
 # SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.
 REFUSALS = ("22", "23", "27", "P0", "54", "428C9")
+# The classes of SQLSTATE that the server itself uses.  Any other is an application's.
+SERVER_CLASSES = frozenset(value for name, value in vars(errorcodes).items() if name.startswith("CLASS_"))
+RAISE = "exec_stmt_raise"  # the server's function for PL/pgSQL's statement
+TRY_AGAIN = ("08", "25006", "40", "53", "55P03", "57")  # even from a trigger, these say that a later attempt may work
 OUT_OF_BOUNDS = ("22003", "23514")  # a number is out of range, or a CHECK fails
 CURABLE = ("23001", "23503", "23505", "23P01")  # those that blame another row: a foreign key, or a value that is taken
 WITHHELD = (psycopg2.ProgrammingError, psycopg2.NotSupportedError)  # from the role, or by a managed service
@@ -68,9 +72,17 @@ def reason_of(error: psycopg2.Error) -> str:
     return (error.diag.message_primary or "").partition(': "')[0]
 
 
+def blames_row(error: psycopg2.Error) -> bool:
+    """Return whether an error is the fault of a written row.  A trigger may refuse one with any SQLSTATE."""
+    code = error.pgcode
+    if not code or code.startswith(TRY_AGAIN):
+        return False
+    return bool(code.startswith(REFUSALS) or code[:2] not in SERVER_CLASSES or error.diag.source_function == RAISE)
+
+
 def refusal(error: psycopg2.Error, *also: str, shows_values: bool = False) -> Result:
     """The result for the row that an error blames.  Raises any other error, unless its SQLSTATE is in `also`."""
-    if not (error.pgcode or "").startswith((*REFUSALS, *also)):
+    if not (blames_row(error) or (error.pgcode or "").startswith(also)):
         raise error
     reason = error.diag.message_primary if shows_values else reason_of(error)
     text, code = f"PostgreSQL refused the row: {reason}.", error.pgcode

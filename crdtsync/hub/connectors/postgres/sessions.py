@@ -12,6 +12,7 @@ from psycopg2 import extensions
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import guards, poolers
+from crdtsync.hub.connectors.postgres.delivery_numbers import MAY_RUN_BLOCKS
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import borrower
 from crdtsync.hub.connectors.sql.pool import Session
@@ -34,20 +35,31 @@ SETTINGS = {
     "default_transaction_isolation": "read committed",
     "jit": "off",
     "idle_session_timeout": 0,  # an idle hub rests for minutes, and TCP finds its dead sessions
+    "lock_timeout": 0,  # `statement_timeout` bounds a wait, and each statement that could hold up others sets its own
     guards.SETTING: "on",
 }
 # Rows of a name, a value, and whether to set it.  The application's name is not given when connecting, because
-# PgBouncer would leave it to the next client that has none.  The last row lets a dead line end a running statement.
+# PgBouncer would leave it to the next client that has none.  The third row lets a dead line end a running statement.
 CONDITIONAL = (
     "('synchronous_commit', 'local', current_setting('synchronous_commit') = 'off')",
     "('application_name', 'crdtsync', current_setting('application_name') = '')",
     "('client_connection_check_interval', '1000', version() ~ 'linux')",
+    "('transaction_timeout', '0', current_setting('transaction_timeout', true) IS NOT NULL)",  # from version 17
 )
+# The server logs an error with its statement, and both can have the values of rows.  These settings keep them out of
+# the log.  They take a superuser or a grant, and what an administrator has set for the role stays.
+QUIET_LOG = {"log_min_error_statement": "panic", "log_min_messages": "log"}
+MAY_SET = "has_parameter_privilege('{}', 'SET')"  # from version 15
+IS_SUPERUSER = "current_setting('is_superuser')::bool"
+IS_NOT_CHOSEN = "(SELECT source NOT IN ('user', 'database user', 'client') FROM pg_settings WHERE name = '{}')"
 PROCESS = "SELECT oid, pg_postmaster_start_time()::text FROM pg_database WHERE datname = current_database()"
 SET_UP = (
     "SELECT set_config(name, value, false) FROM (VALUES {rows}) s (name, value, wanted) WHERE wanted AND {condition}"
 )
-IDENTIFY = f"SELECT p.*, pid, backend_start::text FROM ({PROCESS}) p, pg_stat_get_activity(pg_backend_pid())"
+IDENTIFY = f"""
+    SELECT p.*, pid, backend_start::text,
+        current_setting('log_min_error_statement') NOT IN ('log', 'fatal', 'panic') AND EXISTS ({MAY_RUN_BLOCKS})
+    FROM ({PROCESS}) p, pg_stat_get_activity(pg_backend_pid())"""
 OPEN_TRANSACTION = (extensions.TRANSACTION_STATUS_INTRANS, extensions.TRANSACTION_STATUS_INERROR)
 
 
@@ -63,7 +75,8 @@ class PostgresSession(Session):
     def __init__(self, connection: Any, row: tuple[Any, ...], *, is_pooled: bool) -> None:
         """`row` is the answer to `IDENTIFY`."""
         super().__init__(connection, row[:2])
-        self.backend = row[2:]  # its process id, and its start
+        self.backend = row[2:4]  # its process id, and its start
+        self.must_catch_errors = bool(row[4])  # the server would log their statements, and the role can prevent that
         self.is_pooled = is_pooled  # a pooler may give it to another client later
         self.prepared: set[str] | None = set()  # the statements that it has; None: it does not keep any
         info = connection.info
@@ -123,12 +136,18 @@ def _limits(settings: Settings, *, streams: bool) -> dict[str, int]:
         "tcp_keepalives_count": borrower.KEEPALIVE_COUNT,
     }
     # This one would also end a stream that the hub does not read for a while.  A stream holds no lock.
-    return limits if streams else {**limits, "tcp_user_timeout": int(dead_line * 1000)}
+    return {**limits, "tcp_user_timeout": 0 if streams else int(dead_line * 1000)}
 
 
 def _set_up(connection: Any, limits: dict[str, int], condition: str = "true") -> tuple[Any, ...]:
     """Change the session's settings if the condition holds.  Returns the answer to `IDENTIFY`."""
     rows = [*(f"('{name}', '{value}', true)" for name, value in {**SETTINGS, **limits}.items()), *CONDITIONAL]
+    least = limits["statement_timeout"]
+    is_shorter = f"current_setting('wal_sender_timeout')::interval BETWEEN '1 ms' AND '{least} ms'"
+    rows.append(f"('wal_sender_timeout', '{least}', {is_shorter})")
+    for name, value in QUIET_LOG.items():
+        may_set = MAY_SET.format(name) if connection.server_version >= 15_0000 else IS_SUPERUSER
+        rows.append(f"('{name}', '{value}', {may_set} AND {IS_NOT_CHOSEN.format(name)})")
     cursor = connection.cursor()
     cursor.execute(f"{SET_UP.format(rows=', '.join(rows), condition=condition)}; {IDENTIFY}")
     return tuple(cursor.fetchone())

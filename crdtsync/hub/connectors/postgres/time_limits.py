@@ -60,7 +60,7 @@ class TimeLimits:
                 self.note(size + max(_bytes_received(session) - received, 0), spent)
 
     def _setting(self, seconds: float) -> str:
-        for_locks = "DEFAULT" if seconds == self._timeout else int(self._timeout * 1000)
+        for_locks = 0 if seconds == self._timeout else int(self._timeout * 1000)
         return (
             f"SET statement_timeout = {int(seconds * 1000)}; SET lock_timeout = {for_locks}; "
             f"SET idle_in_transaction_session_timeout = {int(silence_seconds(seconds) * 1000)}"
