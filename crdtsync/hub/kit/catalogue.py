@@ -63,6 +63,7 @@ class ForeignKey:
     on_update: str = "NO ACTION"
     deferrable: bool = False
     is_enforced: bool = True  # for all rows.  Not if only some partitions have it, or if old rows are exempt
+    obstacle: str = ""  # why these fields do not describe it, so that only an exact copy can have it
 
 
 @dataclass(frozen=True, slots=True)

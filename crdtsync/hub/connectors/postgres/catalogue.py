@@ -344,8 +344,8 @@ def _table(
     primary = next((tuple(names) for is_primary, names in indexes or () if is_primary), ())
     unique = dict.fromkeys(tuple(names) for _, names in indexes or () if tuple(names) != primary)
     references: dict[object, ForeignKey] = {}  # one for all the partitions that have it
-    for names, parent, referenced, on_delete, on_update, *rest in foreign_keys or ():
-        key = ForeignKey(tuple(names), parent, tuple(referenced), ACTIONS[on_delete], ACTIONS[on_update], *rest)
+    described = tuple(map(_column, columns or ()))
+    for key in (_foreign_key(row, described) for row in foreign_keys or ()):
         references.setdefault((key.columns, key.table, key.referenced), key)
     unsupported = ""
     if kind in OTHER_KINDS:
@@ -356,8 +356,21 @@ def _table(
         unsupported = "the user may not read it"
     elif resource.partition(".")[2] not in ("", name):
         unsupported = "the name of its schema has a dot"
-    described = tuple(map(_column, columns or ()))
     return TableDefinition(resource, described, primary, tuple(unique), tuple(references.values()), unsupported, schema)
+
+
+def _foreign_key(row: list[Any], columns: Sequence[Column]) -> ForeignKey:
+    """A plain foreign key in place of an unusual one would refuse good rows, or change other columns."""
+    names, parent, referenced, on_delete, on_update, *flags, has_period, sets_some_columns = row
+    key = ForeignKey(tuple(names), parent, tuple(referenced), ACTIONS[on_delete], ACTIONS[on_update], *flags)
+    loses_default = any(each.has_default and not each.default for each in columns if each.name in names)
+    if has_period:
+        return replace(key, obstacle="it has PERIOD")
+    if sets_some_columns:
+        return replace(key, obstacle=f"its {key.on_delete} changes only some of its columns")
+    if loses_default and "SET DEFAULT" in (key.on_delete, key.on_update):
+        return replace(key, obstacle="it sets a default that is not copied")
+    return key
 
 
 def _default(kind: ColumnKind, expression: str, *, is_array: bool) -> str:

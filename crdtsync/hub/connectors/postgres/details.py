@@ -34,6 +34,8 @@ def detailed(db: Database, table: TableDefinition) -> TableDefinition:
         spelling = Spelling({"VALUE": column_name}) if column_name else Spelling.of(names)
         rule = Rule("check" if kind == "c" else "constraint", name, obstacle=obstacle)
         rules.append(spelling.completed(rule, condition=condition))
+    for name, clause in rows(aspects.STRICTER_CLAUSES):
+        rules.append(Rule("constraint", f"{clause} of {name}", obstacle="only an exact copy can have it"))
     for name, method, is_unique, options, condition, parts in rows(aspects.INDEXES):
         descending = tuple(place for place, option in enumerate(options) if option & DESCENDING)
         obstacle = "" if method in ("btree", "hash", "brin") else f"it is a {method} index"

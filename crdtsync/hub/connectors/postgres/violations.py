@@ -9,18 +9,20 @@ import psycopg2
 
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres.database import Database, Transaction
+from crdtsync.hub.connectors.postgres.reader.aspects import HAS_PERIOD
 from crdtsync.hub.connectors.postgres.relations import Relation, column_names_sql, rows_sql
 from crdtsync.hub.connectors.postgres.rowsets import Rows, row_sets
 from crdtsync.hub.connectors.sql import quote
 
-# Not one within a table, where a batch can cure itself; one that old rows may violate; or one under a policy.
+# Not one within a table, where a batch can cure itself; one that old rows may violate; one under a policy; or one
+# with PERIOD, which does not compare for equality.
 CONSTRAINT = f"""
     SELECT child.oid, {rows_sql("child")}, {column_names_sql("conrelid", "conkey")},
         parent.oid, {rows_sql("parent")}, {column_names_sql("confrelid", "confkey")}
     FROM pg_constraint JOIN pg_class child ON child.oid = conrelid JOIN pg_class parent ON parent.oid = confrelid
         JOIN pg_namespace n ON n.oid = child.relnamespace
     WHERE (nspname, child.relname, conname) = (%s, %s, %s) AND conrelid != confrelid AND convalidated
-        AND NOT child.relrowsecurity AND NOT parent.relrowsecurity
+        AND NOT child.relrowsecurity AND NOT parent.relrowsecurity AND NOT {HAS_PERIOD.format("pg_constraint")}
 """
 
 

@@ -53,10 +53,11 @@ def _of_table(catalogue: Catalogue, model: Description, likeness: Likeness, *, i
             yield f"{column.name} is {column.kind}, since not all of its values are {before.kind}"
     yield from (f"{column.name} is copied, and not computed" for column in declared.columns if column.computed)
     for key in declared.foreign_keys:
-        if key not in fitted.foreign_keys or not key.is_enforced:
-            yield f"the foreign key on {', '.join(key.columns)} is left out, since not all rows have to keep to it"
+        if key.obstacle or key not in fitted.foreign_keys or not key.is_enforced:
+            reason = key.obstacle or "not all rows have to keep to it"
+            yield f"the foreign key on {', '.join(key.columns)} is left out, since {reason}"
     whole = detailed(replace(likeness, model=fitted), model, is_fitted=is_new).table()
-    keys = tuple(key for key in fitted.foreign_keys if key.is_enforced)
+    keys = tuple(key for key in fitted.foreign_keys if key.is_enforced and not key.obstacle)
     yield from catalogue.closest(replace(whole, foreign_keys=keys)).differences
 
 

@@ -32,7 +32,8 @@ def with_keys_of_model(known: Known, config: HubConfig, likeness: Likeness) -> K
     """For a table that has them, or is about to get them."""
     flow, names = likeness.flow, likeness.names()
     references: dict[str, str] = {}
-    for key in (each for each in likeness.model.foreign_keys if set(each.columns) <= names.keys()):
+    copied = (each for each in likeness.model.foreign_keys if known.is_exact or not each.obstacle)
+    for key in (each for each in copied if set(each.columns) <= names.keys()):
         renamed = (each for each in config.namings if (each.system, each.resource) == (flow.table_like, key.table))
         parent = next((each.first_resource for each in renamed), key.table)
         effect = f"{parent}, {key.on_delete}, {key.on_update}, {key.deferrable}"

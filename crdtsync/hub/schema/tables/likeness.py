@@ -165,7 +165,7 @@ def foreign_keys_for(
     child: Likeness, parents: Sequence[Likeness], tables: Mapping[str, TableDefinition]
 ) -> Iterator[ForeignKey]:
     names = child.names()
-    for key in (each for each in child.model.foreign_keys if each.is_enforced):
+    for key in (each for each in child.model.foreign_keys if each.is_enforced and not each.obstacle):
         for parent in (each for each in parents if _is_parent(each, child, key)):
             theirs, resource = parent.names(), parent.flow.resource
             referenced = tuple(theirs.get(name, "") for name in key.referenced)

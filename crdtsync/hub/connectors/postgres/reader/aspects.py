@@ -179,6 +179,10 @@ def _resource(oid: str) -> str:
         FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace WHERE r.oid = {oid})"""
 
 
+# These are about a row of pg_constraint.  Older servers lack the columns.
+HAS_PERIOD = "coalesce((to_jsonb({}) -> 'conperiod')::bool, false)"
+SETS_SOME_COLUMNS = "coalesce(NOT nullif(to_jsonb(f) -> 'confdelsetcols', 'null') @> to_jsonb(conkey), false)"
+
 # A column of a domain is described by the type at the bottom of the domain.  Without OFFSET, the planner reads all of
 # pg_type for each column.
 DEFINITIONS = f"""
@@ -204,7 +208,8 @@ DEFINITIONS = f"""
         (SELECT json_agg(json_build_array(
                 {column_names_sql("conrelid", "conkey")}, {_resource("confrelid")},
                 {column_names_sql("confrelid", "confkey")}, confdeltype, confupdtype, condeferrable,
-                convalidated AND conrelid = c.oid) ORDER BY conrelid != c.oid, f.oid)
+                convalidated AND conrelid = c.oid, {HAS_PERIOD.format("f")}, {SETS_SOME_COLUMNS})
+                ORDER BY conrelid != c.oid, f.oid)
             FROM pg_constraint f WHERE contype = 'f' AND conrelid = ANY (CASE relkind
                 WHEN 'p' THEN ARRAY(SELECT oid FROM ({tree_sql("c.oid")}) tree) ELSE ARRAY[c.oid] END)
             AND (conparentid = 0 OR conrelid = c.oid) AND NOT EXISTS (
@@ -238,6 +243,15 @@ CONSTRAINTS = Aspect(f"""{TYPES}
     UNION ALL SELECT attname || '_' || conname, contype, pg_get_expr(conbin, 0), convalidated, attname
     FROM types JOIN pg_constraint ON contypid = types.oid AND contype = 'c'
         JOIN pg_attribute a ON attrelid = table_oid AND a.attnum = types.attnum
+    ORDER BY 1
+    """)
+# The name of a key or a unique index, and a clause of it that makes it refuse more rows than a plain one.
+STRICTER_CLAUSES = Aspect(f"""
+    SELECT conname::text, CASE contype WHEN 'f' THEN 'MATCH FULL' ELSE 'WITHOUT OVERLAPS' END FROM pg_constraint k
+    WHERE conrelid = table_oid AND CASE contype
+        WHEN 'f' THEN confmatchtype = 'f' AND cardinality(conkey) > 1 ELSE {HAS_PERIOD.format("k")} END
+    UNION ALL SELECT relname::text, 'NULLS NOT DISTINCT' FROM pg_index i JOIN pg_class c ON c.oid = indexrelid
+    WHERE indrelid = table_oid AND (to_jsonb(i) -> 'indnullsnotdistinct')::bool
     ORDER BY 1
     """)
 # With those that only partitions have.  These say nothing about what is unique in the whole table.
