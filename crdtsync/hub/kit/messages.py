@@ -89,6 +89,7 @@ class Page:
     # next page that has True waits for both.
     acknowledges: bool = True
     unfinished: bool = False  # its last transaction goes on.  Databases get none of that until a page ends without this
+    notes: Sequence[str] | None = None  # for the status, about how the system is read.  None: as before
 
 
 @dataclass(slots=True)

@@ -4,7 +4,9 @@ import pytest
 
 from crdtsync.hub.connectors.postgres import publication
 from crdtsync.hub.store.inventory.objects import StoredInventory
+from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
+from tests.hub.whole_databases.databases import status_of
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
 from tests.hub.whole_databases.test_lossy_migrations import POSTGRES, ends_well
 
@@ -39,6 +41,23 @@ def test_partitions_are_detached_dropped_renamed_and_split(site):
         has(each, places, [(4, "renamed"), (5, "renamed"), (6, "six"), (7, "seven")])
         has(each, "TABLE sale_0 ORDER BY 1", [(0,), (1,)])
         ends_well(site)
+
+
+def test_both_sites_sell_after_a_table_with_a_counter_has_got_a_virtual_column(site):
+    stock = "CREATE TABLE stock (sku text PRIMARY KEY, level int); INSERT INTO stock VALUES ('tea', 9)"
+    source, target = site.prepare(("postgis", "postgis"), [*TWO_WAY, "--counters", "stock.level"], stock)
+    site.start()
+    for each in (source, target):
+        has(each, f"{IDENTITY.format('stock')} AND EXISTS (TABLE stock)", [("f",)])
+    source.run("ALTER TABLE stock ADD low bool GENERATED ALWAYS AS (level < 3)")
+    has(source, IDENTITY.format("stock"), [("d",)])
+    has(target, "SELECT low FROM stock", [(False,)])
+    for each in (target, source):  # the copy has lost its FULL together with getting the column
+        each.run("UPDATE stock SET level = level - 4")
+    for each in (source, target):
+        has(each, "SELECT level, low FROM stock", [(1, True)])
+    site.becomes_healthy()
+    until(lambda: " ".join(status_of(site.running)["notes"]).count("'low' is virtual") == 2)
 
 
 @pytest.mark.parametrize("earlier", ["", "recorded", "unrecorded"])

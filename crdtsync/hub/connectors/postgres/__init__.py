@@ -20,6 +20,7 @@
 | `pgoutput`    | the parser of the replication protocol                    |
 | `publication` | creates the publication and the slot                      |
 | `old_rows`    | which tables have to log their old rows, for counters     |
+| `taking_back` | undoes the settings that get the application refused      |
 | `position`    | what the hub stores of the stream                         |
 | `lineage`     | tells a restart from a failover and a restore             |
 | `details`     | reads a table's rules, for a copy of another kind         |

@@ -15,7 +15,7 @@ from crdtsync.hub.connectors.postgres import details, guards, migrations, partit
 from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.reader import aspects
-from crdtsync.hub.connectors.postgres.relations import OTHER_KINDS, table_name
+from crdtsync.hub.connectors.postgres.relations import OTHER_KINDS, table_name, tree_sql
 from crdtsync.hub.connectors.postgres.schema import extensions, reading, rights
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter
@@ -74,6 +74,9 @@ CITEXT = """
         SELECT FROM pg_available_extensions WHERE name = 'citext' AND installed_version IS NULL)
     FROM (SELECT to_regtype('citext') IS NOT NULL) found (has_type)
 """
+FULL_PARTS = f"""
+    SELECT oid::regclass::text FROM ({tree_sql("to_regclass(%s)::oid")}) tree JOIN pg_class USING (oid)
+    WHERE relreplident = 'f' AND oid = ANY (%s::oid[])"""
 CAST = re.compile(r"::[\w .\"]+$")
 # The snapshot changes whenever a transaction that has written ends, anywhere on the server.  A restore restarts that.
 DATA_VERSION = "SELECT extract(epoch FROM pg_postmaster_start_time())::text || '/' || pg_current_snapshot()::text"
@@ -266,7 +269,16 @@ class PostgresCatalogue(Catalogue):
             return list(reading.read_objects(self._db, self._own_identities()))
 
     def create_object(self, wanted: SchemaObject) -> None:
-        self._schema.create(wanted)
+        self._schema.create(self._without_old_rows(wanted))
+
+    def _without_old_rows(self, wanted: SchemaObject) -> SchemaObject:
+        """Beside a virtual column, the hub's FULL would get the application refused until the stream takes it back."""
+        if not (isinstance(wanted, PostgresObject) and wanted.attribute and wanted.attribute.generated == "VIRTUAL"):
+            return wanted
+        with unavailable_on_error():
+            parts = self._db.query(FULL_PARTS, wanted.relation, self._own_identities())
+        restoring = (f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT" for (name,) in parts)
+        return replace(wanted, statements=(*restoring, *wanted.statements))
 
     def create_at_once(self, objects: Sequence[SchemaObject]) -> bool:
         return self._schema.create_at_once(objects)

@@ -15,7 +15,7 @@ from crdtsync.hub.connectors.postgres.advice import Advisor, needing
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.fence import grant_for_own_table
 from crdtsync.hub.connectors.postgres.ids import sequence_problems
-from crdtsync.hub.connectors.postgres.publication import Publication, identity_fix, identity_fixes, obstacles
+from crdtsync.hub.connectors.postgres.publication import Publication, identity_advice, identity_fixes, obstacles
 from crdtsync.hub.connectors.postgres.relations import Relation, table_name
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
 from crdtsync.hub.connectors.sql import checks, hub_marks, quote, quoted
@@ -203,9 +203,9 @@ def _identity(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
         and flow.options.mode != "outbox"
         and not set(keys) <= set(table.identity)
     ):
-        fixes = " ".join(identity_fix(db, part, keys) for part in (table, *db.catalog.partitions(table)))
+        advice = identity_advice(db, [table, *db.catalog.partitions(table)], keys)
         message = (
             f"The replica identity of {table.name} does not cover the key, so the hub must store an alias for each "
-            f"row and cannot delete the record of a row that it never read. Run: {fixes}"
+            f"row and cannot delete the record of a row that it never read. {advice}"
         )
         yield Problem(message, flow, "key", warning=True)

@@ -114,6 +114,7 @@ class Database(Borrower[PostgresSession]):
         self.as_text: Callable[[str, list[str]], Collection[str]] = lambda _resource, _names: ()
         self.needs_stand_ins: set[str] = set()  # the flows of which the server has refused a value
         self.has_met_rows: set[str] = set()  # the flows whose last rows were not as new as their writes had said
+        self.publication = ""  # the name of the hub's.  `Publication` sets it
         self.catalog = Catalog(self)
         self.is_joined = False  # within `joined`
         self.deferred: list[str] = []  # the statements that go before the next of a `Transaction`; see `defer`

@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres.database import Database
-from crdtsync.hub.connectors.postgres.relations import Relation
+from crdtsync.hub.connectors.postgres.relations import Relation, tree_sql
 from crdtsync.hub.spec import Flow
 
-# These two give a name for the OID of each table that has such a thing.
-COLUMN_LISTS = """
-    SELECT prrelid::int8, pubname FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
-    WHERE prattrs IS NOT NULL
+# For the OID of each table in which the server would refuse updates under FULL, these give the publication at fault.
+COLUMN_LISTS = f"""
+    SELECT tree.oid::int8, pubname FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid,
+        LATERAL ({tree_sql("prrelid")}) tree
+    WHERE prattrs IS NOT NULL AND (pubupdate OR pubdelete)
 """
+# This also gives the column.  No publication can have a virtual one, and the hub's may get a table at any moment.
 UNPUBLISHED_COLUMNS = """
-    SELECT attrelid::int8, attname FROM pg_attribute WHERE NOT attisdropped
-        AND (attgenerated = 'v' OR attgenerated = 's' AND EXISTS (SELECT FROM pg_publication WHERE pubgencols != 's'))
+    SELECT attrelid::int8, '', attname FROM pg_attribute WHERE attgenerated = 'v' AND NOT attisdropped
+    UNION ALL SELECT attrelid::int8, pubname, attname FROM pg_attribute, pg_publication p
+    WHERE attgenerated = 's' AND NOT attisdropped AND pubgencols != 's' AND (pubupdate OR pubdelete)
+        AND (pubname = {own} OR puballtables OR EXISTS (
+            SELECT FROM pg_class c WHERE c.oid IN (SELECT attrelid UNION SELECT pg_partition_ancestors(attrelid)) AND (
+                c.oid IN (SELECT prrelid FROM pg_publication_rel WHERE prpubid = p.oid)
+                OR relnamespace IN (SELECT pnnspid FROM pg_publication_namespace WHERE pnpubid = p.oid))))
 """
+RULES_OUT = "which rules out REPLICA IDENTITY FULL"
 
 
 def lacking_parts(db: Database, table: Relation, flow: Flow) -> list[Relation]:
@@ -39,17 +47,34 @@ def obstacle(db: Database, table: Relation, parts: Sequence[Relation]) -> str:
 
 
 def ruled_out(db: Database, table: Relation, parts: Sequence[Relation]) -> str:
-    """Say why nobody should run the `statements`, or return an empty string.
+    """Say why nobody should run the `statements`, or return an empty string."""
+    return against_full(db, [table.oid, *(part.oid for part in parts)])
 
-    The server refuses the application's updates if a publication leaves out a column of the replica identity.
+
+def against_full(db: Database, oids: Collection[int]) -> str:
+    """Say why the server would refuse the application's updates if one of these tables had FULL.
+
+    It does so if a publication leaves out a column of the replica identity.  Otherwise the answer is empty.
     """
-    oids, version = [part.oid for part in parts], db.server.version
-    if version >= 15_0000 and (name := _first_name(db, COLUMN_LISTS, [table.oid, *oids])):
-        return f"The publication {name} lists columns of the table, which rules out REPLICA IDENTITY FULL."
-    if version >= 18_0000 and (name := _first_name(db, UNPUBLISHED_COLUMNS, [table.oid])):
-        return f"The generated column {name!r} is not published, which rules out REPLICA IDENTITY FULL."
+    version, unpublished = db.server.version, UNPUBLISHED_COLUMNS.format(own=sql.literal(db.publication))
+    if version >= 15_0000 and (found := _first(db, COLUMN_LISTS, oids)):
+        return f"The publication {found[0]} lists columns of the table, {RULES_OUT}."
+    if version >= 18_0000 and (found := _first(db, unpublished, oids)):
+        publication, column = found
+        if not publication:
+            return f"The generated column {column!r} is virtual, {RULES_OUT}."
+        return f"The publication {publication} lacks publish_generated_columns for the column {column!r}, {RULES_OUT}."
     return ""
 
 
-def _first_name(db: Database, query: str, tables: Sequence[int]) -> str:
-    return min((name for oid, name in db.catalog.rows(query) if oid in tables), default="")
+def _first(db: Database, query: str, tables: Collection[int]) -> list[str]:
+    return min((names for oid, *names in db.catalog.rows(query) if oid in tables), default=[])
+
+
+def cost(system: str, table: Relation, reason: str) -> str:
+    """Return the status's note about a table whose old rows are `ruled_out`."""
+    return (
+        f"The log of {system} lacks the old values of the counters in {table.name}. {reason} Changes still add up. But "
+        "if a counter changes before the hub has first read its row, the hub takes the new value for its start, and "
+        "may ask which start was right."
+    )

@@ -16,7 +16,7 @@ from psycopg2 import errors
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.postgres import old_rows
+from crdtsync.hub.connectors.postgres import old_rows, taking_back
 from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, explain
 from crdtsync.hub.connectors.postgres.position import Server
 from crdtsync.hub.connectors.postgres.reader import aspects
@@ -86,11 +86,11 @@ def obstacles(db: Database, table: Relation, keys: Sequence[str], *, is_keyless:
         if not part.identity:
             yield (
                 f"The table {part.name} has no replica identity. Publishing it would make every UPDATE and DELETE on "
-                f"it fail. Run: {identity_fix(db, part, keys)}"
+                f"it fail. {identity_advice(db, [part], keys)}"
             )
         elif lacks_identity(part, keys, is_keyless=is_keyless):
-            fix = identity_fix(db, part, keys)
-            yield f"The log has only some columns of the deleted rows of {part.name}. Run: {fix}"
+            advice = identity_advice(db, [part], keys)
+            yield f"The log has only some columns of the deleted rows of {part.name}. {advice}"
 
 
 def lacks_identity(table: Relation, keys: Sequence[str], *, is_keyless: bool) -> bool:
@@ -99,9 +99,22 @@ def lacks_identity(table: Relation, keys: Sequence[str], *, is_keyless: bool) ->
 
 
 def identity_fixes(db: Database, table: Relation, flow: Flow) -> list[str]:
-    """The statements that a table and its partitions need before they are published."""
+    """The statements that a table and its partitions need before they are published.  None if one is ruled out."""
     keys, parts = sql.identifying_columns(flow, table.columns), (table, *db.catalog.partitions(table))
-    return [identity_fix(db, part, keys) for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless)]
+    lacking = [part for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless)]
+    return [] if _against_fixes(db, lacking, keys) else [identity_fix(db, part, keys) for part in lacking]
+
+
+def identity_advice(db: Database, parts: Sequence[Relation], keys: Sequence[str]) -> str:
+    """Say how tables get a replica identity with these columns."""
+    if reason := _against_fixes(db, parts, keys):
+        return f"{reason} Change that, or give the table a primary key that the flow has as its `key`."
+    return f"Run: {' '.join(identity_fix(db, part, keys) for part in parts)}"
+
+
+def _against_fixes(db: Database, parts: Sequence[Relation], keys: Sequence[str]) -> str:
+    needing_full = [part.oid for part in parts if identity_for(db, part, keys) == "FULL"]
+    return old_rows.against_full(db, needing_full) if needing_full else ""
 
 
 def identity_fix(db: Database, table: Relation, keys: Sequence[str]) -> str:
@@ -121,9 +134,10 @@ class Publication:
     def __init__(self, db: Database, system: str, flows: Sequence[Flow]) -> None:
         self.db, self.system, self.flows = db, system, flows
         self.default_name = _name(system)
-        self.name = db.settings.publication or self.default_name
+        self.name = db.publication = db.settings.publication or self.default_name
         self.inventory: Callable[[], Inventory] = Inventory  # the connector sets it
-        self.lacks_old_rows = False  # the last `publish` could not give some tables a full replica identity
+        self.lacks_old_rows = False  # the last `publish` could not give some tables the replica identity that it wants
+        self.notes: list[str] = []  # for the status, from the last `publish`
 
     @cached_property
     def slot(self) -> str:
@@ -208,7 +222,7 @@ class Publication:
         """Publish the tables of the inbound flows.  What is wrong with one flow blocks only that."""
         tables: dict[str, Relation] = {}
         blocked: dict[str, str] = {}
-        self.lacks_old_rows = False
+        self.lacks_old_rows, self.notes = not taking_back.restore_identities(self.db, self.inventory()), []
         with self.db.catalog.one_look():
             for flow in self.flows:
                 try:
@@ -217,6 +231,7 @@ class Publication:
                     blocked[flow.name] = str(error)
                 except errors.InsufficientPrivilege as error:
                     blocked[flow.name] = explain(error)
+            blocked |= self._withdraw_all_but(tables, blocked)
             if len({table.oid for table in tables.values()}) < len(tables):
                 raise Unavailable("Two flows name one table in different ways. Give them the same `resource`.")
             if tables:
@@ -232,6 +247,16 @@ class Publication:
         for flow in (flow for flow in self.flows if flow.name not in blocked):
             readable[flow.resource].append(flow)
         return Published([Source(name, tables[name], readable[name]) for name in memberships], memberships, blocked)
+
+    def _withdraw_all_but(self, tables: dict[str, Relation], blocked: dict[str, str]) -> dict[str, str]:
+        """Return the reasons of the `blocked` flows whose tables are out of the publication, with a remark on that."""
+        entries = (each for each in self.inventory().objects() if (each.kind, each.name) == (ENTRY, self.name))
+        added = {each.former: each.table for each in entries}
+        remarks = taking_back.withdraw_tables(self.db, added, [table.oid for table in tables.values()])
+        remarked = ((flow, oid) for flow in self.flows if flow.name in blocked for oid in remarks)
+        own = ((flow, oid) for flow, oid in remarked if added[oid] == flow.resource)
+        # The remark comes first, since a reason ends with its SQL.
+        return {f.name: f"{remarks[oid]} {blocked[f.name]}" for f, oid in own if self.db.oid_of(f.resource) == oid}
 
     def _readable_table(self, flow: Flow) -> Relation:
         table = self.db.table(flow.resource)
@@ -280,6 +305,8 @@ class Publication:
         parts = old_rows.lacking_parts(self.db, table, flow)
         if not parts or old_rows.obstacle(self.db, table, parts):
             self.lacks_old_rows |= bool(parts)
+            if parts and (reason := old_rows.ruled_out(self.db, table, parts)):
+                self.notes.append(old_rows.cost(self.system, table, reason))
             return False
         self._note_identities(flow, {part.oid: "FULL" for part in parts}, is_for_counters=True)
         try:

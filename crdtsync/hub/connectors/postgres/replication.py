@@ -175,7 +175,7 @@ class Replication:
     def _look(self) -> bool:
         """Collect the gaps that the catalog shows.  Returns whether the hub has anything else to store."""
         watch, position = self.watch, self.position
-        before = (watch.blocked, position.shapes, position.tables, position.witness)
+        before = (watch.blocked, self.publication.notes, position.shapes, position.tables, position.witness)
         if self._needs_witness:
             position.witness, self._needs_witness = new_witness(self.db), False
         self._look_at_the_log()
@@ -192,7 +192,7 @@ class Replication:
             self._report_migration()
         if watch.sources is not self.decoder.sources:
             self._use_sources()
-        return before != (watch.blocked, position.shapes, position.tables, position.witness)
+        return before != (watch.blocked, self.publication.notes, position.shapes, position.tables, position.witness)
 
     def _report_migration(self) -> None:
         """The server describes a table again before its first row after a change of it, or of a key to it."""
@@ -297,6 +297,7 @@ class Replication:
             gaps=gaps,
             backlog=self.progress.backlog(decoder.lsn, decoder.commit_time),
             blocked=self.watch.blocked,
+            notes=self.publication.notes,
             acknowledges=acknowledges,
             unfinished=self._ends.is_unfinished,
         )

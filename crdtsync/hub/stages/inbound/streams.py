@@ -40,6 +40,7 @@ log = logging.getLogger("crdtsync.hub")
 
 POLL_SPACING = 0.5  # s at least between polls on demand
 LOOK_PAUSE_MAX = 60.0  # s between two looks at the end of an idle log
+NOTES_MAX = 20  # of a stream, in the status
 KEYS_SECONDS = 15.0  # between two looks at the tables, while the status warns of a missing unique index
 
 Method = Literal["stream", "poll"]
@@ -154,6 +155,8 @@ class PageReader:
                     self._dispatcher.own_part_stored()
                 if page.blocked is not None:
                     self._note_blocked(worker, page.blocked)
+                if page.notes is not None:
+                    worker.details["notes"] = list(dict.fromkeys(page.notes))[:NOTES_MAX]
                 if method == "stream":
                     self._note_progress(worker, page, until)
                     self.restarts.note_streamed(restarts)
