@@ -136,6 +136,7 @@ nav:
           - reference/hub/safeguards.md
           - reference/hub/verification.md
           - reference/hub/operations.md
+          - reference/hub/causes.md
           - reference/hub/life-cycle.md
           - reference/hub/removal.md
           - reference/hub/history.md

@@ -1,4 +1,4 @@
-"""Generates the reference pages for commands, settings, errors and waits, and other pages' tables, from the code.
+"""Generates the reference pages for commands, settings, errors, warnings and waits, and other pages' tables.
 
 python docs/generate.py            # write them; `make docs` does this first
 python docs/generate.py --check    # exit with 1 if a committed page differs; a test does this
@@ -25,6 +25,7 @@ from crdtsync.cli.main import EXIT_CODES, SECTIONS, crdtsync
 from crdtsync.config import KIB, MIB, ConnectConfig
 from crdtsync.daemon.settings.service import LISTEN, SERVE
 from crdtsync.daemon.settings.table import OTHER_VARIABLES, Setting, comments, settings
+from crdtsync.hub.tasks.lifecycle.alerts import KINDS, SEE_STATUS, Kind
 from crdtsync.hub.tasks.lifecycle.conditions import CONDITIONS, Awaited, Condition
 from crdtsync.hub.tasks.lifecycle.phases import MEANINGS
 
@@ -404,9 +405,8 @@ wrote rows. So a first copy that merely takes long does not degrade the flows th
 `survey` is measured from the last time that the hub listed more of the target's rows. If a condition has no limit, the
 status reports its cause separately.
 
-The reasons below are printed exactly as the status shows them. In them, a *stream* is the hub's reading of a system's
-change log, and a [*gap*](verification.md#gaps) is a period whose changes the hub may have missed. The
-[glossary](../glossary.md#the-hub) explains the other terms.
+The reasons below are printed exactly as the status shows them. In them, a [*gap*](verification.md#gaps) is a period
+whose changes the hub may have missed. The [glossary](../glossary.md#the-hub) explains the other terms.
 """
 
 
@@ -427,10 +427,39 @@ def condition_row(condition: Condition) -> tuple[str, ...]:
     return f"`{condition.name}`", condition.about("*subject*").sentence, limit
 
 
+CAUSES_INTRO = """\
+# Problems and warnings
+
+This page lists every kind of problem and warning that [`hub status`](operations.md#health) reports. With `-o json`,
+the status has each one under `alerts`, where its `condition` is one of the names below. The *delay* is how long it has
+to last before the hub sends an [alert](../../guide/hub-alerts.md) about it. The status shows it at once.
+"""
+LEVEL_INTROS = {
+    "problem": "## Problems\n\nA problem means that some data does not move. The hub is then not healthy.\n",
+    "warning": "## Warnings\n\nA warning means that something needs your attention. The hub is then degraded.\n",
+}
+ADVISED_COMMAND = re.compile(r"(crdtsync (?:hub|status)\b.*)$")
+
+
+def causes_page() -> Iterator[str]:
+    yield CAUSES_INTRO
+    for level, intro in LEVEL_INTROS.items():
+        yield intro
+        kinds = (kind for kind in KINDS.values() if kind.level == level)
+        yield from table(("condition", "cause", "what to do", "delay"), map(cause_row, kinds))
+
+
+def cause_row(kind: Kind) -> tuple[str, ...]:
+    remedy = ADVISED_COMMAND.sub(r"`\1`", kind.remedy.removesuffix(SEE_STATUS).strip())
+    delay = f"{kind.delay / 60:g} min" if kind.delay else "none"
+    return f"`{kind.name}`", f"{kind.meaning} {kind.effect}".strip(), remedy, delay
+
+
 PAGES = {
     "cli.md": cli_page,
     "settings.md": settings_page,
     "errors.md": errors_page,
+    "hub/causes.md": causes_page,
     "hub/life-cycle.md": life_cycle_page,
 }
 

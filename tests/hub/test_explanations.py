@@ -53,4 +53,5 @@ def test_an_outage_is_one_warning_about_verification_that_does_not_advise_giving
     verify.verify(state, "branch", wait=0)
     until(lambda: [row["verification"]["state"] for row in status(state)["flows"]].count("failed") == 3)
     (warning,) = (text for text in status(state)["warnings"] if "cannot be verified" in text)
-    assert warning.endswith("The hub tries again. Further flows with this reason: 2.")
+    assert "and 2 other flows are degraded" in warning and "The hub tries again." in warning
+    assert "verify = false" not in warning

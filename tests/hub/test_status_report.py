@@ -15,8 +15,10 @@ def test_many_tables_take_few_lines_also_during_an_outage(hub, tmp_path):
     (tmp_path / "erp.db").rename(tmp_path / "gone.db")
     until(lambda: len(status_of(running)["problems"]) >= 7, 60)
     short, full = (list(lines(status_of(running))) for lines in (short_lines, full_lines))
-    assert len(short) <= 24 and "Problem: 2 more of this kind for erp. Add --all to see every flow." in short
-    assert sum(line.startswith("Problem: erp.t") for line in full) == 7
+    (problem,) = (line for line in full if line.startswith("Problem: erp.t"))
+    assert len(short) <= 24 and problem in short
+    assert problem.startswith("Problem: erp.t0.t0 (in), erp.t1.t1 (in), erp.t2.t2 (in) and ")
+    assert problem.endswith("The hub then goes on by itself.")
 
     status = status_of(running)
     of_flows = [alert for alert in status["alerts"] if alert["text"].startswith("erp.t")]

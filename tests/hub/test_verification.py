@@ -22,12 +22,14 @@ from crdtsync.hub.store.logs.histogram import Histogram
 from crdtsync.hub.store.logs.metrics import Recorder
 from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.tasks import budget
+from crdtsync.hub.tasks.lifecycle.alerts import DRIFT, SLOW, UNVERIFIED
 from tests.hub import fakes
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until
 
 pytestmark = pytest.mark.long
 
+AFTER_DRIFT = f"{DRIFT.effect} {DRIFT.remedy}"
 OFTEN = "verify_every = 0.05\nlatency_max = 0\n"
 AFTER_GAPS = "verify_every = 0\nlatency_max = 0\n"
 
@@ -184,8 +186,8 @@ def test_without_repair_drift_is_only_reported(start, systems):
     until(lambda: [verification(running, name)["drift"] for name in ("erp", "cache")] == [1, 1])
     await_passes(running, "cache")
     assert found(running)["warnings"] == [
-        "erp.item is degraded. Records that differ: 1. For example, item:02 is missing.",
-        "cache.item is degraded. Records that differ: 1. For example, item:01 differs in `name`.",
+        f"erp.item is degraded. Records that differ: 1. For example, item:02 is missing. {AFTER_DRIFT}",
+        f"cache.item is degraded. Records that differ: 1. For example, item:01 differs in `name`. {AFTER_DRIFT}",
     ]
     assert (found(running)["state"], verification(running, "cache")["agreed"]) == ("degraded", 0.96)
     assert systems["cache"].get("02")
@@ -279,7 +281,8 @@ def test_many_inferred_deletions_wait_for_a_person(start, systems, kind, side):
     assert (conflict["kind"], conflict["flow"]) == ("deletions", "erp.item")
     assert conflict["reason"] == "Records that are gone from erp: 4. Among their keys: 01, 02, 03, 04."
     assert found(running)["warnings"] == [
-        f"erp.item is degraded. A decision waits for a person. See: crdtsync hub conflicts show {conflict['id']}"
+        "erp.item is degraded. Some changes are held back until a person decides. "
+        f"See: crdtsync hub conflicts show {conflict['id']}"
     ]
     with pytest.raises(Rejected, match="takes no value"):
         actions.resolve(running.pipeline.state, conflict["id"], value=1, by="test", reason="Checked.")
@@ -420,7 +423,7 @@ def test_a_gap_outlasts_a_restart_and_a_failure_to_verify_it(start, hub, systems
     lose(erp, 1)
     report_gap(erp, "lost")
     warning = f"erp.item is degraded. It cannot be verified. The role cannot see all rows. {advice}"
-    until(lambda: found(running)["warnings"] == [warning])
+    until(lambda: found(running)["warnings"] == [f"{warning} {UNVERIFIED.effect} {UNVERIFIED.remedy}"])
     running.stop()
     assert systems["cache"].get("01")
     erp.hides_rows = False
@@ -491,7 +494,7 @@ def test_the_status_shows_a_backlog_inside_the_source_and_a_flow_that_is_blocked
     systems["erp"].pages = [Page(backlog=backlog)]
     until(lambda: found(running)["flows"][0]["source_backlog"] == dataclasses.asdict(backlog))
     assert found(running)["warnings"] == [
-        "erp.item is degraded. It is 60 s behind, and 5,000 bytes wait in the system."
+        f"erp.item is degraded. It is 60 s behind, and 5,000 bytes wait in the system. {SLOW.effect} {SLOW.remedy}"
     ]
     systems["erp"].pages = [Page(blocked={"erp.item": "The table has no column 'price'."})]
     until(lambda: found(running)["problems"] == ["erp.item (in): The table has no column 'price'."])
@@ -499,12 +502,22 @@ def test_the_status_shows_a_backlog_inside_the_source_and_a_flow_that_is_blocked
     await_healthy(running)
 
 
-def test_slow_deliveries_make_a_flow_degraded(start, systems):
+def test_late_deliveries_degrade_a_flow_only_while_it_has_a_backlog(start, systems):
     start().stop()  # a flow's first run leaves out the changes that are older than it
     running = start(cache="latency_max = 20")
-    for number in range(20):
-        systems["erp"].emit(Event("", {"id": f"{number:02}", "price": 50}, time=clock.time() - 40))
-        systems["erp"].records["", f"{number:02}"]["price"] = 50
+
+    def change_late(price):
+        for number in range(20):
+            systems["erp"].emit(Event("", {"id": f"{number:02}", "price": price}, time=clock.time() - 40))
+            systems["erp"].records["", f"{number:02}"]["price"] = price
+
+    change_late(50)
+    until(lambda: systems["cache"].get("19", "price") == 50)
+    clock.sleep(6)
+    assert found(running)["warnings"] == []
+
+    clock.stall("out/cache.item")
+    change_late(60)
     until(lambda: any("cache.item is degraded. Changes take" in text for text in found(running)["warnings"]))
     assert found(running)["healthy"]
 

@@ -6,12 +6,14 @@ While the status is being made, a row's `degraded` has alerts.  In the end it ha
 from __future__ import annotations
 
 import math
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.records.claims import Claims
@@ -31,6 +33,7 @@ LASTING_MINUTES = 5  # as in the alert
 DELIVERIES_MIN = 10  # a single one after an outage says little
 STALLED_SECONDS = 10  # beyond `latency_max`, from which a flow is degraded at once
 BATCH_STALLED_SECONDS = 300  # the same in the tier `batch`, where one write can rewrite many large files
+FIGURE = re.compile(r"\b\d[\w,.:-]*")  # a number or a time
 CANNOT_VERIFY = "It cannot be verified."
 QUESTIONS = {  # by the kind of a flow's conflict
     "gap": "Changes were lost.",
@@ -54,7 +57,7 @@ def add_questions(store: State, row: Row, flow: FlowInfo, conflicts: list[Row]) 
             row["verification"] |= {"state": "decision", "detail": advice}
     if not conflicts and flow.outbound and Claims(store, flow).withheld_at:
         text = "Writes that would destroy rows are withheld while the hub counts them."
-        row["degraded"].append(alerts.SLOW.alert(text, flow.system, remedy=alerts.SEE_STATUS))
+        row["degraded"].append(alerts.SLOW.alert(text, flow.system, remedy="Wait until it has counted them."))
 
 
 def verified_flow(hub: Description, flow: FlowInfo) -> FlowInfo:
@@ -151,16 +154,15 @@ def _p95(histogram: Histogram) -> float:
     return metrics.percentile(histogram, 0.95) or 0
 
 
-def degradations(
-    row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float, up_seconds: float
-) -> list[Alert]:
+def degradations(row: Row, flow: FlowInfo, latency: Latency | None, slack: float, up_seconds: float) -> list[Alert]:
     """Why a flow's row in the status is degraded.
 
-    `polled_every` is the longest poll interval among its sources, and `up_seconds` the time since its hub started.
+    `slack` is what its sources add to its latency, by their poll interval or by a clock that is behind.  `up_seconds`
+    is the time since its hub started.
     """
     reasons = list(_unverified(row["verification"], flow)) if row["verification"] else []
     if flow.latency_max and row["state"] == "running" and not flow.dry_run:
-        texts = _behind(row, flow) if row["direction"] == "in" else _slow(row, flow, latency, polled_every, up_seconds)
+        texts = _behind(row, flow) if row["direction"] == "in" else _slow(row, flow, latency, slack, up_seconds)
         reasons += [alerts.SLOW.alert(text, flow.system) for text in texts]
     return reasons
 
@@ -168,7 +170,8 @@ def degradations(
 def _unverified(verification: Row, flow: FlowInfo) -> Iterator[Alert]:
     state, detail = verification["state"], verification["detail"]
     if state == "decision":
-        yield alerts.QUESTION.alert(f"A decision waits for a person. {detail}", flow.system, detail.rpartition(" ")[2])
+        text = f"Some changes are held back until a person decides. {detail}"
+        yield alerts.QUESTION.alert(text, flow.system, detail.rpartition(" ")[2])
     elif state == "failed":
         yield alerts.UNVERIFIED.alert(f"{CANNOT_VERIFY} {detail}", flow.system)
     elif state == "gap":
@@ -179,29 +182,44 @@ def _unverified(verification: Row, flow: FlowInfo) -> Iterator[Alert]:
 
 
 def alerts_of_flows(rows: list[Row]) -> list[Alert]:
-    """Return the flows' alerts, and leave their texts in the rows.
+    """Return one alert for each cause among the flows' reasons, and leave the texts of all reasons in the rows."""
+    reasons = [(row, alert) for row in rows for alert in row["degraded"]]
+    for row in rows:
+        row["degraded"] = []
+    found = []
+    for alike in grouped(reasons, lambda reason: _cause_of(reason[1])).values():
+        further = len({row["name"] for row, _ in alike}) - 1
+        for row, alert in alike:
+            row["degraded"].append(alert.text + _outlook(row, alert, is_shared=further > 0))
+        row, alert = max(alike, key=lambda reason: reason[0]["lag"] or 0) if _is_slow(alike[0][1]) else alike[0]
+        text = about_flows(row["name"], further, alert.text + _outlook(row, alert, is_shared=further > 0))
+        found.append(replace(alert, text=text, flow=alert.flow if alert.kind is alerts.WAITING else row["name"]))
+    return found
 
-    A reason that keeps several flows from being verified, such as an outage of their system, makes one alert.
-    """
-    sharing: dict[Alert, dict[str, None]] = defaultdict(dict)  # the names of the flows
-    for row in rows:
-        for alert in (alert for alert in row["degraded"] if alert.kind is alerts.UNVERIFIED):
-            sharing[alert][row["name"]] = None
-    found: dict[str, Alert] = {}
-    for row in rows:
-        own, row["degraded"] = row["degraded"], []
-        for alert in own:
-            first, *others = sharing.get(alert, [row["name"]])
-            text = alert.text
-            if text.startswith(CANNOT_VERIFY):
-                may_never_work = not (others or row["verification"]["last"] or row["state"] in FAILING)
-                text += " To do without, set `verify = false`." if may_never_work else " The hub tries again."
-            row["degraded"].append(text)
-            line = f"{first} is degraded. {text}" + (
-                f" Further flows with this reason: {len(others)}." if others else ""
-            )
-            found[line] = replace(alert, text=line, flow=alert.flow if alert.kind is alerts.WAITING else first)
-    return list(found.values())
+
+def about_flows(first: str, further: int, reason: str) -> str:
+    """Return the text of a warning whose reason degrades one flow, and perhaps a number of `further` ones."""
+    if not further:
+        return f"{first} is degraded. {reason}"
+    return f"{first} and {further:,} other flow{'s' * (further > 1)} are degraded. {reason}"
+
+
+def _is_slow(alert: Alert) -> bool:
+    return alert.kind is alerts.SLOW and alert.remedy == alerts.SLOW.remedy
+
+
+def _cause_of(alert: Alert) -> str:
+    """A question is one cause, and so is a slow system, whatever their symptoms are in each flow."""
+    is_whole = alert.kind is alerts.QUESTION or _is_slow(alert)
+    return alert.cause if is_whole else f"{alert.cause}/{FIGURE.sub('', alert.text)}"
+
+
+def _outlook(row: Row, alert: Alert, *, is_shared: bool) -> str:
+    """Only a flow that fails its verification alone, and has never passed one, may be one that cannot be verified."""
+    if not alert.text.startswith(CANNOT_VERIFY):
+        return ""
+    may_never_work = not (is_shared or row["verification"]["last"] or row["state"] in FAILING)
+    return " To do without, set `verify = false`." if may_never_work else " The hub tries again."
 
 
 def _behind(row: Row, flow: FlowInfo) -> Iterator[str]:
@@ -210,14 +228,15 @@ def _behind(row: Row, flow: FlowInfo) -> Iterator[str]:
         yield f"It is {backlog['seconds']:,.0f} s behind, and {backlog['size']:,} {backlog['unit']} wait in the system."
 
 
-def _slow(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float, up_seconds: float) -> Iterator[str]:
+def _slow(row: Row, flow: FlowInfo, latency: Latency | None, slack: float, up_seconds: float) -> Iterator[str]:
     has_had_time = flow.tier == "batch" or up_seconds > flow.latency_max + STALLED_SECONDS  # for what gathered before
     if row["lag"] and row["freshness"] > flow.latency_max + _patience(flow) and has_had_time:
         yield f"It has a backlog, and has made no progress for {row['freshness']:,.0f} s."
     if flow.tier == "batch" or latency is None:
         return
-    limit = flow.latency_max + polled_every
-    if latency.lasting > limit or latency.recent > limit + STALLED_SECONDS:
+    limit = flow.latency_max + slack
+    is_catching_up = (row["lag"] or 0) >= DELIVERIES_MIN  # once it has caught up, one late burst is history
+    if latency.lasting > limit or (is_catching_up and latency.recent > limit + STALLED_SECONDS):
         yield f"Changes take {latency.recent:,.1f} s to arrive (p95), and `latency_max` is {flow.latency_max:g} s."
 
 

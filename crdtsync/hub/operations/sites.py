@@ -71,10 +71,10 @@ def absence(site: Row) -> str:
     """Say since when a site has been away, and what waits for it."""
     if site["last_contact"] is None:
         return f"The site {site['name']} has not started its hub yet."
-    waiting = f" Changes that wait for it: {site['backlog']:,}." if site["backlog"] else ""
+    waiting = "" if site["backlog"] is None else f" Changes that wait for it: {site['backlog']:,}."
     return f"The site {site['name']} has been {site['state']} since {site['last_contact'][:19]}Z.{waiting}"
 
 
 def _warning(site: Row) -> Alert:
-    kept = " Until it returns or is removed, every node keeps its tombstones." if site["last_contact"] else ""
-    return alerts.ABSENT_SITE.alert(absence(site) + kept, site["systems"][0], site["name"])
+    remedy = alerts.ABSENT_SITE.remedy.replace("NAME", site["name"])
+    return alerts.ABSENT_SITE.alert(absence(site), site["systems"][0], site["name"], remedy)

@@ -10,13 +10,17 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import Any, cast
 
+import msgspec
+
 from crdtsync import errors
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations import contention, health, old_data, sagas, schedules, sites, totals, webhooks
+from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.operations import clocks, contention, health, old_data, sagas, schedules, sites, totals, webhooks
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.letter_causes import LetterCauses
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
+from crdtsync.hub.operations.outages import Outages
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import ListedBucket, Row, backlog, instant
 from crdtsync.hub.operations.undecided import Undecided
@@ -136,11 +140,11 @@ def outbound_lags(store: State, flows: list[FlowInfo]) -> dict[str, Lag]:
 
 
 def _with_listed_rows(store: State) -> State:
-    listed: Any = copy.copy(store)
+    own: Any = copy.copy(store)
     logs: Any = ListedBucket(store.logs.bucket, (state.VERIFIED,), keys_only=(state.QUEUES,))
-    listed.bucket = ListedBucket(store.bucket, OF_EACH_FLOW)
-    listed.rows, listed.logs = Rows(listed.bucket, store.clock), Rows(logs, store.clock)
-    return cast(State, listed)
+    own.bucket = ListedBucket(store.bucket, OF_EACH_FLOW)
+    own.rows, own.logs = Rows(own.bucket, store.clock), Rows(logs, store.clock)
+    return cast(State, own)
 
 
 def status(store: State) -> Row:
@@ -149,6 +153,7 @@ def status(store: State) -> Row:
     `problems` are why data does not move, and make `healthy` false.  `warnings` stop nothing else, but some need a
     person.  `notes` need no action.  `state` is `failing` with a problem, `degraded` with a warning,
     and otherwise `healthy`.  A hub that has partitions also lists `partitions`, and everything else includes them.
+    One cause gives one warning, which ends with the next step.
     `alerts` has each problem and warning again, with its condition and its remedy.  `ready` says whether there is no
     problem, and every target has its first copy with all keys and indexes.
     """
@@ -188,7 +193,6 @@ def status(store: State) -> Row:
                 flows.append(row | {"dead_letters": letters[flow.name, "delivery"]})
     life_cycles = _life_cycles(store, hub, beats, asked, doubts)
     _add_health(store, hub, beats, flows, asked, losses, life_cycles)
-    reported = sum(count for (_, kind), count in letters.items() if kind == "report")
     found = {
         "bucket": store.name,
         "nodes": [_node(name, beat) for name, beat in beats.items()],
@@ -204,12 +208,12 @@ def status(store: State) -> Row:
         "concurrent_edits": contention.counts(store, hub),
         "dead_letters": letters.total(),
     }
-    wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows), *causes.degrade(flows)]
-    wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles, reported), *health.alerts_of_flows(flows)]
+    wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows)]
+    wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles), *_of_flows(flows, causes, undecided)]
     wrong += [*sagas.awaiting_replay(of_sagas), *contention.warnings(of_counters)]
-    wrong += webhooks.warnings(store, hub, beats)
+    wrong += [*webhooks.warnings(store, hub, beats), *clocks.warnings(clocks.offsets(hub, beats, nodes), nodes)]
     wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks)]
-    wrong += undecided.warnings()
+    wrong += undecided.warnings({*(alert.subject for alert in wrong), *(row["id"] for row in doubts + of_counters)})
     early = _early_warnings(store, hub, beats)
     wrong += [each.alert for each in early if not each.is_note]
     notes = [text for _, text in _from_workers(beats, "notes")] + [each.alert.text for each in early if each.is_note]
@@ -222,6 +226,16 @@ def status(store: State) -> Row:
     return _with_verdict(found)
 
 
+def _of_flows(flows: list[Row], causes: LetterCauses, undecided: Undecided) -> list[Alert]:
+    """Return what degrades the flows, without the alerts that only repeat a dead letter or an incident."""
+    drifting = (row for row in flows if row["verification"] and row["verification"]["state"] == "drift")
+    explained = {row["name"] for row in drifting if causes.explains(row)}
+    repeated = {alerts.DRIFT.name: explained, alerts.QUESTION.name: undecided.covered}
+    found = [each for each in health.alerts_of_flows(flows) if each.subject not in repeated.get(each.condition, ())]
+    causes.degrade(flows)
+    return [*causes.warnings(undecided.disputed), *found]
+
+
 def _early_warnings(store: State, hub: Description, beats: dict[str, Row]) -> list[EarlyWarning]:
     """Nothing ends the stored ones while a node of release 0.4 merges, which lacks the task for that."""
     if "history" not in beats.get(runner_of(beats, MERGE), {}).get("workers", {}):
@@ -230,6 +244,9 @@ def _early_warnings(store: State, hub: Description, beats: dict[str, Row]) -> li
 
 
 def _with_verdict(found: Row) -> Row:
+    present = msgspec.convert(found["alerts"], list[Alert])
+    outages = Outages(present, found["flows"])
+    found["alerts"] = [alert.with_advice().as_row() for alert in present if not outages.explains(alert)]
     problems, warnings = (
         [row["text"] for row in found["alerts"] if row["level"] == level] for level in ("problem", "warning")
     )
@@ -321,14 +338,17 @@ def _add_health(
     polled = {name: each.get("poll_interval", 0) for name, each in hub.systems.items() if f"poll/{name}" in workers}
     polled |= {flow.system: math.inf for flow in hub.flows if flow.inbound and flow.schedule}
     sources, nodes = grouped((flow for flow in hub.flows if flow.inbound), attrgetter("entity")), runners(beats)
-    slowest_poll = {entity: max(polled.get(each.system, 0) for each in some) for entity, some in sources.items()}
+    ahead = clocks.offsets(hub, beats, nodes)  # the edits of a clock that is behind only seem to be late
+    delays = {name: polled.get(name, 0) + max(-ahead.get(name, 0), 0) for name in hub.systems}
+    slack = {entity: max(delays[each.system] for each in some) for entity, some in sources.items()}
     for row in flows:
         flow = specs[row["name"]]
-        polled_every = slowest_poll.get(flow.entity, 0)
         row["verification"] = health.verification_of(store, hub, flow)
         schedules.add_schedule(store, row, flow)
         up_seconds = store.clock.time() - beats.get(nodes[flow.system], {}).get("started", 0)
-        row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every, up_seconds)
+        row["degraded"] = health.degradations(
+            row, flow, latencies.get(flow.name), slack.get(flow.entity, 0), up_seconds
+        )
         row["degraded"] += [alerts.SCHEDULE.alert(text, flow.system, flow.name) for text in schedules.degradations(row)]
         health.add_questions(store, row, flow, asked.get(flow.name, []))
         life_cycles.add_to(row, flow)
@@ -496,12 +516,10 @@ def _of_nodes(found: Row, hub: Description, beats: dict[str, Row]) -> Iterator[A
     yield from map(alerts.FILE.alert, _refused_files(beats) + differing_files(beats))
 
 
-def _warnings(found: Row, life_cycles: LifeCycles, reports: int) -> Iterator[Alert]:
+def _warnings(found: Row, life_cycles: LifeCycles) -> Iterator[Alert]:
     yield from sagas.warnings(found["sagas"], life_cycles)
     for row in found["derived"]:
         if (wait := row["waiting_for"]) is not None and wait["overdue"]:
             yield life_cycles.overdue(row["entity"], wait)
     if paused := dict.fromkeys(row["name"] for row in found["flows"] if row["state"] == "paused"):
-        yield alerts.PAUSED.alert(f"Paused: {', '.join(paused)}.")
-    if waiting := found["dead_letters"] - reports:
-        yield alerts.DEAD_LETTERS.alert(f"Dead letters that wait for a replay or a drop: {waiting:,}.")
+        yield alerts.PAUSED.alert(f"Paused: {listed(list(paused))}.")

@@ -34,6 +34,10 @@ log = logging.getLogger("crdtsync.hub")
 Answer = Literal["", "follow", "keep"]
 KINDS: tuple[flow_conflicts.Kind, ...] = ("deletions", "restore", "gap")
 EXAMPLES_MAX = 5
+MAY_BE_A_MISTAKE = (
+    "Such deletions are often a mistake, like a DELETE without WHERE or a cascade that nobody intended, and following "
+    "them would delete the rows in the other systems too."
+)
 WENT_BACK = "The table has gone back to an earlier state, as when an older dump is loaded."
 
 
@@ -193,7 +197,7 @@ class Questions:
             too_many = f"They are more than the {allowance.rows_max or 0:,} that a remembered answer covers."
             return "" if allowance.covers(missing) else too_many
         if "held" in self._kinds:
-            return "The hub has held these deletions back."
+            return MAY_BE_A_MISTAKE
         if self._has_changed:
             return "The flow has changed since its last verification."
         if self._earlier is not None and self._cause != "reload":

@@ -1,6 +1,7 @@
 """The task that asks a database server whether its schema has changed, for all others; see `tasks/activity.py`.
 
-It stays connected, which keeps the system's sessions open for the tasks that come and go.
+It stays connected, which keeps the system's sessions open for the tasks that come and go.  It also compares the
+server's clock with the node's.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from contextlib import closing
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.sql.connector import SqlServer
+from crdtsync.hub.operations.clocks import CLOCK_AHEAD
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.logs.heartbeats import Beats
@@ -20,6 +22,8 @@ from crdtsync.hub.tasks.steps import Steps
 LOOK_SECONDS = 1.0  # at least between two questions
 PAUSE_WITH_STREAM, PAUSE_WITHOUT_STREAM = 30.0, 5.0  # s at most
 RETRY_SECONDS = 2.0
+CLOCK_SECONDS = 30.0  # at least between two readings of the server's clock
+CLOCK_ERROR_MAX = 5.0  # s
 
 
 def pulse_takers(context: WorkerContext, system: str) -> list[Worker]:
@@ -58,6 +62,7 @@ class PulseTaker:
         self._config, self._store, self._activity = context.config.whole, context.store, context.activity(system)
         self._flows = self._config.flows_of(system)
         self._is_read = self._activity.lacks_stream = any(flow.inbound for flow in self._flows)
+        self._clock_due = 0.0  # by `clock.monotonic`
         self.worker = Worker(context, f"pulse/{system}", self._run, system)
 
     def _run(self, worker: Worker) -> Steps[None]:
@@ -91,8 +96,20 @@ class PulseTaker:
             if (pulse := server.pulse()) != seen:
                 activity.note_migration()
             seen, activity.has_pulse = pulse, True
+            if self._is_read and started >= self._clock_due:
+                self._compare_clocks(server)
             if self._is_read and (reason := server.standstill()):
                 worker.failed(Unavailable(reason))
             else:
                 worker.succeeded()
             yield rest_after(activity.clock.monotonic() - started, LOOK_SECONDS)
+
+    def _compare_clocks(self, server: SqlServer) -> None:
+        """The server reads its clock at some time during the request, so a slow answer proves no error."""
+        clock, details = self._activity.clock, self.worker.details
+        asked, theirs, answered = clock.time(), server.server_time(), clock.time()
+        if theirs is None or asked - CLOCK_ERROR_MAX <= theirs <= answered + CLOCK_ERROR_MAX:
+            details.pop(CLOCK_AHEAD, None)
+        else:
+            details[CLOCK_AHEAD] = round(theirs - (asked + answered) / 2)
+        self._clock_due = clock.monotonic() + CLOCK_SECONDS

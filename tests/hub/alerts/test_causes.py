@@ -178,14 +178,10 @@ def test_personal_data_and_secrets_are_neither_stored_nor_sent(watch):
     assert "ann@" not in str(load_causes(watch.store))
 
 
-def test_the_guide_lists_each_condition_with_its_delay():
-    delays = {"none": 0, "1 minute": 60, "5 minutes": 300, "15 minutes": 900, "1 hour": 3600}
-    listed = {}
-    for line in (Path(__file__).parents[3] / "docs/guide/hub-alerts.md").read_text().splitlines():
-        first, _, rest = line.removeprefix("| ").partition(" | ")
-        if first in delays or (line.startswith("| `") and first != "`condition`"):
-            listed |= dict.fromkeys(re.findall(r"`(\w+)`", rest if first in delays else first), delays.get(first, 0))
-    assert listed == {name: kind.delay for name, kind in alerts.KINDS.items()}
+def test_the_manual_lists_each_condition_with_its_delay():
+    page = (Path(__file__).parents[3] / "docs/reference/hub/causes.md").read_text()
+    rows = re.findall(r"(?m)^\| `(\w+)` \| \S.* \| \S.* \| (?:none|(\d+) min) \|$", page)
+    assert {name: 60 * int(delay or 0) for name, delay in rows} == {name: k.delay for name, k in alerts.KINDS.items()}
 
 
 def test_only_the_others_are_notified_of_a_receiver_that_is_down(watch):

@@ -104,7 +104,7 @@ def test_a_receiver_that_hangs_or_refuses_delays_nothing_and_shows_in_the_status
     )
     systems["cache"].down = True
     systems["erp"].put("A", name="Kettle")
-    until(lambda: good.received and hanging.attempts and warning in status(store)["warnings"])
+    until(lambda: good.received and hanging.attempts and warning in " ".join(status(store)["warnings"]))
     running.reload(
         crdtsync.hub.parse(
             file_with(settings="inbox_max = 7", hanging=f"{hanging.url}?rto=120", refusing=refusing.url, good=good.url),

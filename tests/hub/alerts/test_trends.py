@@ -110,7 +110,7 @@ def test_a_source_that_has_fallen_silent_degrades_only_a_hub_whose_file_asks_for
     until(lambda: status(store)["state"] == "degraded")
     (alert,) = status(store)["alerts"]
     assert (alert["condition"], alert["system"]) == ("low_volume", "erp")
-    assert alert["text"] == "erp has had 0 changes in an hour. At that time it usually has at least 200."
+    assert alert["text"].startswith("erp has had 0 changes in an hour. At that time it usually has at least 200. ")
     running.stop()
     beats = dict(store.rows.items(state.HEARTBEATS))
     for node, beat in beats.items():  # as that of release 0.4, which cannot end the warning

@@ -78,6 +78,7 @@ def test_a_site_that_is_gone_is_warned_of_and_removed_with_its_sales_kept(chain)
     lines = list(short_lines(found))
     assert len(lines) == 7 and re.match(r"node1 +sqlite +node1 +silent .* ago ", lines[2]), lines
     assert "Changes that wait for it" in lines[5] and any(line.startswith("SITE ") for line in full_lines(found))
+    assert "tombstones" not in lines[5] and lines[5].endswith("--site node1")
     metrics = {each.name: each.samples for each in HubCollector(sites.office).collect()}
     assert metrics["crdtsync_hub_site_backlog_changes"][1].value == sites.site(1)["backlog"]
 

@@ -34,7 +34,7 @@ def test_a_flow_names_its_wait_until_that_ends(site, stuck):
     erp, branch = stuck
     before = row_of(site, "branch", "out")
     assert (before["state"], before["phase"], before["degraded"]) == ("waiting", "preparing", [])
-    assert before["waiting_for"]["reason"] == "The stream of branch has not started yet."
+    assert before["waiting_for"]["reason"] == "The hub has not started to read the change log of branch yet."
     site.wait(5)
     after = row_of(site, "branch", "out")["waiting_for"]
     assert after["since"] == before["waiting_for"]["since"] and after["age"] > before["waiting_for"]["age"]
@@ -51,7 +51,7 @@ def test_a_wait_beyond_its_limit_degrades_the_flow(site, stuck, monkeypatch):
     monkeypatch.setitem(conditions.CONDITIONS, "stream", conditions.STREAM._replace(limit=1))
     row = row_of(site, "branch", "out")
     assert row["waiting_for"]["overdue"]
-    assert row["degraded"][0].endswith("The stream of branch has not started yet.")
+    assert row["degraded"][0].endswith("The hub has not started to read the change log of branch yet.")
 
 
 def test_a_paused_flow_waits_for_nothing(site, stuck):

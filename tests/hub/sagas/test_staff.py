@@ -126,7 +126,7 @@ def test_a_held_order_that_gets_another_key_stays_held(site, services):
     site.reaches(1, "held")
     site.edit(1, "id = 2")
     assert [letter["key"] for letter in site.letters()] == ["2"]
-    assert "Records that checkout holds for a person: 1." in site.status()["warnings"]
+    assert "Records that checkout holds for a person: 1." in " ".join(site.status()["warnings"])
 
 
 def test_an_order_that_is_deleted_and_created_under_another_key_is_held(site, services):

@@ -6,6 +6,7 @@ import pytest
 
 import crdtsync
 import crdtsync.hub
+from crdtsync.hub.operations.health import about_flows
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.store.logs import trends
 from crdtsync.hub.store.logs.histogram import Histogram
@@ -88,16 +89,13 @@ def test_a_systems_page_is_short_on_a_phone_until_all_flows_are_asked_for(tab, u
     rows.nth(len(TABLES) - 1).wait_for()
 
 
-def test_the_slow_flows_of_a_system_share_a_line_with_the_worst_figure(tab, url):
-    texts = [f"Changes take {seconds} s to arrive." for seconds in ("9.5", "1,200.0", "19.0")]
-    slow = [
-        alerts.SLOW.alert(f"branch.{table}.{table} is degraded. {text}", "branch").as_row()
-        for table, text in zip(TABLES, texts, strict=False)
-    ]
+def test_a_warning_about_several_flows_names_them_and_has_its_remedy_once(tab, url):
+    text = about_flows("branch.table_00.table_00", 2, "Changes take 9.5 s to arrive.")
+    slow = [alerts.SLOW.alert(text, "branch").with_advice().as_row()]
     tab.page.route("**/hub/status*", lambda route: route.fulfill(json=route.fetch().json() | {"alerts": slow}))
     tab.page.goto(url)
-    tab.see(texts[1], "table_00", "table_02", within=".findings")
-    assert tab.page.locator(".finding").count() == 1
+    tab.see("Changes take 9.5 s", "table_00", "and 2 other flows", within=".findings")
+    assert tab.page.locator(".finding").inner_text().count("If this lasts") == 1
     tab.page.unroute_all(behavior="wait")
 
 

@@ -28,5 +28,6 @@ def test_the_overview_shows_each_site_and_warns_once_of_one_that_is_away(tab, tm
             tab.see("2 of 2 running", crdtsync.__version__)
         databases[0].run("INSERT INTO item VALUES ('B', 'Desk')")
         tab.see("1 of 2 running", "The site leeds has been stopped", "Changes that wait for it: 1.")
+        tab.see("Lag1changes that wait", within="[data-key=tiles]")
         assert "unreachable" not in tab.page.locator(".findings").inner_text()
         tab.page.goto("about:blank")

@@ -12,8 +12,10 @@ from crdtsync.cli.commands.hub.common import Row, lines_of, plural
 from crdtsync.cli.units import duration, size
 from crdtsync.daemon.escape import safe
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.sentences import listed
 
 ROWS_SHOWN = 5  # of each list of flows, without --all
+NAMES_SHOWN = 3  # of the flows and tasks that fail with one error
 SEE_ALL = "Add --all to see every flow."
 SYSTEM_COLUMNS = ("system", "type", "node", "state", "flows", "copy", "inbox", "backlog")
 SITE_COLUMNS = ("site", "state", "systems", "last_contact", "backlog", "release")
@@ -118,7 +120,8 @@ def _kind_of(alert: Row) -> str:
 
 
 def _alert_lines(alerts: list[Row], limit: int | None) -> Iterator[str]:
-    """An outage fails all flows of its system, so `limit` applies to the alerts of flows that share a condition."""
+    """`limit` applies to the alerts of flows that share a condition."""
+    alerts = _one_for_each_error(alerts)
     for level in ("problem", "warning"):
         own = (alert for alert in alerts if alert["level"] == level)
         for alike in grouped(own, _kind_of).values():
@@ -129,6 +132,18 @@ def _alert_lines(alerts: list[Row], limit: int | None) -> Iterator[str]:
                 systems = {alert["system"] for alert in more}
                 whose = more[0]["system"] if len(systems) == 1 else plural(len(systems), "system")
                 yield safe(f"{level.title()}: {len(more):,} more of this kind for {whose}. {SEE_ALL}")
+
+
+def _one_for_each_error(rows: list[Row]) -> list[Row]:
+    """An outage fails all flows and tasks of its system.  Return the alerts with one for those, and its next step."""
+    from crdtsync.hub.tasks.lifecycle.alerts import FAILING, SEE_STATUS, Failure
+
+    failing, joined = [row for row in rows if row["condition"] == FAILING.name], []
+    for (_, error), alike in grouped(failing, lambda row: (row["system"], Failure.of(row["text"]).error)).items():
+        names = listed([Failure.of(row["text"]).name for row in alike], NAMES_SHOWN)
+        text = f"{names}: {error.removesuffix('.')}. {alike[0]['remedy'].removesuffix(SEE_STATUS).strip()}"
+        joined += [alike[0] | {"text": text}] if error else alike
+    return [row for row in rows if row["condition"] != FAILING.name] + joined
 
 
 def _systems_in_turn(alerts: list[Row]) -> list[Row]:

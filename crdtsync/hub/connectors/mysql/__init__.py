@@ -131,6 +131,10 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         with unavailable_on_error():
             return super().pulse(), self._db.query("SHOW GLOBAL STATUS LIKE 'Com_truncate'")
 
+    def server_time(self) -> float:
+        with unavailable_on_error():
+            return float(self._db.one("SELECT @@timestamp"))
+
     def standstill(self) -> str:
         with unavailable_on_error():
             return self._replica.standstill(self.stored_notes)

@@ -188,6 +188,10 @@ class SqlServer(SqlConnector):
         """Return a cheap value that changes with the schema, and when a table that no stream follows is emptied."""
         return self.catalogue().schema_version()
 
+    def server_time(self) -> float | None:
+        """Return the seconds since 1970 by the clock that dates the changes in the log, or None if that is unknown."""
+        return None
+
     def standstill(self) -> str:
         """Return why the log lacks the application's changes although it can be read, or an empty string."""
         return ""

@@ -9,7 +9,6 @@
 | `forecasts` | warns of what will be full                                                |
 | `unusual`   | warns of flows that are unlike earlier days, by `volumes` and `emptiness` |
 | `causes`    | follows the alerts of the status, and records what each receiver was sent |
-| `outages`   | holds back the alerts that only follow from a failure                     |
 | `messages`  | writes the text of the notifications                                      |
 | `sender`    | sends them to one receiver                                                |
 

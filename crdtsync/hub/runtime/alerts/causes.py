@@ -18,14 +18,14 @@ from collections.abc import Sequence, Set
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.operations.outages import Outages
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.runtime.alerts.messages import Failure, outward_lines
-from crdtsync.hub.runtime.alerts.outages import Outages
+from crdtsync.hub.runtime.alerts.messages import outward_lines
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.logs.alerts import CAUSES, GIVEN_UP, Cause, load_causes, save_cause
 from crdtsync.hub.store.state import State, short_digest
 from crdtsync.hub.tasks.lifecycle import alerts
-from crdtsync.hub.tasks.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.lifecycle.alerts import Alert, Failure
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -36,6 +36,7 @@ START_SECONDS = 120.0  # no cause ends this soon after a start, since the tasks 
 BREAK_SECONDS = 15.0  # an alert may be absent for this long without restarting its delay
 GIVE_UP_SECONDS = 86_400.0  # an unsent cause is dropped this long after its end
 CAUSES_MAX = 200  # further warnings wait until there is room
+ALL_LETTERS = alerts.DEAD_LETTERS.alert("").cause
 FURTHER = "further/"  # + cause: the key under which the delay of its further failures is timed
 
 
@@ -65,6 +66,8 @@ class Causes:
             seen, hidden = set(by_cause), {key for key, cause in lasting.items() if outages.may_hide(cause.alert)}
             # Release 0.5 has stored one cause for all letters of a flow.  It lasts as long as any of them.
             hidden |= {key.rsplit("/", 2)[0] for key in seen} & lasting.keys()
+            # Release 0.6 has also stored one for the total of all letters.
+            hidden |= {ALL_LETTERS for alert in present if alert.kind is alerts.DEAD_LETTERS} & lasting.keys()
             further = {key: _further_failures(lasting[key], by_cause[key]) for key in lasting.keys() & seen}
             self._note_seen(seen | hidden | {FURTHER + key for key, some in further.items() if some}, lasting.keys())
             for key in (key for key, some in further.items() if some):

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import NamedTuple
 
 from crdtsync.hub.connectors.messengers import Message
 from crdtsync.hub.kit.batching import grouped
@@ -13,25 +11,12 @@ from crdtsync.hub.kit.masking import without_rows
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.logs.alerts import Cause
-from crdtsync.hub.tasks.lifecycle.alerts import FAILING, Alert
+from crdtsync.hub.tasks.lifecycle.alerts import FAILING, Alert, Failure
 
 LINES_MAX = 5
 NAMES_MAX = 3
 LINE_LENGTH_MAX = 600
 WITHHELD = "The details may have personal data, so only `crdtsync hub status` shows them."
-FAILURE = re.compile(r"((?:Partition \d+: )?.*?)(?:: (.*))?", re.DOTALL)
-
-
-class Failure(NamedTuple):
-    name: str  # of a flow or a task
-    error: str
-
-    @classmethod
-    def of(cls, text: str) -> Failure:
-        """Split the text of a `failing` alert."""
-        match = FAILURE.fullmatch(text)
-        assert match is not None
-        return cls(match[1], match[2] or "")
 
 
 def outward_lines(config: HubConfig, alerts: Sequence[Alert]) -> list[str]:

@@ -1,11 +1,12 @@
-"""Names each problem and warning of the status.  docs/guide/hub-alerts.md lists the names, which stay as they are.
+"""Names each problem and warning of the status.  The names stay as they are.
 
 The status decides what is wrong, and notifications only pass that on.  Lines with the same condition, system and
-subject have one cause, however their figures change.
+subject have one cause, however their figures change.  docs/reference/hub/causes.md is generated from `KINDS`.
 """
 
 from __future__ import annotations
 
+import re
 from typing import Any, Literal, NamedTuple
 
 import msgspec
@@ -15,6 +16,7 @@ from crdtsync.hub.tasks.lifecycle.conditions import HOUR, MINUTE
 
 Level = Literal["problem", "warning"]
 SEE_STATUS = "See: crdtsync hub status"
+FAILURE = re.compile(r"((?:Partition \d+: )?.*?)(?:: (.*))?", re.DOTALL)
 
 
 class Alert(Struct, frozen=True):
@@ -41,16 +43,37 @@ class Alert(Struct, frozen=True):
     def as_row(self) -> dict[str, Any]:
         return msgspec.structs.asdict(self)
 
+    def with_advice(self) -> Alert:
+        """Return the alert with a text that ends in what it means for the data, and in the next step."""
+        if not self.kind.effect or self.text.endswith(self.remedy):
+            return self
+        text = self.text if self.text.endswith((".", "?")) else f"{self.text}."
+        return msgspec.structs.replace(self, text=f"{text} {self.kind.effect} {self.remedy}")
+
+
+class Failure(NamedTuple):
+    name: str  # of a flow or a task
+    error: str
+
+    @classmethod
+    def of(cls, text: str) -> Failure:
+        """Split the text of a `failing` alert."""
+        match = FAILURE.fullmatch(text)
+        assert match is not None
+        return cls(match[1], match[2] or "")
+
 
 class Kind(NamedTuple):
     name: str
     level: Level
     delay: float  # s for which it has to last before a message is sent
     title: str
+    meaning: str  # when the status reports it, for the manual
     remedy: str
+    effect: str = ""  # what a warning means for the data.  Without it, the text has to say that, and the next step
     quotes: bool = False  # its text may quote a record, or the error of a system
     stops_system: bool = False
-    follows_outage: bool = False  # a failure in its system can cause it; see `runtime/alerts/outages.py`
+    follows_outage: bool = False  # a failure in its system can cause it; see `operations/outages.py`
     group: str = ""  # the kinds of a group that begin together share a message, whatever their systems
 
     def alert(
@@ -62,92 +85,208 @@ class Kind(NamedTuple):
 KINDS: dict[str, Kind] = {}
 
 
-def _define(name: str, level: Level, delay: float, title: str, remedy: str, **traits: Any) -> Kind:
-    KINDS[name] = Kind(name, level, delay, title, remedy, **traits)
-    return KINDS[name]
+def _problem(name: str, delay: float, title: str, **parts: Any) -> Kind:
+    return KINDS.setdefault(name, Kind(name, "problem", delay, title, **parts))
 
 
-def _problem(name: str, delay: float, title: str, remedy: str, **traits: Any) -> Kind:
-    return _define(name, "problem", delay, title, remedy, **traits)
-
-
-def _warning(name: str, delay: float, title: str, remedy: str, **traits: Any) -> Kind:
-    return _define(name, "warning", delay, title, remedy, **traits)
+def _warning(name: str, delay: float, title: str, **parts: Any) -> Kind:
+    return KINDS.setdefault(name, Kind(name, "warning", delay, title, **parts))
 
 
 START_NODE = "Start the node, or repair its link to the others. See: crdtsync status"
 DECIDE = "Decide it. See: crdtsync hub conflicts list"
-LETTERS = "Remove the cause, and then replay or drop them. See: crdtsync hub dlq list"
+OWN_ADVICE = f"Follow the advice in the warning. {SEE_STATUS}"
 
 # -- data does not move
 
 FAILING = _problem(
     "failing", MINUTE, "a flow or a task fails",
-    f"Remove the cause of the error. The hub then goes on by itself. {SEE_STATUS}", quotes=True,
+    meaning="A flow or one of the hub's background tasks fails, for example because a database is down.",
+    remedy=f"Remove the cause of the error. The hub then goes on by itself. {SEE_STATUS}",
+    quotes=True,
 )  # fmt: skip
-IDENTITY = _problem("identity", 0, "another system answers at its address", DECIDE, stops_system=True)
-NOT_RUN = _problem("not_run", MINUTE, "no node does some of the work", START_NODE, stops_system=True, group="nodes")
-TOO_OLD = _problem("too_old", MINUTE, "a node is too old", "Upgrade crdtsync on that node.")
-REMOVED = _problem("removed", MINUTE, "the hub has been removed", "Stop it.")
+IDENTITY = _problem(
+    "identity", 0, "another system answers at its address",
+    meaning="A system's address now leads to a different system than before. The hub neither reads nor writes it.",
+    remedy=DECIDE,
+    stops_system=True,
+)  # fmt: skip
+NOT_RUN = _problem(
+    "not_run", MINUTE, "no node does some of the work",
+    meaning="No hub is running, or no node runs one of the systems, a partition or the merging.",
+    remedy=START_NODE,
+    stops_system=True, group="nodes",
+)  # fmt: skip
+TOO_OLD = _problem(
+    "too_old", MINUTE, "a node is too old",
+    meaning="A node runs a release of crdtsync that cannot read the hub's state.",
+    remedy="Upgrade crdtsync on that node.",
+)  # fmt: skip
+REMOVED = _problem(
+    "removed", MINUTE, "the hub has been removed",
+    meaning="`crdtsync hub remove` has taken out the hub, or the site of this node.",
+    remedy="Stop it.",
+)  # fmt: skip
 
 # -- a person has to act
 
-QUESTION = _warning("question", 0, "a decision waits for a person", DECIDE)
-DEAD_LETTERS = _warning("dead_letters", 5 * MINUTE, "dead letters wait", LETTERS, group="letters")
-RESTORE = _warning("restore", 0, "the hub's state is from an earlier copy", SEE_STATUS)
+QUESTION = _warning(
+    "question", 0, "a decision waits for a person",
+    meaning="The hub holds some rows back until a person decides, or a conflict has been open for too long.",
+    remedy=DECIDE,
+)  # fmt: skip
+DEAD_LETTERS = _warning(
+    "dead_letters", 5 * MINUTE, "dead letters wait",
+    meaning="A system has refused a write, or the hub could not process a change.",
+    effect="These changes have not arrived, while other records keep syncing.",
+    remedy="Remove the cause, and replay or drop the letters that remain. See: crdtsync hub dlq list",
+    group="letters",
+)  # fmt: skip
+RESTORE = _warning(
+    "restore", 0, "the hub's state is from an earlier copy",
+    meaning="The hub's state has been restored from an earlier copy, so it reads its sources again.",
+    effect="Changes in the sources are kept meanwhile.",
+    remedy="Keep those systems reachable, and answer any question that follows. See: crdtsync hub conflicts list",
+)  # fmt: skip
 WEBHOOKS = _warning(
-    "webhooks", MINUTE, "its webhooks fail", "Check their address and their secret, in the sender and in the hub file."
-)
+    "webhooks", MINUTE, "its webhooks fail",
+    meaning="The hub has refused three webhooks in a row, or WooCommerce cannot deliver its webhooks.",
+    effect="Its changes arrive only with the polls, if it has any.",
+    remedy="Check their address and their secret, in the sender and in the hub file.",
+)  # fmt: skip
 REPORTS = _warning(
-    "reports", MINUTE, "a flow has reports", "Read and drop them. See: crdtsync hub dlq list --kind report", quotes=True
-)
-MISSED_CHANGES = _warning("missed_changes", MINUTE, "a flow does not deliver every change", SEE_STATUS, quotes=True)
-DRIFT = _warning("drift", 15 * MINUTE, "records differ", "List them with: crdtsync hub reconcile FILE", quotes=True)
-SETUP = _warning("setup", 5 * MINUTE, "its setup needs attention", SEE_STATUS, quotes=True)
-FILE = _warning("file", 5 * MINUTE, "the hub file is not in effect", "Correct it, and run: crdtsync hub reload")
-PAUSED = _warning("paused", HOUR, "flows are paused", "Run: crdtsync hub resume NAME")
-SILENT_NODE = _warning("silent_node", MINUTE, "a node is silent", START_NODE, group="nodes")
+    "reports", MINUTE, "a flow has reports",
+    meaning="The hub has stored a record that looks wrong, such as an order that does not add up.",
+    remedy="Read and drop them. See: crdtsync hub dlq list --kind report",
+    quotes=True,
+)  # fmt: skip
+MISSED_CHANGES = _warning(
+    "missed_changes", MINUTE, "a flow does not deliver every change",
+    meaning="A flow that should deliver every change has lost some, or may join several into one.",
+    remedy=OWN_ADVICE,
+    quotes=True,
+)  # fmt: skip
+DRIFT = _warning(
+    "drift", 15 * MINUTE, "records differ",
+    meaning="A verification has found records that differ from the hub's, and has not repaired them.",
+    effect="They stay different until somebody corrects them.",
+    remedy="List them with: crdtsync hub reconcile FILE",
+    quotes=True,
+)  # fmt: skip
+SETUP = _warning(
+    "setup", 5 * MINUTE, "its setup needs attention",
+    meaning="A trigger, a column or a table needs a setting or a right, or the hub has left objects in a system.",
+    remedy=OWN_ADVICE,
+    quotes=True,
+)  # fmt: skip
+CLOCK = _warning(
+    "clock", 5 * MINUTE, "its clock is wrong",
+    meaning="The clock of a PostgreSQL, MySQL or MariaDB server that the hub reads differs from that of its node.",
+    effect="If two systems edit the same field, the earlier edit can win.",
+    remedy="Set both clocks with NTP. For the edits that have lost, see: crdtsync hub conflicts list --status merged",
+)  # fmt: skip
+FILE = _warning(
+    "file", 5 * MINUTE, "the hub file is not in effect",
+    meaning="A reload has failed, so the hub still uses the previous file. Or the nodes have different files.",
+    remedy="Correct it, and run: crdtsync hub reload",
+)  # fmt: skip
+PAUSED = _warning(
+    "paused", HOUR, "flows are paused",
+    meaning="Somebody has paused flows.",
+    effect="Their changes wait.",
+    remedy="Run: crdtsync hub resume NAME",
+)  # fmt: skip
+SILENT_NODE = _warning(
+    "silent_node", MINUTE, "a node is silent",
+    meaning="The hub on one of the nodes is not being heard from.",
+    effect="It cannot take over if another node fails.",
+    remedy=START_NODE,
+    group="nodes",
+)  # fmt: skip
 ABSENT_SITE = _warning(
     "absent_site", MINUTE, "a site is away",
-    "Start its node, or repair its line. If it is gone for good, run: crdtsync hub remove FILE --site NAME",
+    meaning="A site is out of reach, or has not started its hub.",
+    effect="Its own changes arrive when it returns.",
+    remedy="Start its node, or repair its line. If it is gone for good, run: crdtsync hub remove FILE --site NAME",
     stops_system=True, group="nodes",
 )  # fmt: skip
 RECEIVER = _warning(
-    "receiver", 5 * MINUTE, "notifications do not arrive", "Try its `url` with: crdtsync hub check FILE --notify"
-)
+    "receiver", 5 * MINUTE, "notifications do not arrive",
+    meaning="Alerts do not reach one of the receivers.",
+    effect="The data is not affected.",
+    remedy="Try its `url` with: crdtsync hub check FILE --notify",
+)  # fmt: skip
 
 # -- data is late
 
 WAITING = _warning(
-    "waiting", MINUTE, "a flow has waited too long", f"Look at what it awaits. {SEE_STATUS}", follows_outage=True
-)
+    "waiting", MINUTE, "a flow has waited too long",
+    meaning="A flow or a saga has waited for something for longer than the limit of that kind of wait.",
+    effect="Its work is held up until then.",
+    remedy="Check the system or the flow that it waits for. See: crdtsync hub status --all",
+    follows_outage=True,
+)  # fmt: skip
 HELD_ROW = _warning(
-    "held_row", MINUTE, "a delivery waits for a lock", "End the transaction that holds it.", quotes=True
-)
+    "held_row", MINUTE, "a delivery waits for a lock",
+    meaning="A transaction of the application holds a row that the hub has to write.",
+    remedy="End the transaction that holds it.",
+    quotes=True,
+)  # fmt: skip
 SLOW = _warning(
     "slow", 5 * MINUTE, "changes arrive late",
-    "Check the load of the systems and the hub, or raise `latency_max`.", follows_outage=True,
+    meaning="Changes wait for longer than the flow's `latency_max` allows, or have arrived late for five minutes.",
+    effect="The data is late, but none is lost.",
+    remedy="If this lasts, check the load of the systems and the hub, or raise `latency_max`.",
+    follows_outage=True,
 )  # fmt: skip
-SCHEDULE = _warning("schedule", MINUTE, "a scheduled run is overdue", SEE_STATUS, quotes=True, follows_outage=True)
+SCHEDULE = _warning(
+    "schedule", MINUTE, "a scheduled run is overdue",
+    meaning="A scheduled run has not begun in time, or has failed and is not complete.",
+    effect="Its changes wait for that run.",
+    remedy="Check that its system can be reached. See: crdtsync hub status --all",
+    quotes=True, follows_outage=True,
+)  # fmt: skip
 UNVERIFIED = _warning(
-    "unverified", 15 * MINUTE, "a flow is not verified", "Run: crdtsync hub verify", quotes=True, follows_outage=True
-)
+    "unverified", 15 * MINUTE, "a flow is not verified",
+    meaning="A verification fails, or the hub may have missed changes and has not finished comparing the rows.",
+    effect="Until a verification ends, records may differ unnoticed.",
+    remedy="If this lasts, remove its cause, and run: crdtsync hub verify",
+    quotes=True, follows_outage=True,
+)  # fmt: skip
 
 # -- ahead of time; see `runtime/alerts/`
 
-SLOT = _warning("slot", 0, "a replication slot is filling up", SEE_STATUS)
-DISK = _warning("disk", 0, "a disk is filling up", SEE_STATUS)
-IDS = _warning("ids", 0, "a range of ids is running out", SEE_STATUS)
+SLOT = _warning(
+    "slot", 0, "a replication slot is filling up",
+    meaning="A replication slot is forecast to reach the server's limit, or is close to it.",
+    remedy=OWN_ADVICE,
+)  # fmt: skip
+DISK = _warning(
+    "disk", 0, "a disk is filling up",
+    meaning="A node's disk is forecast to fill up, or is nearly full.",
+    remedy=OWN_ADVICE,
+)  # fmt: skip
+IDS = _warning(
+    "ids", 0, "a range of ids is running out",
+    meaning="A range of ids is forecast to run out, and no other range of the same size is free.",
+    remedy=OWN_ADVICE,
+)  # fmt: skip
 LOW_VOLUME = _warning(
     "low_volume", 0, "unusually few changes arrive",
-    "Check that the application still writes. If it is closed, add the day to `holidays` in [hub.unusual].",
+    meaning="A source has had far fewer changes than at the same hours of earlier days.",
+    effect="The other systems may be missing new data.",
+    remedy="Check that the application still writes. If it is closed, add the day to `holidays` in [hub.unusual].",
     follows_outage=True,
 )  # fmt: skip
 HIGH_VOLUME = _warning(
     "high_volume", 0, "unusually many changes arrive",
-    "Look for a job that rewrites rows. If that is expected, add the flow to `ignore` in [hub.unusual].",
+    meaning="A source has had far more changes than at the same hours of earlier days.",
+    effect="The hub passes them on.",
+    remedy="Look for a job that rewrites rows. If that is expected, add the flow to `ignore` in [hub.unusual].",
 )  # fmt: skip
 EMPTY_VALUES = _warning(
     "empty_values", 0, "unusually many values are empty",
-    "Check what writes the field. If that is expected, add the flow to `ignore` in [hub.unusual].",
+    meaning="A field is empty far more often than on earlier days.",
+    effect="The hub passes the empty values on.",
+    remedy="Check what writes the field. If that is expected, add the flow to `ignore` in [hub.unusual].",
 )  # fmt: skip

@@ -85,21 +85,21 @@ def _define(name: str, sentence: str, awaits: Awaited, limit: float | None, phas
 
 IDENTITY = _define(
     "identity",
-    "Another system than the known one answers at the address of {subject}.",
+    "The address of {subject} now leads to a different system than before.",
     Awaited.PERSON,
     None,
     Phase.NEEDS_PERSON,
 )
 ID_RANGES = _define(
     "id_ranges",
-    "The sequences of {subject} have not got their ranges of ids yet.",
+    "The hub has not yet given the sequences of {subject} their ranges of ids.",
     Awaited.SYSTEM,
     15 * MINUTE,
     Phase.PREPARING,
 )
 DESCRIPTION = _define(
     "description",
-    "The node of {subject} has not sent its present tables yet.",
+    "The node that runs {subject} has not yet said which tables that system has.",
     Awaited.SYSTEM,
     15 * MINUTE,
     Phase.PREPARING,
@@ -108,117 +108,169 @@ TABLES = _define(
     "tables", "The hub is checking or creating the tables of {subject}.", Awaited.SYSTEM, HOUR, Phase.PREPARING
 )
 PARTITIONS = _define(
-    "partitions", "Not every partition takes the stream of {subject} yet.", Awaited.HUB, None, Phase.PREPARING
+    "partitions", "Some partitions are not yet ready for the changes of {subject}.", Awaited.HUB, None, Phase.PREPARING
 )
 
 RELOAD = _define(
-    "reload", "The hub takes a changed file as soon as {subject} has stopped.", Awaited.HUB, MINUTE, Phase.DRAINING
+    "reload",
+    "The hub will load its changed file as soon as {subject} has stopped.",
+    Awaited.HUB,
+    MINUTE,
+    Phase.DRAINING,
 )
 HANDOVER = _define(
-    "handover", "The node gives its role up as soon as {subject} has stopped.", Awaited.HUB, MINUTE, Phase.DRAINING
+    "handover",
+    "This node will hand its work over to another one as soon as {subject} has stopped.",
+    Awaited.HUB,
+    MINUTE,
+    Phase.DRAINING,
 )
 REMOVAL = _define(
-    "removal", "The hub is removed as soon as {subject} has stopped.", Awaited.HUB, MINUTE, Phase.DRAINING
+    "removal", "The hub will be removed as soon as {subject} has stopped.", Awaited.HUB, MINUTE, Phase.DRAINING
 )
 
 # -- before a flow writes
 
 SURVEY = _define(
-    "survey", "The hub is noting which rows {subject} has already.", Awaited.SYSTEM, 15 * MINUTE, Phase.PREPARING
+    "survey",
+    "The hub is listing the rows that {subject} already has, so that it does not overwrite them by mistake.",
+    Awaited.SYSTEM,
+    15 * MINUTE,
+    Phase.PREPARING,
 )
 FORMAT = _define(
-    "format", "The change log has no values until every node's hub is upgraded.", Awaited.PERSON, None, Phase.PREPARING
+    "format",
+    "The flow can deliver every change only after crdtsync has been upgraded on all nodes.",
+    Awaited.PERSON,
+    None,
+    Phase.PREPARING,
 )
 CANCELLATIONS = _define(
-    "cancellations", "A saga's calls wait until {subject} is read, which may cancel them.", Awaited.SYSTEM, 15 * MINUTE
+    "cancellations",
+    "The saga makes no calls until the hub has read {subject}, whose latest changes may cancel them.",
+    Awaited.SYSTEM,
+    15 * MINUTE,
 )
 WITNESS = _define(
     "witness",
-    "The hub has not reached {subject} since its start. Its records may be outdated, so writes wait a minute.",
+    "The hub has not reached {subject} since it started, so its own records may be outdated. Writes wait for up to a "
+    "minute.",
     Awaited.SYSTEM,
     None,
 )
 RESTORE = _define(
     "restore",
-    "The hub's state is from an earlier copy. Writes wait until {subject} has been read again.",
+    "The hub's state has been restored from an earlier copy. Writes wait until the hub has read {subject} again.",
     Awaited.HUB,
     None,
     Phase.RECOVERING,
 )
-SUBSET = _define("subset", "Its `subset` does not fit the tables. {subject}", Awaited.PERSON, None, Phase.NEEDS_PERSON)
-SELECTION = _define("selection", "The hub is computing the subset of {subject}.", Awaited.HUB, HOUR, Phase.PREPARING)
+SUBSET = _define(
+    "subset", "The system's `subset` does not fit the tables. {subject}", Awaited.PERSON, None, Phase.NEEDS_PERSON
+)
+SELECTION = _define(
+    "selection",
+    "The hub is working out which rows belong to the subset of {subject}.",
+    Awaited.HUB,
+    HOUR,
+    Phase.PREPARING,
+)
 
 # -- before a flow writes to a system that the hub also reads
 
 READERS = _define(
-    "readers", "The hub is adapting its records to the flows that read {subject}.", Awaited.HUB, HOUR, Phase.PREPARING
+    "readers",
+    "The flows that read {subject} have changed, and the hub is updating its records to match.",
+    Awaited.HUB,
+    HOUR,
+    Phase.PREPARING,
 )
 PREVIEW = _define(
-    "preview", "The new `resource` or `key` of {subject} has not been accepted yet.", Awaited.HUB, HOUR, Phase.PREPARING
+    "preview",
+    "The flow {subject} has a new `resource` or `key`, and the hub has not accepted that change yet.",
+    Awaited.HUB,
+    HOUR,
+    Phase.PREPARING,
 )
-STREAM = _define("stream", "The stream of {subject} has not started yet.", Awaited.SYSTEM, 15 * MINUTE, Phase.PREPARING)
-BACKFILL = _define("backfill", "The backfill of {subject} is not complete.", Awaited.COPY, HOUR)
+STREAM = _define(
+    "stream",
+    "The hub has not started to read the change log of {subject} yet.",
+    Awaited.SYSTEM,
+    15 * MINUTE,
+    Phase.PREPARING,
+)
+BACKFILL = _define("backfill", "The flow {subject} has not finished reading the existing records.", Awaited.COPY, HOUR)
 FAILING_LOG = _define(
     "failing_log",
-    "The stream of {subject} fails, and its log may have a gap. Writes wait up to a minute.",
+    "The hub cannot read the change log of {subject}, and may have missed changes. Writes wait for up to a minute.",
     Awaited.SYSTEM,
     None,
 )
 LOG = _define(
     "log",
-    "The log of {subject} has not been read up to the hub's start, or to a write that got no answer or found no row.",
+    "The log of {subject} has not been read far enough yet. Before it writes, the hub has to see what changed while "
+    "it was stopped, or what became of an earlier write.",
     Awaited.SYSTEM,
     HOUR,
     Phase.CATCHING_UP,
 )
 FENCE = _define(
     "fence",
-    "The hub has yet to learn whether {subject} has applied its last delivery.",
+    "The hub does not know yet whether {subject} has applied its last write.",
     Awaited.SYSTEM,
     15 * MINUTE,
     Phase.CATCHING_UP,
 )
 RESTART = _define(
     "restart",
-    "{subject} has restarted or failed over. Writes go on once its log has been read.",
+    "The database {subject} has restarted or failed over. Writes go on once the hub has read its log.",
     Awaited.SYSTEM,
     HOUR,
     Phase.CATCHING_UP,
 )
-GAP = _define("gap", "A gap in the log of {subject} has not been verified yet.", Awaited.HUB, None, Phase.RECOVERING)
-SCHEDULED_POLL = _define("scheduled_poll", "The run reads {subject} before it writes.", Awaited.SYSTEM, HOUR)
+GAP = _define(
+    "gap",
+    "A gap in the log of {subject} may hide changes, and the hub has not finished comparing the rows.",
+    Awaited.HUB,
+    None,
+    Phase.RECOVERING,
+)
+SCHEDULED_POLL = _define(
+    "scheduled_poll", "The scheduled run has to read {subject} before it writes there.", Awaited.SYSTEM, HOUR
+)
 
 # -- after a migration
 
 MIGRATION = _define("migration", "The hub is adapting its flows to a migration in {subject}.", Awaited.HUB, 15 * MINUTE)
 COPY_SCHEMA = _define(
     "copy_schema",
-    "Its table has yet to follow a migration in {subject}.",
+    "The hub has not yet applied a migration in {subject} to the flow's own table.",
     Awaited.SYSTEM,
     15 * MINUTE,
 )
 CASCADE = _define(
     "cascade",
-    "Its deletions would cascade to {subject} by a foreign key that another database has dropped. Drop it here too.",
+    "The flow's deletions would also delete rows of {subject}, through a foreign key that another database has "
+    "dropped. Drop that foreign key in this database too.",
     Awaited.SYSTEM,
     15 * MINUTE,
 )
 CONVERSION = _define(
     "conversion",
-    "A copy of the table {subject} has yet to follow the new type of a column.",
+    "A column of the table {subject} has a new type, which one of its copies does not have yet.",
     Awaited.SYSTEM,
     15 * MINUTE,
 )
 RENAME = _define(
     "rename",
-    "A person has to say whether the table {subject}, or a column of it, was renamed.",
+    "A person has to say whether the table {subject}, or one of its columns, was renamed.",
     Awaited.PERSON,
     None,
     Phase.NEEDS_PERSON,
 )
 NEW_COPY = _define("new copy", "The table {subject} is about to be copied again.", Awaited.SYSTEM, 15 * MINUTE)
 KEY = _define(
-    "key", "The flow's key no longer tells the rows of {subject} apart.", Awaited.PERSON, None, Phase.NEEDS_PERSON
+    "key", "The flow's key is no longer unique among the rows of {subject}.", Awaited.PERSON, None, Phase.NEEDS_PERSON
 )
 LOST_COLUMN = _define(
     "lost column",
@@ -231,18 +283,24 @@ LOST_COLUMN = _define(
 # -- among the flows into one database
 
 RELATIVE = _define(
-    "relative", "Foreign keys connect its table with that of {subject}, which waits.", Awaited.FLOW, None
+    "relative",
+    "The flow {subject} is waiting, and foreign keys connect its table with this flow's table.",
+    Awaited.FLOW,
+    None,
 )
-PARENT = _define("parent", "Its first copy follows that of {subject}, whose table it refers to.", Awaited.FLOW, HOUR)
+PARENT = _define(
+    "parent", "The flow's table refers to the table of {subject}, which has to be copied first.", Awaited.FLOW, HOUR
+)
 CYCLE = _define(
     "cycle",
-    "Its table is in a cycle of foreign keys, whose first copies begin once the sources of {subject} are read.",
+    "The flow's table is in a cycle of foreign keys. The hub copies those tables together, once it has read the "
+    "sources of {subject}.",
     Awaited.COPY,
     HOUR,
 )
 DOCUMENT = _define(
     "document",
-    "Its first copy goes with that of {subject}, so that orders arrive with their lines.",
+    "The flow's first copy waits for that of {subject}, so that orders arrive together with their lines.",
     Awaited.FLOW,
     HOUR,
 )
@@ -251,20 +309,42 @@ DOCUMENT = _define(
 
 COLUMNS = _define("columns", "The hub has not read the columns of {subject} yet.", Awaited.SYSTEM, 15 * MINUTE)
 COMPUTATION = _define("computation", "The derived entity {subject} has not been computed yet.", Awaited.HUB, None)
-MERGING = _define("merging", "The earlier edits of {subject} have not been merged yet.", Awaited.HUB, 15 * MINUTE)
-LATEST_CHANGES = _define("latest_changes", "The latest changes of {subject} have not arrived.", Awaited.SYSTEM, None)
-PARTITION_RECORDS = _define("partition_records", "A partition that {subject} reads does not answer.", Awaited.HUB, None)
+MERGING = _define(
+    "merging", "The hub has not finished merging the earlier edits of {subject}.", Awaited.HUB, 15 * MINUTE
+)
+LATEST_CHANGES = _define(
+    "latest_changes", "The hub has not received the latest changes of {subject} yet.", Awaited.SYSTEM, None
+)
+PARTITION_RECORDS = _define(
+    "partition_records",
+    "The derived entity {subject} needs the records of a partition that does not answer.",
+    Awaited.HUB,
+    None,
+)
 
 # -- within a batch
 
-ORDERS = _define("orders", "Stock is corrected only after the orders of {subject} are read.", Awaited.SYSTEM, HOUR)
-LAST_EDITS = _define("last_edits", "Rows leave {subject} once their last edits there are merged.", Awaited.HUB, HOUR)
+ORDERS = _define(
+    "orders",
+    "The hub has to read the latest orders of {subject} before it corrects the stock there.",
+    Awaited.SYSTEM,
+    HOUR,
+)
+LAST_EDITS = _define(
+    "last_edits",
+    "Some rows are leaving the subset of {subject}. The hub deletes them there once it has merged their last edits.",
+    Awaited.HUB,
+    HOUR,
+)
 STANDBY = _define(
-    "standby", "New rows and keys are written to {subject} once a standby knows of them.", Awaited.HUB, 15 * MINUTE
+    "standby",
+    "The hub writes new rows and keys to {subject} only after a standby node has stored them.",
+    Awaited.HUB,
+    15 * MINUTE,
 )
 TRANSACTION = _define(
     "transaction",
-    "A record of {subject} has changed in a transaction of which the hub has read only a part.",
+    "A record of {subject} has changed in a transaction that the hub has not finished reading.",
     Awaited.SYSTEM,
     HOUR,
 )

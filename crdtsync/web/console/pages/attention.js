@@ -11,9 +11,8 @@ import { bySeverity } from "./map.js";
 
 const SHOWN_MAX = 3; // findings of one system. The others are a click away
 const NAMED_MAX = 3; // flows in a line
-const OF_FLOW = /^(\S+)(?: \((in|out)\):| is degraded\.) (.*)$/s;
-const FIGURE = /\d[\d,.]*/g;
-const SEE_STATUS = / ?See: crdtsync hub status$/; // which is what this page shows
+const OF_FLOW = /^(\S+)(?: \((in|out)\):| is degraded\.| and ([\d,]+ other flows?) are degraded\.) (.*)$/s;
+const SEE_STATUS = / ?See: crdtsync hub status( --all)?$/; // which is what this page shows
 const PAGES = {
   question: ["conflicts", "Open the conflicts"],
   identity: ["conflicts", "Open the conflicts"],
@@ -31,21 +30,16 @@ export function findingsOf(status, hub) {
 
 function ofHub(hub) {
   const counted = [...paused(hub), ...deadLetters(hub)], causes = new Map();
-  for (const { level, condition, system, text, remedy: advice } of hub.alerts) {
-    const remedy = text.endsWith(advice) ? "" : advice;
+  for (const { level, condition, system, text: whole, remedy } of hub.alerts) {
+    const text = whole.endsWith(remedy) ? whole.slice(0, whole.length - remedy.length).trim() : whole; // the remedy gets its own line
     if (counted.some((finding) => finding.condition === condition)) continue;
-    const [, flow, direction, reason] = text.match(OF_FLOW) ?? [];
+    const [, flow, direction, others, reason] = text.match(OF_FLOW) ?? [];
     const cause = { tone: level === "problem" ? "bad" : "warn", condition, system, text: flowNamed(flow) ? reason : text, remedy };
-    const key = JSON.stringify(condition === "slow" ? { ...cause, text: cause.text.replace(FIGURE, "") } : cause);
+    const key = JSON.stringify(cause);
     if (!causes.has(key)) causes.set(key, { ...cause, flows: [] });
-    if (figureOf(cause) > figureOf(causes.get(key))) causes.get(key).text = cause.text; // slow flows share the worst one's line
-    if (flowNamed(flow)) causes.get(key).flows.push(flowTitle(flow, direction));
+    if (flowNamed(flow)) causes.get(key).flows.push(flowTitle(flow, direction), ...(others ? [others] : []));
   }
   return [...withoutEchoes([...causes.values()]), ...counted];
-}
-
-function figureOf({ text }) {
-  return parseFloat(text.match(FIGURE)?.[0].replaceAll(",", ""));
 }
 
 /** While a system is down, its other tasks and its verification quote the error that its flows have. */

@@ -29,7 +29,8 @@ export async function overview({ query: { bucket }, hub: known, may }) {
   const questions = hub?.open_conflicts ? await get("hub/conflicts", { status: "open", flows_only: true, limit: QUESTIONS_MAX, bucket }) : null;
   rates.add({ events: Object.fromEntries(Object.entries(status?.buckets ?? {}).map(([name, each]) => [name, each.events])) });
   const flows = hub && measuredFlows(hub, activity);
-  const members = (status ? cluster.members(status) : []).filter((member) => member.self || ["member", "joining"].includes(member.state));
+  const members = (status ? cluster.members(status) : []).filter((member) => member.self || ["member", "joining"].includes(member.state))
+    .map((member) => asSite(member, hub));
   const edges = status ? cluster.edges(status) : [];
   const view = { status, members, edges, hub, activity, flows, bucket, eventRate: rates.of("events"), mayOperate: may("hub.operate") };
   const findings = findingsOf(status, hub), worst = findings[0]?.tone;
@@ -115,10 +116,17 @@ function storeTiles({ status: { storage }, members, eventRate }) {
   ];
 }
 
+/** A site's lag is the changes that wait for it. The events that its node lacks include the hub's own bookkeeping. */
+function asSite(member, hub) {
+  const site = !member.self && hub?.sites?.find((each) => each.name === member.name);
+  return site ? { ...member, lag: site.backlog, isSite: true } : member;
+}
+
 function lagTile({ members, hub, flows }) {
-  const nodes = Math.max(0, ...members.map((member) => member.lag ?? 0));
+  const others = members.filter((member) => !member.isSite); // the flows count what waits for a site
+  const nodes = Math.max(0, ...others.map((member) => member.lag ?? 0));
   const queued = sum(hub?.systems.map((system) => backlog(system, flows)) ?? []);
   const stuck = members.some((member) => member.lag && member.condition !== "up");
-  const detail = flows ? (members.length > 1 ? `${number(queued)} wait in flows, ${number(nodes)} for nodes` : "changes that wait") : "events that the slowest node lacks";
+  const detail = flows ? (others.length > 1 ? `${number(queued)} wait in flows, ${number(nodes)} for nodes` : "changes that wait") : "events that the slowest node lacks";
   return tracked("Lag", nodes + queued, number, detail, stuck && "warn");
 }

@@ -1,4 +1,4 @@
-"""Decides whether an alert is only a consequence of a failure in its system, and so needs no message of its own.
+"""Decides whether an alert is only a consequence of a failure in its system, and so is not reported itself.
 
 One flow can fail for days while the others work, so a failure does not explain every alert of its system.
 """
@@ -9,9 +9,8 @@ from collections.abc import Sequence
 
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.runtime.alerts.messages import Failure
 from crdtsync.hub.tasks.lifecycle import alerts
-from crdtsync.hub.tasks.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.lifecycle.alerts import Alert, Failure
 
 FOUND_BY_TASKS = (alerts.FAILING, alerts.SETUP, alerts.SLOT, alerts.IDS)  # which need a system that answers
 
