@@ -147,6 +147,7 @@ class Settings(Table):
     notify: list[Notify] = []
     unusual: Unusual | None = None
     sites: bool = False  # databases of any kind may join by invitation, so new tables get local ids
+    equal_ids: bool = False  # invited sites and their source keep new ids apart where their databases can
 
 
 class Field(Table):
@@ -452,8 +453,8 @@ class System(Table):
     region: str = ""  # for the entities' `regions`
     guard_triggers: bool | None = None  # the hub may alter a database's triggers.  False: it takes its guards out
     triggers: dict[str, Literal["guard", "run"]] = {}  # by `table.trigger`, in place of the hub's own judgement
-    # `ranges`: it counts in a range of its own also where an entity has local ids.  All such systems have equal ids
-    ids: Literal["", "ranges"] = ""
+    # It counts in a range or a series of its own also where an entity has local ids.  All such systems have equal ids
+    ids: Literal["", "ranges", "interleaved"] = ""
     overtake: bool = False  # a transaction that waits for a locked row holds up only those that depend on it
     subset: str = ""  # a condition in SQL, such as "branch_id = 7".  The database holds only those rows
 

@@ -140,9 +140,11 @@ def load_settings(
     if token:
         from crdtsync.daemon.sites.joining import join
 
-        site, arrival = join(directory, token, url, hub_file, given, force=force)
-        if arrival == "returning":
+        site, offer = join(directory, token, url, hub_file, given, force=force)
+        if offer is not None and offer.arrival == "returning":
             say(RETURNING.format(system=site.system))
+        for note in offer.notes if offer else ():
+            say(note)
     if site is not None:
         settings = site_files.node_settings(directory, site, given)
         own = site_files.hub_config(site, url, hub_file, insecure=settings.config.insecure)

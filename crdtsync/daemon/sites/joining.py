@@ -15,9 +15,9 @@ from crdtsync.daemon.sites import directory as files
 from crdtsync.daemon.sites.directory import Membership
 from crdtsync.daemon.sites.messages import ADOPTION_SECONDS, Offer, Refusal, Request
 from crdtsync.errors import ConfigError, InvitationRefused
-from crdtsync.hub.schema.setup.site_admission import STILL_VALID, Arrival
+from crdtsync.hub.schema.setup.site_admission import STILL_VALID
 from crdtsync.hub.schema.setup.site_contents import Contents
-from crdtsync.hub.schema.setup.site_database import SiteDatabase, check_database, describe_database
+from crdtsync.hub.schema.setup.site_database import SiteDatabase, check_database, describe_database, server_has_series
 from crdtsync.security.invitations import Token, new_key, signing_request
 from crdtsync.storage.directory import TABLE, check_marker
 from crdtsync.transport.enrolment import call_office
@@ -27,10 +27,10 @@ NEW_DIRECTORY = "A site joins with a new directory. To start this one as it is, 
 
 def join(
     directory: Path, text: str, url: str, hub_file: Path | None, given: list[Given], *, force: bool = False
-) -> tuple[Membership, Arrival | None]:
+) -> tuple[Membership, Offer | None]:
     """Use the invitation in `text`, unless the directory has used it already.  `given` are the user's settings.
 
-    It also returns what the office has made of the database, if it was asked.  `force` is that of `admit`.
+    It also returns the office's last answer, if it was asked.  `force` is that of `admit`.
     Raises InvitationRefused, Unreachable, ConfigError, Rejected and OSError.
     """
     token, before = Token.decode(text), files.load(directory)
@@ -56,6 +56,7 @@ def join(
         token.site, token.id, token.address, offer.system, offer.bucket, offer.cluster,
         database.type, database.url_to_keep, insecure, own_file, before is not None and before.needs_review,
     )  # fmt: skip
+    request.has_series = database.type == "mysql" and server_has_series(files.hub_config(site, url))
     if not has_node:
         request.contents = describe_database(files.hub_config(site, url), offer.shared, offer.renames)
         offer = _ask(token, request, config)
@@ -66,7 +67,7 @@ def join(
     offer = _ask(token, replace(request, accepts=True), config)
     granted = {files.AUTHORITIES: offer.authorities, files.CERTIFICATE: offer.certificate.encode()}
     files.write(directory, granted | {files.MEMBERSHIP: msgspec.json.encode(site)})
-    return site, offer.arrival
+    return site, offer
 
 
 def _check_database(site: Membership, url: str, contents: Contents, offer: Offer) -> None:

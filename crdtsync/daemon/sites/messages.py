@@ -20,6 +20,7 @@ class Request(Struct):
     accepts: bool = False  # otherwise the site only asks what it would get
     contents: Contents | None = None  # of its database, once it knows the tables.  A site that has a node sends none
     force: bool = False  # see `admit`
+    has_series: bool = False  # its MySQL server leaves ids for other databases
 
 
 class Refusal(Struct, tag=True):
@@ -37,3 +38,4 @@ class Offer(Struct, tag=True):
     certificate: str = ""  # once it accepts
     arrival: Arrival | None = None  # if the request has had contents.  Release 0.6.0 ignores those
     renames: list[Naming] = []  # in the office's database whose tables the site gets
+    notes: list[str] = []  # for the person who starts the site

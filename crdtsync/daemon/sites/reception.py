@@ -14,7 +14,10 @@ from crdtsync.hub import Hub, HubConfig
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.config.sites.office import shared_part
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.waiting import looks
+from crdtsync.hub.operations.site_ids import notes_for_joined
+from crdtsync.hub.rules.ids.brought_ids import make_room
 from crdtsync.hub.runtime.removal import returns
 from crdtsync.hub.schema.setup.site_admission import STILL_VALID, Arrival, admit
 from crdtsync.hub.store import sites
@@ -77,10 +80,13 @@ class Reception:
         is_replacing = invited.state == "joined" and invited.is_unused and arrival == "returning"
         if is_replacing:
             self._require_absence(site.name)
-        shared, certificate = shared_part(self._file_with(site)), ""
+        file = self._file_with(site)
+        shared, certificate = shared_part(file), ""
         if request.accepts:
             if sites.load(self._store, site.name) != invited:  # the check of a large file takes seconds
                 raise InvitationRefused(f"The invitation for {site.name} has just been withdrawn or replaced.")
+            if request.contents is not None and arrival == "with rows":
+                self._make_room(file, site, request.contents.highest_ids)
             if is_replacing:
                 returns.retire_node(self._store, site.name)
             certificate = site_certificate(authority, site.name, request.signing_request)
@@ -93,12 +99,19 @@ class Reception:
         cluster, is_known = msgspec.structs.asdict(self._hub.node.config.cluster), _has_key(invited, request)
         return Offer(
             site.system, self._store.name, cluster, shared, is_known, self._tls.material.ca, certificate, arrival,
-            stored_namings(self._store, site.source),
+            stored_namings(self._store, site.source), notes_for_joined(file, site, has_rows=arrival == "with rows"),
         )  # fmt: skip
+
+    def _make_room(self, file: HubConfig, site: Site, highest_ids: dict[str, int]) -> None:
+        try:
+            make_room(file, self._store, site, highest_ids)
+        except Unavailable as error:
+            text = f"The office cannot move its ids past those of this database. {file.redact(str(error))}"
+            raise InvitationRefused(text, hint=f"Repeat this command once that is mended. {STILL_VALID}") from None
 
     def _admitted(self, invited: Site, request: Request) -> tuple[Site, Arrival | None]:
         """Return the site's entry as it would be once it has joined.  Raises InvitationRefused."""
-        site, arrival = replace(invited, type=request.type), None
+        site, arrival = replace(invited, type=request.type, has_series=invited.has_series or request.has_series), None
         if request.contents is not None:
             site, arrival = admit(self._hub.config, self._store, site, request.contents, force=request.force)
         is_stranger = invited.state == "joined" and not _has_key(invited, request)

@@ -64,9 +64,15 @@ def counts_in_ranges(config: HubConfig, system: str) -> bool:
     return config.systems[system].type not in ("mysql", "mariadb", "sqlite")
 
 
+def is_interleaved(config: HubConfig, flow: Flow) -> bool:
+    """Return whether the entity has interleaved ids, or has local ids in a system that interleaves those."""
+    ids = config.entities[flow.entity].ids
+    return ids == "interleaved" or (ids == "local" and config.systems[flow.system].ids == "interleaved")
+
+
 def interleaves(config: HubConfig, flow: Flow) -> bool:
     """Whether a flow reads a table whose new ids have to be interleaved with those of another database."""
-    if config.entities[flow.entity].ids != "interleaved" or not (flow.inbound and holds_rows(config, flow)):
+    if not (is_interleaved(config, flow) and flow.inbound and holds_rows(config, flow)):
         return False
     others = (each for each in config.flows_about(flow.entity) if each.system != flow.system)
     return any(each.inbound and holds_rows(config, each) for each in others)
@@ -77,10 +83,18 @@ def interleaved_systems(config: HubConfig) -> list[str]:
     return [name for name in config.systems if any(interleaves(config, flow) for flow in config.flows_of(name))]
 
 
-def ranged_tables(config: HubConfig, entity: str) -> list[Flow]:
-    """The entity's flows in the systems that have `ids = "ranges"`."""
-    flows = (flow for flow in config.flows_about(entity) if config.systems[flow.system].ids == "ranges")
+def equal_tables(config: HubConfig, entity: str) -> list[Flow]:
+    """Return the entity's flows in the systems that have the key `ids`.  A row has the same id in all of them."""
+    flows = (flow for flow in config.flows_about(entity) if config.systems[flow.system].ids)
     return [flow for flow in flows if holds_rows(config, flow) and not flow.dry_run]
+
+
+def translated_systems(config: HubConfig) -> list[str]:
+    """Return the databases that are read beside systems with `ids = "interleaved"`, and have no series themselves."""
+    if all(system.ids != "interleaved" for system in config.systems.values()):
+        return []
+    others = (name for name, system in config.systems.items() if not system.ids)
+    return [name for name in others if any(each.inbound and holds_rows(config, each) for each in config.flows_of(name))]
 
 
 def holds_rows(config: HubConfig, flow: Flow) -> bool:
@@ -167,7 +181,7 @@ def listed_entities(key: LooseKey) -> list[str]:
 
 def problems(config: HubConfig) -> Findings:
     """(keys, message) for every mistake.  The flows have no other."""
-    yield from _ranged_systems(config)
+    yield from _ids_of_systems(config)
     for entity in config.entities.values():
         yield from _foreign_keys(config, entity)
         yield from _typed_keys(config, entity)
@@ -181,12 +195,16 @@ def problems(config: HubConfig) -> Findings:
             yield from ((("flows", index, key), message) for key, message in found)
 
 
-def _ranged_systems(config: HubConfig) -> Findings:
-    ranged = [system for system in config.systems.values() if system.ids == "ranges"]
-    for system in ranged:
-        keys = ("systems", system.name, "ids")
-        if not (is_database(config, system.name) and counts_in_ranges(config, system.name)):
-            yield keys, f"{system.name} cannot keep to a range of ids. Remove `ids`, which is for PostgreSQL."
+def _ids_of_systems(config: HubConfig) -> Findings:
+    systems = [system for system in config.systems.values() if system.ids]
+    for system in systems:
+        name, keys, first = system.name, ("systems", system.name, "ids"), systems[0]
+        if system.ids == "ranges" and not (is_database(config, name) and counts_in_ranges(config, name)):
+            yield keys, f"{name} cannot keep to a range of ids. Remove `ids`, which is for PostgreSQL."
+        elif system.type == "sqlite" or not is_database(config, name):
+            yield keys, f"{name} cannot interleave its ids. Remove `ids`, which is for PostgreSQL, MySQL and MariaDB."
+        elif system.ids != first.ids:
+            yield keys, f'{first.name} has ids = "{first.ids}". Give all systems that have `ids` the same value.'
 
 
 def field_names(config: HubConfig, entity: Entity) -> set[str] | None:
@@ -278,7 +296,7 @@ def _match(config: HubConfig, entity: Entity) -> Findings:
 def _flow(config: HubConfig, flow: Flow, of_its_table: list[Flow]) -> Iterator[tuple[str, str]]:
     """Of a database."""
     entity, is_sqlite = config.entities[flow.entity], config.systems[flow.system].type == "sqlite"
-    if is_sqlite and interleaves(config, flow):
+    if is_sqlite and entity.ids == "interleaved" and interleaves(config, flow):
         reason = f'{flow.system} counts on from its highest id, so it cannot keep to ids = "interleaved".'
         yield "system", f'{reason} Give {entity.name} ids = "local", or remove `ids` if its keys are not generated.'
     may_have_sequences = config.systems[flow.system].type == "mariadb"  # `hub check` looks at its tables

@@ -13,6 +13,7 @@ from crdtsync.hub.config.subsets import condition_of
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.operations.site_ids import notes_for_invited
 from crdtsync.hub.rules.subsets.shape import lack_of_columns
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.store import sites, state
@@ -84,6 +85,9 @@ def notes_about(store: State, site: Site) -> list[str]:
     else:
         kinds = {entity.ids for entity in describe(store).entities.values()}
         notes += [text for kind, text in ABOUT_IDS.items() if kind in kinds]
+        if "local" in kinds:
+            source_type = shared.document["systems"][site.source]["type"]
+            notes += notes_for_invited(source_type, has_equal_ids=shared.has_equal_ids)
     named = {name for flow in flows for name in as_list(flow["entity"])}
     excepted = {name for flow in flows for name in flow.get("except", ())}
     read = {flow.entity for flow in describe(store).flows if flow.system == site.source and flow.inbound}

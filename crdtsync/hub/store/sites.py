@@ -36,6 +36,7 @@ class Site(msgspec.Struct, frozen=True):
     certificates: tuple[str, ...] = ()  # in PEM, the latest last.  All have the same public key
     system: str = ""  # its name, or NAME_2 and so on, so that it inherits nothing from an earlier system
     is_unused: bool = False  # no node has accepted the invitation yet
+    has_series: bool = False  # its MySQL server left ids for other databases when it accepted an invitation
 
 
 class SharedFile(msgspec.Struct):
@@ -47,6 +48,7 @@ class SharedFile(msgspec.Struct):
     withheld: list[list[str]] = []  # the paths of the entities' keys that a site has to have in a file of its own
     is_partial: bool = False  # the document lacks entities, flows or such keys
     obstacle: str = ""  # why the office can have no sites
+    has_equal_ids: bool = False  # the office's own setting, for `hub invite`
 
 
 def load(store: State, name: str) -> Site | None:

@@ -4,6 +4,7 @@
 |-----------|-----------------------------------------------------------------------------|
 | `allowed` | lists the keys that may travel through the store                            |
 | `office`  | adds the sites to the office's file, and makes the part that it shares      |
+| `ids`     | chooses the systems that keep their new ids apart, and how                  |
 | `branch`  | makes a site's file from that part and from the site's own settings         |
 | `text`    | writes such a file                                                          |
 

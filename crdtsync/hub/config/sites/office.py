@@ -13,6 +13,7 @@ from crdtsync.hub.config.editor import as_list, literal
 from crdtsync.hub.config.file import parse_with_sites
 from crdtsync.hub.config.flow_groups import EVERY_ENTITY, for_each_system
 from crdtsync.hub.config.sites import allowed
+from crdtsync.hub.config.sites.ids import ids_of_systems
 from crdtsync.hub.config.sites.text import text_of
 from crdtsync.hub.spec import HubConfig, Sites, System
 from crdtsync.hub.store import sites
@@ -44,6 +45,8 @@ def with_sites(own: HubConfig, joined: Sequence[Site], nodes: Sequence[str]) -> 
     config.hub = own.hub  # which a program may have changed, like the systems
     for name, system in own.systems.items():
         config.systems[name] = system if system.nodes else replace(system, nodes=list(nodes), quorum=False)
+    for name, ids in ids_of_systems(own, joined).items():
+        config.systems[name] = replace(config.systems[name], ids=ids)
     return config
 
 
@@ -148,11 +151,13 @@ def shared_part(config: HubConfig) -> SharedFile:
     has_all_flows = len(flows) == sum(len(for_each_system(table)) for table in written.get("flows", ()))
     is_whole = has_all_flows and entities == set(file.entities) and file.hub.coordination == "majority"
     names = file.sites.names if file.sites else []
-    return SharedFile(document, config.additions, names, withheld, is_partial=bool(withheld) or not is_whole)
+    is_partial = bool(withheld) or not is_whole
+    return SharedFile(document, config.additions, names, withheld, is_partial, has_equal_ids=file.hub.equal_ids)
 
 
 def _shared_system(system: System, written: Document) -> Document:
     keys = written | {"type": system.type} if system.type in allowed.DATABASE_TYPES else {"type": allowed.OTHER_TYPE}
+    keys |= {"ids": system.ids} if system.ids else {}
     return keys | {"nodes": list(map(literal, system.nodes)), "quorum": system.quorum}
 
 

@@ -31,7 +31,8 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `at_once`    | translates a whole delivery ahead, so that it is a single request    |
 | `original_ids` | chooses for them the ids that they have where they were made       |
 | `unused_ids` | remembers the ids of refused rows for their retries                  |
-| `equal_ids`  | does that job beside databases with ranges, which agree on every id  |
+| `equal_ids`  | does that job in the databases that keep their new ids apart         |
+| `brought_ids` | makes room there for the rows with which a site joins               |
 | `assigned_ids` | chooses those ids ahead, if several nodes have to agree on them    |
 | `connecting` | makes a system's connector, with the wrapper where it needs one      |
 | `translator` | the wrapper                                                          |

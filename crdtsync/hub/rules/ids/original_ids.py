@@ -34,6 +34,11 @@ SAMPLES = 3  # rows, of which the table has to accept one
 RowOf = Callable[[str], Mapping[str, Any]]  # the values of a key's new row
 
 
+def id_max(column: Column) -> int:
+    """Return the highest id that a column can hold."""
+    return min(int(2 ** (8 * column.size - (not column.unsigned))) - 1, ID_MAX) if column.size else ID_MAX
+
+
 class OriginalIds:
     """Serves one table.  Use it under the lock of the pair table, or with an `Excerpt` that is checked under that."""
 
@@ -49,7 +54,11 @@ class OriginalIds:
 
     def free_ids(self, keys: Collection[str], reserved: range, row_of: RowOf, drawn: range | None) -> dict[str, int]:
         """By key, the original ids that this table can take.  It draws them, unless some were `drawn` ahead."""
-        if not (wanted := self.wanted(keys, reserved)):
+        return self.free_among(self.wanted(keys, reserved), row_of, drawn)
+
+    def free_among(self, wanted: Mapping[int, str], row_of: RowOf, drawn: range | None) -> dict[str, int]:
+        """Do the work of `free_ids` for any ids.  `wanted` has the keys by the ids that they are to get."""
+        if not wanted:
             return {}
         pairs, highest = self._pairs, self._highest_allowed()
         ids = {id for id in wanted if id <= highest}
@@ -75,8 +84,7 @@ class OriginalIds:
 
     @property
     def id_max(self) -> int:
-        size = self._column.size
-        return min(int(2 ** (8 * size - (not self._column.unsigned))) - 1, ID_MAX) if size else ID_MAX
+        return id_max(self._column)
 
     def last_noted(self, counter: str) -> range:
         """Return the range in the note about a server's counter, whether or not that still holds."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, suppress
 from functools import cached_property
 
-from crdtsync.hub.config.ids import IdColumns, holds_rows, id_columns
+from crdtsync.hub.config.ids import IdColumns, holds_rows, id_columns, interleaves
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
@@ -477,11 +477,11 @@ class Tables:
     # -- the ids of new rows
 
     def equal_ids(self, pairs: Pairs) -> EqualIds | None:
-        """None unless the table is to have the ids of the databases that count in ranges."""
+        """None unless the table is to have the ids of the databases that keep their new ids apart."""
         entity = pairs.flow.entity
         if not gets_equal_ids(self._config, self.local[entity]):
             return None
-        return EqualIds(self._config, self._store, pairs, self._origins(entity).first)
+        return EqualIds(self._config, self._store, pairs, self._origins(entity).first, self.kept(entity))
 
     def original_ids(self, pairs: Pairs) -> OriginalIds:
         entity = pairs.flow.entity
@@ -509,13 +509,14 @@ class Tables:
             return
         if not (highest := origins.highest_id(self._store, entity)):
             return
-        if gets_equal_ids(self._config, self.local[entity]):  # a sequence would leave its range
+        has_series = interleaves(self._config, pairs.flow)  # the first system's older ids are of every series
+        if gets_equal_ids(self._config, self.local[entity]) and not has_series:  # a sequence would leave its range
             return
         with _setting_up[self._system, entity]:
             mark, is_empty = (mark, False) if mark else pairs.mark_and_emptiness(KEPT)
             if mark is None:
                 is_copy = self._system in self._origins(entity).shared
-                if not (is_copy or is_empty):
+                if not (is_copy or is_empty or has_series):
                     mark = "0 0"
                 else:
                     mark = f"{self.db.reserve(pairs.flow, highest) if entity in self.generated else 0} {highest}"

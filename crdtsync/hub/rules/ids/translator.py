@@ -30,12 +30,11 @@ from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.recovery import reused_ids
 from crdtsync.hub.rules.extension import RowMatcher, extension_of
 from crdtsync.hub.rules.ids import origins
-from crdtsync.hub.rules.ids.assigned_ids import assign_ids
+from crdtsync.hub.rules.ids.assigned_ids import assign_ids, assigns_ids
 from crdtsync.hub.rules.ids.at_once.translation import Translation
 from crdtsync.hub.rules.ids.locating import locate
 from crdtsync.hub.rules.ids.loose import LooseReferences
 from crdtsync.hub.rules.ids.pairs import Keys, Pairs
-from crdtsync.hub.rules.ids.ranges.allotter import assigns_ids
 from crdtsync.hub.rules.ids.reading import Reader
 from crdtsync.hub.rules.ids.referrers import Referrers, RenamedId
 from crdtsync.hub.rules.ids.tables import Tables

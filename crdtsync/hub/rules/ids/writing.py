@@ -404,11 +404,15 @@ class Writer:
         by_key = {self._own_keys[place]: place for place in self._in_order_of_keys(places) if place not in ids}
         if not by_key:
             return ids
+
+        def row_of(key: str) -> dict[str, Any]:
+            return self._sample(by_key[key])
+
+        originals = self._tables.original_ids(pairs)
         if self._equal_ids is not None:
-            found = self._equal_ids.free_ids(list(by_key))
+            found = self._equal_ids.free_ids(list(by_key), lambda wanted: originals.free_among(wanted, row_of, drawn))
         else:
-            originals, reserved = self._tables.original_ids(pairs), self._tables.kept(self._flow.entity)
-            found = originals.free_ids(by_key, reserved, lambda key: self._sample(by_key[key]), drawn)
+            found = originals.free_ids(by_key, self._tables.kept(self._flow.entity), row_of, drawn)
         return ids | {by_key[key]: id for key, id in found.items()}
 
     def _sample(self, place: int) -> dict[str, Any]:

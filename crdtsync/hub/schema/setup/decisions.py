@@ -6,6 +6,7 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from crdtsync.hub.config.ids import equal_tables, is_local
 from crdtsync.hub.connectors.numbering import Numbering
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.schema.setup.counters import Counters
@@ -15,6 +16,7 @@ from crdtsync.hub.schema.setup.likely_counters import likely_counters
 from crdtsync.hub.schema.setup.names import listed
 from crdtsync.hub.schema.setup.next_numbers import next_number_columns, next_number_settings
 from crdtsync.hub.schema.setup.structures import tree_in
+from crdtsync.hub.schema.setup.table_roles import is_disposable, role_of
 from crdtsync.hub.spec import HubConfig
 
 NAMED_MAX = 20  # for each decision
@@ -27,6 +29,8 @@ OWN_SERIES = (
     "Give each site a prefix or a series of its own in the application. A higher start is not enough if it takes the "
     "highest number plus 1, and a setting in a table reaches all sites, unless that table has no entity."
 )
+OTHER_ROW = "Two sites can print the same id for different rows, and a look-up by it then finds the wrong one."
+OWN_NUMBER = "Print a number from another column, with a prefix for each site, or use databases that keep ids apart."
 SAME_ROW = "Two sites that draw from one row get the same number, even if you make the column a counter."
 OWN_ROW = "Let each site draw from a row of its own, such as its own till or series, with another prefix or start."
 OWN_TABLE = (
@@ -48,10 +52,20 @@ class Decisions:
         """`config` is the file.  A table for which it names a `writer` has been decided."""
         undecided = {name for name, entity in config.entities.items() if not entity.writer}
         tables = [each.table for each in self._subjects if each.name in undecided and not each.is_one_way]
-        lines = [*_about_documents(tables), *self._about_next_numbers(config, tables), *_about_trees(tables)]
+        lines = [*_about_documents(tables), *self._about_ids(config, tables)]
+        lines += [*self._about_next_numbers(config, tables), *_about_trees(tables)]
         lines += [ONE_WRITER.format(self._source)] if lines else []
         lines += about_counters(config, counters.likely())
         return [HEADING, *(f"  {line}" for line in lines)] if lines else []
+
+    def _about_ids(self, config: HubConfig, tables: Sequence[TableDefinition]) -> Iterator[str]:
+        """Name the documents whose ids are translated.  With `equal_ids`, a site that has such ids is told itself."""
+        documents = {each.name for each in tables if role_of(each.name) == "documents" and not is_disposable(each)}
+        found = [each for each in self._subjects if each.table.name in documents]
+        if names := [f"{each.table.name}.{each.key[0]}" for each in found if _is_translated(config, each.name)]:
+            yield f"These ids differ between the sites, and may be printed on documents: {listed(names, NAMED_MAX)}."
+            yield f"  {OTHER_ROW}"
+            yield f"  {OWN_NUMBER}"
 
     def _about_next_numbers(self, config: HubConfig, tables: Sequence[TableDefinition]) -> Iterator[str]:
         places = {
@@ -68,6 +82,13 @@ class Decisions:
             if apart := [each.name for each in holding if each.name not in parents and not likely_counters(each.table)]:
                 yield f"  {OWN_TABLE.format(listed(apart))}"
             yield "  Or give out the numbers at one site only, which is the only way to have one series without gaps."
+
+
+def _is_translated(config: HubConfig, entity: str) -> bool:
+    readers = {flow.system for flow in config.flows_about(entity) if flow.inbound}
+    if len(readers) == 1:  # an office
+        return is_local(config, entity) and not config.hub.equal_ids
+    return is_local(config, entity) and not readers <= {flow.system for flow in equal_tables(config, entity)}
 
 
 def _parents(config: HubConfig) -> set[str]:

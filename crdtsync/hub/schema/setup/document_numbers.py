@@ -1,6 +1,6 @@
 """Finds the columns in which an application keeps numbers that it gives out itself, such as those of invoices.
 
-A number that the database generates is left out, since the hub keeps those apart.
+A number that the database generates is left out.  The hub keeps those apart, or `decisions` says that it cannot.
 """
 
 from __future__ import annotations

@@ -93,7 +93,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
         everything, insecure=request.insecure, written=written, ranged=ranged, two_way=request.two_way
     )
 
-    draft = partial(hub_text, systems, source, selection, subjects, targets, two_way=request.two_way)
+    draft = partial(hub_text, systems, source, selection, subjects, targets, request.two_way, choice.has_equal_ids)
     load = partial(parse, path=path, environment={**os.environ, **passwords})
     drafted = load(draft())
     counters = Counters(drafted, source.name, found, request.counters)
@@ -132,12 +132,13 @@ def _usual_ids(
     """Ranges, and local ids that a hub has used, are not given up for interleaved ids."""
     if not request.two_way:
         return interleaving.Choice("shared")
-    if len(databases) == 1:  # an office, whose sites may have any kind of database
-        return interleaving.Choice("local")
     connect = partial(connected_to, path=path, insecure=request.insecure)
     with connect(databases[0]) as source:
         assert isinstance(source, NumbersRows)
         is_paired = bool(PairTable(source.numbering(), databases[0].name, takes_blocks=lambda: False).resources())
+    if len(databases) == 1:
+        had_equal_ids = earlier is not None and earlier.hub.equal_ids
+        return interleaving.choose_for_office(databases[0], connect, had_equal_ids=had_equal_ids, is_paired=is_paired)
     earlier_ids: list[str] = [each.ids for each in earlier.entities.values()] if earlier else []
     earlier_ids += [each.ids for each in earlier.systems.values()] if earlier else []
     is_open = "interleaved" in earlier_ids or not (is_paired or "ranges" in earlier_ids)

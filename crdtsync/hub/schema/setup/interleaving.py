@@ -18,6 +18,12 @@ RECOMMENDED = (
     "The databases get local ids. To give a row the same id everywhere, which needs no foreign keys, set the servers "
     "as follows. Then run `hub init` again with --force, before a hub starts with this file."
 )
+EQUAL_AT_SITES = "A row has the same id at each invited site with PostgreSQL, MySQL or MariaDB, but not with SQLite."
+TRANSLATED_AT_SITES = "A row can have another id at an invited site than here."
+FOR_EQUAL_IDS = (
+    "For equal ids, set the server as follows. Then add `equal_ids = true` under [hub], before a site joins."
+)
+KEPT_AT_SITES = "A hub has used local ids here. For equal ids in new rows, add `equal_ids = true` under [hub]."
 
 Connect = Callable[[Address], AbstractContextManager[Connector]]
 
@@ -25,6 +31,7 @@ Connect = Callable[[Address], AbstractContextManager[Connector]]
 class Choice(NamedTuple):
     ids: Ids  # for `entities.subjects`
     notes: Sequence[str] = ()
+    has_equal_ids: bool = False  # an office's file gets that setting
 
 
 def usual_ids(config: HubConfig, systems: Iterable[str]) -> Ids:
@@ -46,6 +53,17 @@ def choose(databases: Sequence[Address], connect: Connect, *, may_interleave: bo
     if found.is_ready:
         return _interleaved(found)
     return Choice("local", [RECOMMENDED, *found.advice] if found.is_possible else [])
+
+
+def choose_for_office(source: Address, connect: Connect, *, had_equal_ids: bool, is_paired: bool) -> Choice:
+    """Its entities get local ids, since its sites may have any kind of database.  Raises the errors of `connect`."""
+    if source.type == "sqlite":
+        return Choice("local", [TRANSLATED_AT_SITES])
+    if not had_equal_ids and (advice := _assess([source], connect).advice):
+        return Choice("local", [f"{TRANSLATED_AT_SITES} {FOR_EQUAL_IDS}", *advice])
+    if is_paired and not had_equal_ids:
+        return Choice("local", [f"{TRANSLATED_AT_SITES} {KEPT_AT_SITES}"])
+    return Choice("local", [EQUAL_AT_SITES], has_equal_ids=True)
 
 
 def join(databases: Sequence[Address], connect: Connect) -> Choice:

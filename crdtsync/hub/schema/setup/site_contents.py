@@ -18,10 +18,14 @@ from crdtsync.hub.config.renames import naming_of
 from crdtsync.hub.config.routes import link_name
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.connectors.sequences import HasSequences
+from crdtsync.hub.connectors.series import ServerSeries
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records.stored import load_published, read_link, read_record
+from crdtsync.hub.rules.ids.brought_ids import highest_brought
 from crdtsync.hub.rules.ids.recorded import record_keys
 from crdtsync.hub.spec import Flow, HubConfig, Naming
 from crdtsync.hub.store import state
@@ -55,6 +59,7 @@ class Contents(Struct):
     has_own_rows: bool = False  # in a two-way table, so they would reach the other sites
     deliveries: dict[str, list[int]] = {}  # the last numbers of each hub that has written to it both ways
     tables: dict[str, SiteTable] = {}  # those that exist, by entity
+    highest_ids: dict[str, int] = {}  # by entity, of the two-way tables that have rows with generated local ids
 
 
 def read_contents(connector: Connector, flows: Sequence[Flow], namings: Sequence[Naming]) -> Contents:
@@ -75,7 +80,23 @@ def read_contents(connector: Connector, flows: Sequence[Flow], namings: Sequence
             if has_rows and flow.inbound and not any(sql.missing_columns(flow, [each.name for each in columns])):
                 described.digests = set(islice(_telling_digests(connector, flow, table), DIGESTS_MAX - digests))
                 digests += len(described.digests)
+                found.highest_ids |= _highest_id(connector, flow, table)
     return found
+
+
+def _highest_id(connector: Connector, flow: Flow, table: TableDefinition) -> dict[str, int]:
+    assert isinstance(connector, NumbersRows)
+    column = table.column(column_of(flow.key_paths[0])) if flow.has_local_ids else None
+    if column is None or not (column.generated and column.kind == "integer"):
+        return {}
+    return {flow.entity: highest_brought(connector.numbering(), flow, column)}
+
+
+def has_series(connector: Connector) -> bool:
+    """Return whether the database is on a MySQL server that leaves ids for other databases.  Raises Unavailable."""
+    catalogue = connector.catalogue()
+    server = catalogue.sequences() if isinstance(catalogue, HasSequences) else None
+    return isinstance(server, ServerSeries) and server.series().leaves_room
 
 
 def _with_tables(flows: Sequence[Flow], namings: Sequence[Naming], present: Container[str]) -> Iterator[Flow]:

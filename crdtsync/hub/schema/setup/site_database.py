@@ -17,7 +17,7 @@ from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.schema.setup.addresses import FORMS, target_address
 from crdtsync.hub.schema.setup.connections import connected, in_terms_of_options
 from crdtsync.hub.schema.setup.site_admission import STILL_VALID
-from crdtsync.hub.schema.setup.site_contents import Contents, read_contents
+from crdtsync.hub.schema.setup.site_contents import Contents, has_series, read_contents
 from crdtsync.hub.spec import HubConfig, Naming
 from crdtsync.hub.store.sites import DatabaseType, SharedFile
 
@@ -55,6 +55,12 @@ def describe_database(own: HubConfig, shared: SharedFile, renames: Sequence[Nami
     config, name = at_site(own, shared, namings), own.site
     with connected(config, name, "the site's database") as connector:
         return read_contents(connector, config.flows_of(name), namings)
+
+
+def server_has_series(own: HubConfig) -> bool:
+    """Return the answer of `has_series` for the site's database.  Raises NotFound."""
+    with connected(own, own.site, "the site's database") as connector:
+        return has_series(connector)
 
 
 def check_database(own: HubConfig, shared: SharedFile) -> None:

@@ -42,6 +42,7 @@ OVERTAKE = "overtake = true  # a row that the application keeps locked holds up 
 LOCKING_ROWS = ("postgres", "mysql", "mariadb")  # types of system
 RANGES = 'ids = "ranges"  # a row has the same id in all such databases, even if its entity has local ids'
 OFFICE = "[hub]\nsites = true  # databases of any kind join with `crdtsync hub invite`, so new tables get local ids too"
+EQUAL_IDS = "equal_ids = true  # a row has the same id at each such site whose database can keep its new ids apart"
 FLOWS = """\
 # entity = "*" stands for every entity that has no flow of its own in the system.
 # all_columns reads and writes every column, new ones too, and not only the listed fields.
@@ -101,8 +102,8 @@ def hub_text(
     selection: Selection,
     subjects: list[Subject],
     targets: list[Target],
-    *,
     two_way: bool,
+    has_equal_ids: bool,
 ) -> str:
     reading = {"system": source.name, "entity": "*", "direction": "both" if two_way else "in"}
     flows = [_table("[[flows]]", {**reading, "all_columns": True, **READING}) + _new_tables(selection)]
@@ -114,10 +115,8 @@ def hub_text(
         flows += _target_flows(target, source, subjects, "both" if two_way else "out")
     entities = [entity_text(subject) for subject in subjects]
     comment = f"{ENTITIES}\n{TWO_WAY}" if two_way else ENTITIES
-    return (
-        "\n\n".join([HEADER.rstrip(), *([] if targets else [OFFICE]), systems, FLOWS, *flows, comment, *entities])
-        + "\n"
-    )
+    office = [] if targets else [f"{OFFICE}\n{EQUAL_IDS}" if has_equal_ids else OFFICE]
+    return "\n\n".join([HEADER.rstrip(), *office, systems, FLOWS, *flows, comment, *entities]) + "\n"
 
 
 def _new_tables(selection: Selection) -> str:

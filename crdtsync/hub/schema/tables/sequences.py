@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.config.ids import interleaved_systems, interleaves, is_database
+from crdtsync.hub.config.ids import interleaved_systems, interleaves, is_database, is_local
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.sequences import Busy, HasSequences
@@ -86,7 +86,7 @@ def interleave_new_tables(config: HubConfig, store: State, system: str, flows: I
                 closing(known_connector(config, system, store)) as copy,
                 closing(Description(config, store, name)) as model,
             ):
-                for flow in some:
+                for flow in (each for each in some if not is_local(config, each.entity)):  # see `Tables.reserve`
                     count_past_model(config, flow, copy, model)
                 if stepped_flows(config.whole, system):
                     _stepper(config.whole, store, system, copy.catalogue()).keep(is_thorough=True)

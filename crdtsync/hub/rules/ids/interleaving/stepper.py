@@ -6,13 +6,12 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 
-from crdtsync.hub.config.ids import counts_in_ranges, interleaved_systems, interleaves
+from crdtsync.hub.config.ids import counts_in_ranges, interleaved_systems, interleaves, is_interleaved
 from crdtsync.hub.connectors.sequences import Busy, Position, Sequence
 from crdtsync.hub.connectors.series import Series, SteppedSequences
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.hub_objects import INCREMENT, HubObject
 from crdtsync.hub.rules.ids.interleaving import stored
-from crdtsync.hub.rules.ids.interleaving.allotment import fits, free_series
 from crdtsync.hub.rules.ids.interleaving.stored import Share
 from crdtsync.hub.rules.ids.ranges.counters import Counter, table_flows
 from crdtsync.hub.rules.ids.ranges.setter import Survey
@@ -28,7 +27,7 @@ DANGER = "so two databases can give one id to different rows"
 def stepped_flows(config: HubConfig, system: str) -> list[Flow]:
     """Also those of a one-way copy, which gets the increments of its model."""
     flows = table_flows(config, system) if counts_in_ranges(config, system) else []
-    return [flow for flow in flows if config.entities[flow.entity].ids == "interleaved"]
+    return [flow for flow in flows if is_interleaved(config, flow)]
 
 
 def recorded_names(store: State, system: str) -> set[str]:
@@ -86,6 +85,7 @@ class Stepper:
             due = self._due(series, is_thorough=True)
         if due:
             self._set(due, series)
+        stored.save(self._store, self._system, Share(series, is_set=not self._warnings))
         return list(self._warnings.values())
 
     def _due(self, series: Series, *, is_thorough: bool) -> list[tuple[Counter, Position]]:
@@ -129,15 +129,7 @@ class Stepper:
             for name in interleaved_systems(config):
                 if not counts_in_ranges(config, name) and stored.load(store, name) is None:
                     self._look_at(name)
-        with stored.choosing:
-            own, others = stored.load(store, self._system), stored.of_others(config, store, self._system)
-            stronger = [each.series for name, each in others.items() if each.is_of_server or name < self._system]
-            if own is not None and fits(own.series, stronger):
-                return own.series
-            if not (free := free_series([each.series for each in others.values()])):
-                return None
-            stored.save(store, self._system, Share(free[-1]))
-            return free[-1]
+        return stored.claim(config, store, self._system)
 
     def _note_inherited(self, found: list[tuple[Counter, Position]]) -> None:
         """Record the increments that are the hub's although it has not set them: in a copy, or after a rename."""

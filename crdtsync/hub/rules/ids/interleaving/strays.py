@@ -16,6 +16,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.generated_keys import has_generated_key
 from crdtsync.hub.rules.ids import columns
 from crdtsync.hub.rules.ids.interleaving import stored
+from crdtsync.hub.rules.ids.keys import Spelling
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
@@ -37,6 +38,12 @@ class Stray(NamedTuple):
             f"and auto_increment_offset, or has changed them. Restart the applications of {system}, before two rows "
             f"get one id. This warning ends {WARNING_MINUTES} minutes after the last such row."
         )
+
+
+def trusted_series(store: State, system: str) -> Series | None:
+    """Return the system's series, unless the hub knows that it also generates other ids."""
+    share = stored.load(store, system)
+    return share.series if share and share.is_set and latest(store, system) is None else None
 
 
 def latest(store: State, system: str) -> Stray | None:
@@ -71,11 +78,13 @@ class StrayFinder:
 
     def _strays(self, flow: Flow, inserts: list[Event], series: Series) -> Iterator[int]:
         """An id that the hub knows belongs to a row that was put back, or to a conflict."""
-        values = columns.values_of(inserts, _id_column(flow))
-        ids = [id for id in values if isinstance(id, int) and id > 0 and not series.has(id)]
+        values = list(columns.values_of(inserts, _id_column(flow)))
+        found = [(str(id), id) for id in values if isinstance(id, int)]
+        found += Spelling(self._system, is_plain=False).ids_in([key for key in values if isinstance(key, str)])
+        ids = {key: id for key, id in found if id > 0 and not series.has(id)}
         if ids and has_generated_key(self._store, flow):
-            records = self._store.rows.packed(state.merged_prefix(flow.entity), [str(id) for id in ids])
-            yield from (id for id, record in zip(ids, records, strict=True) if record is None)
+            records = self._store.rows.packed(state.merged_prefix(flow.entity), list(ids))
+            yield from (id for id, record in zip(ids.values(), records, strict=True) if record is None)
 
 
 def _id_column(flow: Flow) -> str:

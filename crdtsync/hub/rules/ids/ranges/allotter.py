@@ -28,7 +28,7 @@ def rows_name(system: str) -> str:
     return f"{system}/rows"
 
 
-def assigns_ids(config: HubConfig, system: str) -> bool:
+def needs_range_for_rows(config: HubConfig, system: str) -> bool:
     """Return whether the system needs that claim; see `rules/ids/assigned_ids.py`."""
     places = {frozenset(each.nodes) for each in config.systems.values() if each.ids == "ranges"}
     is_spread = len(places) > 1 and not config.systems[system].ids
@@ -40,7 +40,7 @@ def sites_of(config: HubConfig, source: str) -> list[str]:
     far = (name for name in config.systems if not always_reaches(config, name, source))
     with_sequences = (name for name in far if config.systems[name].type not in ("mysql", "sqlite"))
     ranged = [name for name in with_sequences if any(has_ranges(config, flow) for flow in table_flows(config, name))]
-    return ranged + [rows_name(name) for name in config.systems if assigns_ids(config, name)]
+    return ranged + [rows_name(name) for name in config.systems if needs_range_for_rows(config, name)]
 
 
 def allot(config: HubConfig, stored: Claims, source: str, sites: list[str], counters: Iterable[Counter]) -> None:

@@ -12,6 +12,7 @@ from crdtsync.hub.config.ids import (
     has_interleaved_ids,
     has_local_ids,
     holds_rows,
+    is_interleaved,
     is_local,
     path_of,
 )
@@ -68,7 +69,9 @@ def counters_of(config: HubConfig, flows: Iterable[Flow], catalogue: Catalogue, 
     found = []
     for sequence in described:
         filled = [(by_table[place.table], place.column) for place in sequence.fills if place.table in by_table]
-        labels = [label_of(flow.entity, column) for flow, column in filled if not is_local_id(config, flow, column)]
+        interleaved = _interleaved_flows(config, sequence, by_table)
+        apart = ((flow, column) for flow, column in filled if interleaved or not is_local_id(config, flow, column))
+        labels = [label_of(flow.entity, column) for flow, column in apart]
         if not sequence.fills and sequence.namespace in namespaces:
             labels = [sequence.name]
         if labels:
@@ -76,7 +79,6 @@ def counters_of(config: HubConfig, flows: Iterable[Flow], catalogue: Catalogue, 
             limits = [SAFE, Limit(sequence.highest, f"the sequence {sequence.name}"), *sequence.limits]
             limits += _column_limits(sequence.plain, children, tables)
             possible = sorted(limit for limit in limits if limit.highest <= sequence.highest)
-            interleaved = _interleaved_flows(config, sequence, by_table)
             found.append(Counter(sequence, tuple(labels), numbers, tuple(possible), interleaved))
     return found
 
@@ -84,11 +86,7 @@ def counters_of(config: HubConfig, flows: Iterable[Flow], catalogue: Catalogue, 
 def _interleaved_flows(config: HubConfig, sequence: Sequence, by_table: Mapping[str, Flow]) -> tuple[Flow, ...]:
     """Only a rising sequence of PostgreSQL that fills a column as it is can have AUTO_INCREMENT as its counterpart."""
     flows = (by_table[place.table] for place in sequence.plain if place.table in by_table and sequence.sign > 0)
-    return tuple(
-        flow
-        for flow in flows
-        if config.entities[flow.entity].ids == "interleaved" and counts_in_ranges(config, flow.system)
-    )
+    return tuple(flow for flow in flows if is_interleaved(config, flow) and counts_in_ranges(config, flow.system))
 
 
 def _name_of(flow: Flow, tables: Mapping[str, TableDefinition]) -> str:
@@ -98,7 +96,7 @@ def _name_of(flow: Flow, tables: Mapping[str, TableDefinition]) -> str:
 
 
 def is_local_id(config: HubConfig, flow: Flow, column: str) -> bool:
-    """Whether the column has ids that the database generates without regard to the others."""
+    """Return whether the column has local ids, and its system takes them from no range."""
     is_free = is_local(config, flow.entity) and config.systems[flow.system].ids != "ranges"
     return is_free and column == column_of(flow.key_paths[0])
 
