@@ -44,6 +44,7 @@
 | `cycles`      | writes rows that need each other in one statement         |
 | `multisets`   | writes to a table without a key                           |
 | `switching`   | puts a new copy of a table in its place                   |
+| `attachments` | gives that the old table's publications and labels        |
 | `partitions`  | removes those that a model has given up                   |
 | `violations`  | finds the rows of a batch that a foreign key refuses      |
 | `names`       | refuses a row whose `regclass` or the like is unknown     |

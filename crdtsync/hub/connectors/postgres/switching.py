@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -9,6 +10,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Notes
 from crdtsync.hub.connectors.postgres import rules, values
+from crdtsync.hub.connectors.postgres.attachments import Attachments
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.own_rights import closed
 from crdtsync.hub.connectors.postgres.position import REPLACED_TABLE
@@ -25,9 +27,12 @@ from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, ObjectId, SchemaObject, SchemaRefused, TableDefinition
 from crdtsync.hub.spec import Flow
 
+log = logging.getLogger("crdtsync.hub")
+
 VIEWS = ("view", "materialized view")
 BOUND_KINDS = (*VIEWS, "policy", "rule", "function")  # these would stay with the old table
-INDEXED_KINDS = ("index", "unique constraint", "exclusion constraint")  # the new table may need their names
+INDEXED_KINDS = ("index", "unique constraint", "exclusion constraint")
+NAMED_KINDS = (*INDEXED_KINDS, "statistics")  # their names are the schema's, and the new table may need them
 LATE_KINDS = (*GUARDED_KINDS, "ownership of the sequence")
 # The partitions, indexes and identity sequences of a table, whose names no other relation of their schema can have.
 BELONGINGS = f"""
@@ -60,9 +65,15 @@ WITH_IMMUTABLE_TEXT = """
     SELECT attname FROM pg_attribute JOIN pg_type t ON t.oid = atttypid JOIN pg_proc p ON p.oid = typoutput
     WHERE attrelid = %s AND provolatile = 'i'"""
 
+NOT_PUBLISHED = (
+    "%s: the new copy of %s has taken its place in the publication %s, which has not sent the rows that it was filled "
+    "with. Have the subscribers read the table again."
+)
+
 
 class PostgresSwitch(Switch):
     entry_id = "ctid"  # a sequence would change the lastval() of the application
+    object_class = PostgresObject
 
     def __init__(self, catalogue: Catalogue, db: Database, writer: SchemaWriter, notes: Notes) -> None:
         super().__init__(catalogue, lambda: PostgresRows(db, ()))
@@ -87,22 +98,26 @@ class PostgresSwitch(Switch):
             self._run(f"ALTER TABLE {rules.beside(old, REPLACED)} RENAME TO {quoted([old.rpartition('.')[2]])}")
 
     def exchange(self, tables: Exchange) -> None:
-        """The new table gets exactly the old one's owner and grants."""
+        """The new table gets exactly the old one's owner and grants, and so do its partitions."""
         old, new = table_name(tables.old), table_name(tables.new)
         with unavailable_on_error():
+            attachments = Attachments(self._db, self._run, tables.old, tables.new)
+            attachments.require_movable()
             self._notes.put(REPLACED_TABLE.format(self._db.oid_of(tables.old)), True)
             self._notes.sync()
             objects = reading.read_objects(self._db)
             own = {each.id for each in objects if each.id.table == tables.old}
-            indexes = {e.id: e.drop for e in objects if e.id in own and e.id.kind in INDEXED_KINDS and e.drop}
+            indexes = {e.id: e.drop for e in objects if e.id in own and e.id.kind in NAMED_KINDS and e.drop}
             bound = dependants(objects, own, BOUND_KINDS)
             heirs = {old: table_name(tables.final)} | {e.id.name: e.id.name for e in bound if e.id.kind in VIEWS}
+            heirs |= attachments.partitions()
             owners = [
                 f"ALTER TABLE IF EXISTS {heir} OWNER TO {self._db.one(OWNER, name)}" for name, heir in heirs.items()
             ]
             grants = [text for name, heir in heirs.items() for (text,) in self._db.query(GRANTS, heir, name)]
         with self._writer.one_change():
             self._run(f"LOCK TABLE {new}")
+            attachments.move_to_tablespaces()
             built = {each.id for each in tables.added if self._build_ahead(each, tables)}
             self._continue_sequences(old, new)
             tables.ahead()
@@ -121,6 +136,9 @@ class PostgresSwitch(Switch):
             for grant in (*(closed("SELECT", heir) for heir in heirs.values()), *grants):
                 with suppress(SchemaRefused):  # its column or its view is gone
                     self._run(grant)
+            publications = attachments.move()
+        for name in publications:
+            log.warning(NOT_PUBLISHED, self._db.fence.system, tables.old, name)
 
     def _build_ahead(self, added: SchemaObject, tables: Exchange) -> bool:
         """Give the new table an index or a rule that has to read all rows.  Renaming an index stops no writer."""

@@ -24,7 +24,8 @@ from crdtsync.hub.schema.tables.sequences import interleave_new_tables, set_new_
 from crdtsync.hub.store import state
 
 HIDING_KINDS = ("row security", "forced row security", "policy")
-CARRIED_KINDS = {"index", *RULE_KINDS, *HIDING_KINDS} - {"foreign key"}
+SETTING_KINDS = ("storage options", "options of column", "clustering", "replica identity", "ownership of the sequence")
+CARRIED_KINDS = {"index", "statistics", "comment", *RULE_KINDS, *HIDING_KINDS, *SETTING_KINDS} - {"foreign key"}
 NAMED_BY_HUB = re.compile(r".*_[0-9a-f]{8}")  # as the rules of a table that is no exact copy are
 
 
@@ -109,7 +110,7 @@ class NewTable:
         return sorted(lacking, key=lambda each: each.id.kind != "trigger")
 
     def added_objects(self) -> list[SchemaObject]:
-        """Return the indexes, rules and policies that a person has given the old table."""
+        """Return the indexes, rules, policies, settings and comments that a person has given the old table."""
         found = (each for each in self._present.values() if each.id.table == self._recopy.table)
         return [
             each

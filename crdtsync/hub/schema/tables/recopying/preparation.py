@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql.switching import CanSwitch
-from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.kit.catalogue import ObjectId, TableDefinition
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.stored import load_published
@@ -18,6 +19,7 @@ from crdtsync.hub.rules.migrations.keyless_copies import has_lost_column
 from crdtsync.hub.rules.migrations.values import survives
 from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.copies import Copies, successions
+from crdtsync.hub.schema.tables.keys import key_id
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
@@ -64,6 +66,18 @@ def _begin(look: Look, flow: Flow) -> Recopy:
     return recopy
 
 
+def _note_added_foreign_keys(look: Look, recopy: Recopy, flow: Flow, table: TableDefinition) -> None:
+    """Those of the model come back by themselves."""
+    known = Known.load(look.store, flow).foreign_keys
+    added = [key for key in table.foreign_keys if key_id(flow, key.columns) not in known]
+    if added and not recopy.foreign_keys:
+        wanted = [{ObjectId("column", name, table.name) for name in key.columns} for key in added]
+        keys = (each for each in look.catalogue.schema_objects() if each.id.kind == "foreign key" and not each.part_of)
+        own = [each for each in keys if each.id.table == table.name and any(ids <= {*each.needs} for ids in wanted)]
+        recopy.foreign_keys = to_builtins(own)
+        recopy.save(look.store)
+
+
 def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
     """Return whether the copy is ready.  The baseline is taken first, and the copy's log is read up to then."""
     copies, flow, table = look.copies, likeness.flow, look.tables[likeness.flow.resource]
@@ -71,6 +85,7 @@ def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
     if not recopy.taken_at:
         # A cascade from the source's deletions would pass for an edit, and new children would find no parent.
         dropped_tables.drop_references_to(copies, flow.resource)
+        _note_added_foreign_keys(look, recopy, flow, table)
         dropped_tables.detach(copies, flow, table)
         if copies.refusals.has_any and (found := look.catalogue.table(flow.resource)) and found.foreign_keys:
             return False

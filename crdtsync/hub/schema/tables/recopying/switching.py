@@ -6,6 +6,7 @@ import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 import msgspec
 
@@ -137,12 +138,17 @@ def _finish(look: Look, recopy: Recopy, flow: Flow | None) -> None:
         recopy.is_switched = True
         recopy.save(look.store)
     _drop_old_table(look, recopy, recopy.replaced)
-    if recopy.added:  # a crash, or a lock that was not granted, may have ended the exchange before it had created them
+    # A crash, or a lock that was not granted, may have ended the exchange before it had created the `added` objects.
+    _carry_over_stored(look, [*recopy.added, *recopy.foreign_keys])
+    _end(look, recopy)
+
+
+def _carry_over_stored(look: Look, rows: Sequence[dict[str, Any]]) -> None:
+    if rows:
         look.catalogue.forget()
         present = {each.id for each in look.catalogue.schema_objects()}
-        added = (msgspec.convert(row, _switch_of(look).object_class) for row in recopy.added)
+        added = (msgspec.convert(row, _switch_of(look).object_class) for row in rows)
         _carry_over(look, [each for each in added if each.id not in present])
-    _end(look, recopy)
 
 
 def _give_up(look: Look, recopy: Recopy, flow: Flow | None) -> None:
@@ -151,6 +157,8 @@ def _give_up(look: Look, recopy: Recopy, flow: Flow | None) -> None:
     if recopy.table and any(each.ending for each in successors):
         recopy.losses.append(f"{recopy.case.model} has dropped the table.")
         _drop_old_table(look, recopy, recopy.table)
+    else:
+        _carry_over_stored(look, recopy.foreign_keys)
     if recopy.new_table:
         look.copies.alterations.drop_table(recopy.new_table)
     if flow is None or flow.entity == recopy.case.entity:
