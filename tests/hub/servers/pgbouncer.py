@@ -9,7 +9,7 @@ class PgBouncer(Server):
     def __init__(self, server, mode):
         self.program = program("pgbouncer", "/usr/sbin", advice="apt-get install pgbouncer")
         super().__init__()
-        (self.folder / "users").write_text('"postgres" ""\n')
+        (self.folder / "users").write_text('"postgres" ""\n"hosted" ""\n')
         (self.folder / "pool.ini").write_text(
             f"[databases]\n* = host=127.0.0.1 port={server.port}\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\n"
