@@ -273,13 +273,22 @@ def hub_layer(name: str) -> tuple[int, int]:
     return HUB_LAYERS.index(folder), STAGE_LAYERS.index(inner[0]) if folder == "stages" and inner else 0
 
 
+def imports_through_recovery(module: str) -> set[str]:
+    """Return a module's imports, with those of `recovery/` in the place of its modules."""
+    found = set[str]()
+    for name in hub_imports()[module]:
+        found |= imports_through_recovery(name) if name.startswith("recovery") else {name}
+    return found
+
+
 def test_the_hubs_folders_import_in_one_direction() -> None:
-    """The recovery has a part for several stages, so it stands beside the layers."""
+    """The recovery has parts for several stages, and each of its modules is in the layer of those that import it."""
     assert not [
-        f"{module} imports {name}"
-        for module, names in hub_imports().items()
-        for name in names
-        if not (name.startswith("recovery") or module.startswith("recovery")) and hub_layer(name) > hub_layer(module)
+        f"{module} imports {name}, itself or through the recovery"
+        for module in hub_imports()
+        if not module.startswith("recovery")
+        for name in imports_through_recovery(module)
+        if hub_layer(name) > hub_layer(module)
     ]
 
 
