@@ -79,7 +79,7 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival],
         record.links = {prefix: link for prefix, link in record.links.items() if prefix not in records.layout.branches}
     _choose_links(records, record, sides, latest)
     present = records.map_of(record.key)
-    stale = _written_by_hubs(comparable(present, record.merged.values), shown, copied, latest.merged)
+    stale = _written_by_hubs(present, shown, copied, latest.merged)
     stale -= merger.fields.ledgers  # the store has joined their movements
     for side in () if record.merged.erased else sides:
         _add_edits(record.merged, side.merged)
@@ -280,7 +280,9 @@ def _written_by_hubs(present: dict[str, Any], shown: _Side, copied: Sequence[_Si
     """The fields in which the map differs from the latest side's, because it is as another side has left it."""
 
     def has_same(merged: Merged, name: str) -> bool:
-        return bool(merged.values.get(name, UNKNOWN) == present.get(name, UNKNOWN))
+        """Compare in each side's own form, since the map has parsed a document that a side keeps as text."""
+        value = comparable({name: present[name]}, merged.values)[name] if name in present else UNKNOWN
+        return bool(merged.values.get(name, UNKNOWN) == value)
 
     def is_left_by(side: _Side, name: str) -> bool:
         if name not in present and side.rival.has_deleted_map:
