@@ -144,7 +144,11 @@ def _unproven(
         return is_old_record(config.entities[flow.entity], has_had, names) if states else None
 
     def left(rows: list[_Row]) -> list[_Row]:
-        """A restore keeps all ids below one that it keeps.  A load may number its rows anew, so a disproof stands."""
+        """Return the rows whose ids are above that of every row which is proven to be old.
+
+        A restore that has kept one row has kept all lower ids.  A load may number its rows anew, so after a load a row
+        that is proven to be new is returned whatever its id.
+        """
         verdicts = [(row, is_old(row)) for row in rows]
         highest_kept = max((row.id for row, verdict in verdicts if verdict), default=0)
         return [row for row, verdict in verdicts if row.id > highest_kept or (is_load and verdict is False)]

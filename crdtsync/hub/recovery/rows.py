@@ -91,6 +91,8 @@ class Recovery:
         is_unread = not (gap.is_log_whole or is_compared) or self._may_be_reverted
         self._is_unseen = is_unread and link.synced <= max(gap.since, gap.lost_at)
         self._is_unseen |= gap.at_takeover and arrival.origin.kind == "scan"
+        echoed = [each.seen for each in link.written.values()] if self._is_unseen and not gap.may_have_gone_back else []
+        self._received_until = max(echoed, default=NEVER)  # the time of the last edit that it had got before the gap
         self._is_new_row = not link.known.get(EXISTS)
         self._may_be_copy = gap.at_takeover
         self._unechoed = unechoed_updates(work.state, route, link, arrival.version)
@@ -320,7 +322,14 @@ class Recovery:
                     # Even a null may be an edit.
                     corrections.mark(link, name, Basis.FOUND, max(edit.time, self._arrival.time))
                 elif is_dated(edit.time) and link.basis(name, edit.time) is not Basis.DEFAULT:
+                    self._note_unsent_predecessor(name)
                     corrections.mark(link, name, Basis.FOUND)
+
+    def _note_unsent_predecessor(self, name: str) -> None:
+        """Let an edit follow one that was not sent, since it repeated the row's value, but whose row had arrived."""
+        edit, merged = self._link.edits[name], self._record.merged
+        if edit.after < merged.time_of(name) <= self._received_until and equal(edit.old, merged.values.get(name)):
+            corrections.date_edit(self._link, name, edit.time, after=merged.time_of(name))
 
     def _last_read_at(self) -> float:
         """Return a time at which the table lacked a row that the comparison has found inserted, or else 0."""

@@ -118,9 +118,8 @@ class UndatedEdits:
         rivals = []
         for one in reversed(candidates[:-1]) if since < last.time else ():
             basis = self._basis(record, name, one)
-            is_repeated = (
-                one.value == one.old and basis is Basis.REPORTED and self._has_row(record, one)
-            )  # inserted again
+            # A row that is inserted again repeats its values.
+            is_repeated = one.value == one.old and basis is Basis.REPORTED and self._has_row(record, one)
             is_unseen = one.time > max(since, BLANK) and (last.old is None or one.value != last.old or is_repeated)
             # A first null may only mean that the value which the hub has written elsewhere is yet to come.
             is_edit = basis >= Basis.REPORTED or (basis is Basis.ECHOED and last.value is last.old is None)
