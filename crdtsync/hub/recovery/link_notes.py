@@ -38,6 +38,24 @@ class LinkNotes:
                         gaps.assume_creation(link, writer.mapper.select(record.merged.values))
                         record.dirty[route.link_prefix] = route.rules
 
+    def take_lost_echoes(self, mismatches: list[Mismatch], restored_by: float) -> None:
+        """Note that these rows had got the deliveries that were answered before a restore, which took their echoes.
+
+        A row that lacks such a delivery has then been set back like any other, and is not simply written again.
+        """
+        route = self._side.route
+        for some in chunks((each for each in mismatches if each.differences and each.link.pending), RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                for record, row in zip(work.records(route.flow.entity, [each.key for each in some]), some, strict=True):
+                    link = work.link(record, route.link_prefix)
+                    if not 0 < link.synced <= restored_by:
+                        continue
+                    if link.pending.get(EXISTS) is False:
+                        self._note_deletion(work, [row.key])
+                    for name in {each.field for each in row.differences} & link.pending.keys() - {EXISTS}:
+                        pending_writes.take_echo(link, name, link.pending[name])
+                        record.dirty[route.link_prefix] = route.rules
+
     def note_reverted(self, mismatches: list[Mismatch]) -> None:
         """Note what these rows have.  A log without old values could not tell their next changes from the restore's."""
         route = self._side.route

@@ -125,6 +125,9 @@ class SourceRecovery(SourcePass):
     def _judge(self, suspects: Suspects) -> Steps[None]:
         if self._unanswered_at:
             self._maybe_sent.update(each.key for each in suspects.mismatches)
+        if "restored" in self._gap.kinds and self._side.route.exact:
+            yield from self._timing.catch_up(suspects.answered)  # the restored log may still have some of the echoes
+            self._notes.take_lost_echoes(suspects.mismatches, max(self._gap.since, self._gap.lost_at))
         yield from super()._judge(suspects)
 
     def _may_have_lost_row(self, mismatch: Mismatch) -> bool:

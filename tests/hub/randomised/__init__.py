@@ -57,7 +57,6 @@ always one right result, and the comparison exempts no row.
 | `journal`      | the statements, for the report of a failure                             |
 | `verdicts`     | runs a plan as a test, and prints the command that replays a failure    |
 | `kept_plans`   | the plans that have found faults on servers                             |
-| `known_faults` | the reasons of the expected failures                                    |
 | `shrinking`    | leaves steps out of a failing plan                                      |
 
 Running it

@@ -1,4 +1,4 @@
-"""What seeds have found, in virtual time and mostly cut down to a few statements.  An open fault has to fail."""
+"""What seeds have found, in virtual time and mostly cut down to a few statements."""
 
 from contextlib import ExitStack
 
@@ -7,7 +7,6 @@ import pytest
 from tests.hub.clock import clock
 from tests.hub.randomised import backups, catalogues, commands, verdicts
 from tests.hub.randomised.events.file_changes import give_map
-from tests.hub.randomised.known_faults import ECHO_UNREAD, expected
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
@@ -41,21 +40,76 @@ def rows_of(trial, query):
     return [sorted(site.run(query)) for site in trial.sites]
 
 
-@pytest.mark.parametrize("pause", [pytest.param(0, marks=expected(ECHO_UNREAD)), 3])
-def test_all_follow_a_restored_database_also_in_a_row_that_has_just_reached_it(start, pause):
-    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1), ('desk', 1)")
-    source, copy = trial.sites
-    backup = backups.dump(source)
+@pytest.mark.parametrize("pause", [0, 3])
+@pytest.mark.parametrize("answer", ["source", "hub"])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "UPDATE item SET price = 2 WHERE name = 'desk'",
+        "UPDATE item SET stock = stock - 1 WHERE name = 'desk'",
+        "UPDATE item SET name = 'table' WHERE name = 'desk'",
+        "DELETE FROM item WHERE name = 'desk'",
+        "INSERT INTO item VALUES ('chair', 1, 5)",
+    ],
+)
+def test_the_answer_after_a_restore_also_covers_a_row_that_has_just_been_delivered(start, statement, answer, pause):
+    trial = start(
+        "CREATE TABLE item (name text PRIMARY KEY, price int, stock int)",
+        "INSERT INTO item VALUES ('lamp', 1, 5), ('desk', 1, 5)",
+    )
+    (source, copy), document, everything = trial.sites, commands.read_file(trial), "SELECT * FROM item ORDER BY 1"
+    document["entities"]["item"].setdefault("fields", {})["stock"] = {"merge": "sum", "start": "shared"}
+    commands.write_file(trial, document)
+    commands.reload(trial)
+    clock.sleep(3)
+    backup, expected = backups.dump(source), {"source": source.run(everything)}
     source.run("UPDATE item SET price = 2 WHERE name = 'lamp'")
     clock.sleep(3)
-    copy.run("UPDATE item SET price = 2 WHERE name = 'desk'")
-    clock.virtual.run_until(lambda: source.run("SELECT sum(price) FROM item") == [(4,)], 5)
+    copy.run(statement)
+    expected["hub"] = copy.run(everything)
+    clock.virtual.run_until(lambda: source.run(everything) == expected["hub"], 5)
     clock.sleep(pause)
     backups.restore(source, backup, in_place=False)
     clock.sleep(SETTLING_SECONDS)
     for question in trial.hub.conflicts():
-        trial.hub.resolve(question, "source")
-    assert rows_of(trial, "SELECT * FROM item") == [[("desk", 1), ("lamp", 1)]] * 2
+        trial.hub.resolve(question, answer)
+    assert rows_of(trial, everything) == [expected[answer]] * 2
+    assert not trial.hub.conflicts()
+
+
+def test_an_edit_in_a_lost_log_needs_no_question_about_a_row_that_was_replaced_long_before(start):
+    trial = start(
+        "CREATE TABLE item (name text PRIMARY KEY, price int, size int)", "INSERT INTO item VALUES ('a', 1, 1)"
+    )
+    source, copy = trial.sites
+    copy.run("REPLACE INTO item VALUES ('a', 1, 2)")
+    clock.sleep(3)
+    trial.hub.stop()
+    source.run("UPDATE item SET price = 3")
+    backups.remove_log(source, "source")
+    trial.start_hub()
+    assert rows_of(trial, "SELECT * FROM item") == [[("a", 3, 2)]] * 2
+    assert not trial.hub.conflicts()
+
+
+@pytest.mark.parametrize("editor", [0, 1])
+def test_a_json_document_keeps_its_text_when_both_sides_of_a_partition_have_merged_its_row(start, editor):
+    trial = start(
+        "CREATE TABLE item (name text PRIMARY KEY, price int, details json)",
+        "INSERT INTO item VALUES ('lamp', 1, '[]')",
+        has_nodes=True,
+        is_mesh=True,
+        has_outages=True,
+    )
+    document = '{"width": 1,  "colour": "red"}'
+    trial.lines[trial.sites[1]].cut()
+    clock.sleep(SETTLING_SECONDS)
+    trial.sites[editor].run(f"UPDATE item SET details = '{document}'")
+    clock.sleep(1)
+    trial.sites[1 - editor].run("UPDATE item SET price = 2")
+    clock.sleep(1)
+    trial.mend_lines()
+    assert rows_of(trial, "SELECT * FROM item") == [[("lamp", 2, document)]] * 2
 
 
 def make_two_way(trial):
