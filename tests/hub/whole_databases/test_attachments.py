@@ -69,13 +69,18 @@ def test_the_new_table_has_all_that_a_person_had_added(site, kinds, options):
     has(target, "SELECT level FROM stock", [(8,)])
 
 
-def test_a_partition_keeps_its_publication_and_its_grants(site):
+def test_a_partition_keeps_its_publication_its_grants_and_its_objects(site):
     source, target = start(site, partitioning=PARTITIONED)
     target.run("CREATE PUBLICATION bi FOR TABLE rest; GRANT SELECT ON rest TO pg_monitor")
+    target.run("ALTER TABLE rest ENABLE ROW LEVEL SECURITY; CREATE POLICY few ON rest USING (level < 3)")
+    target.run("CREATE INDEX by_level ON rest (level); COMMENT ON INDEX by_level IS 'fast'")
     source.run(NEW_KEY)
     ends_with(site, KEY, [(2,)])
     query = "SELECT tablename, has_table_privilege('pg_monitor', 'rest', 'SELECT') FROM pg_publication_tables"
     assert target.run(query) == [("rest", True)]
+    policies = "SELECT polname, relname, relrowsecurity FROM pg_policy JOIN pg_class c ON c.oid = polrelid"
+    assert target.run(policies) == [("few", "rest", True)]
+    assert target.run("SELECT obj_description('by_level'::regclass)") == [("fast",)]
 
 
 def test_the_old_table_stays_while_something_cannot_be_moved(site):

@@ -29,6 +29,15 @@ CARRIED_KINDS = {"index", "statistics", "comment", *RULE_KINDS, *HIDING_KINDS, *
 NAMED_BY_HUB = re.compile(r".*_[0-9a-f]{8}")  # as the rules of a table that is no exact copy are
 
 
+def _dependants(ids: set[ObjectId], objects: list[SchemaObject]) -> list[SchemaObject]:
+    """Return the objects that need one of `ids`, or an earlier one of those objects, as a comment needs its index."""
+    needed, found = set(ids), []
+    for each in (each for each in objects if not needed.isdisjoint(each.needs)):
+        needed.add(each.id)
+        found.append(each)
+    return found
+
+
 class NewTable:
     """It serves one look."""
 
@@ -55,6 +64,7 @@ class NewTable:
         names = self._likeness.names()
         recopy.names = {own: names[name] for name, own in recopy.columns.items() if name in names}
         recopy.new_table, recopy.statement = flow.resource, self.model[self._whole].statements[0] if is_exact else ""
+        recopy.of_partitions = msgspec.to_builtins(self._added_to_partitions(switch))
         recopy.save(look.store)
         note_creation(look, [self._likeness], is_exact=is_exact)
         known = Known.load(look.store, flow)
@@ -70,6 +80,13 @@ class NewTable:
             switch.create_closest(table)
         look.note_altered([flow])
         self.set_sequences()
+
+    def _added_to_partitions(self, switch: Switch) -> list[SchemaObject]:
+        """Return a person's objects on the partitions that the model still has, also from before an earlier attempt."""
+        earlier = (msgspec.convert(row, switch.object_class) for row in self._recopy.of_partitions)
+        found = {each.id: each for each in (*earlier, *self.added_objects())}
+        partitions = {id for id in self.model if id.kind == "partition"}
+        return _dependants(partitions, list(found.values()))
 
     def set_sequences(self) -> None:
         look = self._look

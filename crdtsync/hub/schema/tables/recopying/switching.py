@@ -83,6 +83,9 @@ def _switch_of(look: Look) -> Switch:
 
 def _switch(look: Look, recopy: Recopy, flow: Flow, table: NewTable) -> None:
     later, added = table.later_objects(), table.added_objects()
+    # The other objects of partitions follow once the old ones have given up their names.
+    of_partitions = (msgspec.convert(row, _switch_of(look).object_class) for row in recopy.of_partitions)
+    added += [each for each in of_partitions if each.id.kind in (*HIDING_KINDS, "trigger", "rule")]
 
     def complete(lacking: Sequence[SchemaObject]) -> None:
         for each in later:
@@ -139,7 +142,7 @@ def _finish(look: Look, recopy: Recopy, flow: Flow | None) -> None:
         recopy.save(look.store)
     _drop_old_table(look, recopy, recopy.replaced)
     # A crash, or a lock that was not granted, may have ended the exchange before it had created the `added` objects.
-    _carry_over_stored(look, [*recopy.added, *recopy.foreign_keys])
+    _carry_over_stored(look, [*recopy.added, *recopy.foreign_keys, *recopy.of_partitions])
     _end(look, recopy)
 
 
