@@ -9,7 +9,7 @@ import crdtsync.hub
 from tests.hub.helpers import until
 from tests.hub.invitations.office import Office, succeed
 from tests.hub.invitations.test_databases import KEYS
-from tests.hub.invitations.test_removal import await_status, remove
+from tests.hub.invitations.test_removal import await_status, remove, stop
 from tests.hub.servers import mysql
 from tests.hub.whole_databases.databases import MariaDB, SQLite, has
 
@@ -165,6 +165,22 @@ def test_a_server_without_a_series_is_told_what_to_set(new, tmp_path, capsys):
         until(lambda: "auto_increment_offset = 2" in office.command("status").out)
         await_status(office.hub, "degraded")
         set_series(till, 10, 2)
+        await_status(office.hub, "healthy")
+        check(databases, OLD_SALES | all_sell(databases, "later"))
+
+
+def test_a_server_that_is_set_later_gets_equal_ids_beside_postgres(new, tmp_path, capsys):
+    erp, till = databases = [with_sales(new("postgres", "erp"), "postgres", OLD_SALES), new("mariadb", "till")]
+    set_series(till, 1, 1)
+    with Office(tmp_path, erp, TWO_WAY) as office:
+        site = office.start().run_site(office.invite(), url=till.url)
+        assert "invite the site again" in capsys.readouterr().err
+        check(databases, OLD_SALES)
+        await_status(office.hub, "healthy")
+        stop(site)
+        set_series(till, 10, 2)
+        site = office.run_site(office.invite(), url=till.url)
+        until(lambda: site.config.systems["leeds"].ids == "interleaved")
         await_status(office.hub, "healthy")
         check(databases, OLD_SALES | all_sell(databases, "later"))
 

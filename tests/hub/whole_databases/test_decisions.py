@@ -87,7 +87,7 @@ def test_levels_and_tallies_are_offered_as_counters_and_facts_are_not(tmp_path):
         f"product_stock ({ID}, fk_product int, reel real)",
         f"gift_cards ({ID}, value numeric, deleted int)",
         "daily_sales (day text PRIMARY KEY, total numeric)",
-        f"invoices ({ID}, total numeric, line_count int, amount_paid numeric)",
+        f"invoices ({ID}, total numeric, line_count int, amount_paid numeric, amount_receivable numeric)",
         f"InvoiceLine ({ID}, Quantity int)",
         f"orderitems ({ID}, qty int)",
         f"stock_moves ({ID}, quantity int, balance int)",
@@ -95,6 +95,7 @@ def test_levels_and_tallies_are_offered_as_counters_and_facts_are_not(tmp_path):
     )
     assert named(said, COUNTERS) == [
         "invoices.amount_paid",
+        "invoices.amount_receivable",
         "product_stock.reel",
         "products.quantity",
         "customers.visit_cnt",

@@ -16,7 +16,7 @@ TALLY = re.compile(
     r"^(num|times)_|(edit|view|hit|use|visit)count$|(^|_)(count|cnt|counter|sold|views|hits|likes|votes|points|credits"
     r"|downloads|visits|uses|ytd|spent|earned|redeemed)(_|$)"
 )
-OWED = re.compile(r"balance$|^(amount_|total_)?paid(_amount)?$")
+OWED = re.compile(r"balance$|^(amount_|total_)?(paid|receivable|outstanding)(_amount)?$")
 SUM = re.compile(r"(^|_)(total|sum|amount|revenue|takings|turnover|sales|orders|units)(_|$)")
 # These are set by a person, fixed when the row is made, or no amounts at all.
 UNLIKELY = re.compile(

@@ -61,7 +61,7 @@ def _notes(subjects: Sequence[Subject]) -> Iterator[str]:
     unsure = [each for each in found if is_suspect(each, ids) and each.column not in by_table[each.table].loose_keys]
     if unsure:
         yield (
-            "Local ids are unsafe here. Once two databases insert rows, a row's id differs between them, and these "
+            "Local ids are unsafe here. Wherever a row's id differs between two databases, as with SQLite, these "
             "columns may hold ids without a foreign key, which would then name the wrong rows: "
             f"{listed([f'{each.table}.{each.column}' for each in unsure])}. The status is degraded until "
             "`foreign_keys` declares or dismisses each, and `crdtsync hub check` prints the lines for that."
