@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sqlite.binary_json import document_in
 from crdtsync.hub.connectors.sqlite.database import Transaction
 from crdtsync.hub.kit.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 
@@ -19,7 +20,7 @@ CONDITIONS: dict[ColumnKind, str] = {
     "time": "{0} GLOB '[0-2][0-9]:*' AND time({0}) IS NOT NULL",
     "datetime": "{0} GLOB '[0-9][0-9][0-9][0-9]-*' AND datetime({0}) IS NOT NULL",
     "uuid": "{0} LIKE '________-____-____-____-____________' AND {0} NOT GLOB '*[^-0-9a-f]*'",
-    "json": "typeof({0}) != 'blob' AND json_valid({0})",
+    "json": "CASE typeof({0}) WHEN 'blob' THEN crdtsync_is_document({0}) ELSE json_valid({0}) END",
     "text": "typeof({0}) != 'blob'",
 }
 HAS_NO_ZONE = "NOT ({0} GLOB '*Z' OR {0} GLOB '*:*[-+][0-9][0-9]:[0-9][0-9]')"
@@ -27,6 +28,7 @@ HAS_NO_ZONE = "NOT ({0} GLOB '*Z' OR {0} GLOB '*:*[-+][0-9][0-9]:[0-9][0-9]')"
 
 def fitted(db: Transaction, table: TableDefinition) -> TableDefinition:
     """With wider columns where the values need them, and without the foreign keys that a row violates."""
+    db.connection.create_function("crdtsync_is_document", 1, lambda blob: bool(document_in(blob)), deterministic=True)
     columns = tuple(_fitted_column(db, table.name, column) for column in table.columns)
     kept = tuple(key for key in table.foreign_keys if not _has_orphans(db, table.name, key))
     return replace(table, columns=columns, foreign_keys=kept)

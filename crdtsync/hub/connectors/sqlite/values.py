@@ -10,6 +10,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
+from crdtsync.hub.connectors.sqlite.binary_json import document_in
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.json_null import BOOLEANS, JSON_NULL, JsonText, loads_exactly
 from crdtsync.hub.kit.spelling import binary_key
@@ -35,6 +36,8 @@ def record(columns: Iterable[str], values: Sequence[Any], kinds: dict[str, str])
             data[name] = bool(value)
         elif kind == "json" and isinstance(value, str):
             data[name] = loads_exactly(value, is_checked=False)
+        elif kind == "json" and isinstance(value, bytes) and (document := document_in(value)):
+            data[name] = loads_exactly(document, is_checked=False)
         elif kind.startswith(SCALED) and isinstance(value, float | str):
             data[name] = _without_float_error(value, int(kind.removeprefix(SCALED)))
     return data
@@ -105,7 +108,7 @@ def storable(value: Any, kind: str | None, declared: str = "") -> Any:
         return None
     if type(value) is JsonText:
         return value.text if kind == "json" else BOOLEANS.get(value.text, value.text)
-    if kind == "json" or isinstance(value, list | dict):
+    if (kind == "json" and not isinstance(value, bytes)) or isinstance(value, list | dict):
         return jsontext.dumps(value).decode()
     if value in INFINITIES and FLOATING_TYPE.match(declared):
         return float(value)
