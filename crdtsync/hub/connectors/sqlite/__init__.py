@@ -3,10 +3,12 @@
 | module            | holds                                                               |
 |-------------------|---------------------------------------------------------------------|
 | `database.py`     | the file, and transactions on it                                    |
+| `spare_readers.py` | keeps connections open from one table's scan to the next           |
 | `fence.py`        | keeps out a node that has lost its role                             |
 | `delivery_numbers.py` | commits and fences the numbers of deliveries                    |
 | `identity.py`     | the hub's mark, by which it recognises the file                     |
 | `layout.py`       | what the catalogue says about a table                               |
+| `values.py`, `binary_json.py` | convert values, and read JSON that is stored as a BLOB  |
 | `catalogue.py`    | describes and creates tables, in terms that all databases share     |
 | `details.py`, `rules.py` | read and add the rules of a copy of another kind             |
 | `objects.py`, `object_writer.py` | read and create the objects of an exact copy         |
@@ -62,6 +64,7 @@ from crdtsync.hub.connectors.sqlite.ids import SQLiteNumbering
 from crdtsync.hub.connectors.sqlite.multisets import MultisetWriter
 from crdtsync.hub.connectors.sqlite.renames import Renamer
 from crdtsync.hub.connectors.sqlite.scanning import Scanner
+from crdtsync.hub.connectors.sqlite.spare_readers import SpareReaders
 from crdtsync.hub.connectors.sqlite.user_triggers import SQLiteTriggers
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
@@ -72,6 +75,8 @@ from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.json_null import EXACT_FORMS, JSON_NULL, parsed
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Flow, System, Table
+
+MANY_FLOWS = 16  # from so many on, scans share their connections
 
 
 class Settings(Table, kw_only=True):
@@ -95,6 +100,8 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
         fence = Fence(system.name, flows, lambda: self.term)
         self._database = Database(folder, self.settings.path, self.settings.timeout, fence, flows)
         self._database.around_write = lambda: self._housekeeping.activity.own_write()
+        self._database.spare_readers = self._spare_readers
+        self._has_scanned = False
         self._identity = FileIdentity(self._database, system.name, flows)
         self._numbers = SQLiteNumbers(self._database, fence)
         self._inbound = [flow for flow in flows if flow.inbound]
@@ -107,6 +114,23 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
     @property
     def _housekeeping(self) -> Housekeeping:
         return self.stored_notes.shared("housekeeping", lambda: Housekeeping(self._database.path, self.clock))
+
+    def _spare_readers(self) -> SpareReaders:
+        path = self._database.path
+        return self.stored_notes.shared(f"spare readers/{path}", lambda: SpareReaders(path))
+
+    @contextmanager
+    def _scanning(self) -> Iterator[Transaction]:
+        """One snapshot, whose connection is kept for the next table if there are many."""
+        with self._database.reading_briefly() as db:
+            yield db
+            if len(self.flows) >= MANY_FLOWS:
+                self._has_scanned = True
+                self._spare_readers().keep()
+
+    def close(self) -> None:
+        if self._has_scanned:
+            self._spare_readers().close()
 
     @classmethod
     def renames_in_place(cls, flow: Flow) -> bool:
@@ -162,7 +186,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
 
     def data_epoch(self, flow: Flow) -> str:
         expected = self._stamps.committed()
-        with self._database.reading() as db:
+        with self._database.reading_briefly() as db:
             return f"{self._database.path.stat().st_ino}:{self._stamps.epoch(db, flow.resource, expected)}"
 
     def stream(self, position: Any) -> Iterator[Page]:
@@ -183,7 +207,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
     def _rows(self, flow: Flow, position: Any) -> Iterator[Page]:
         total, more = None, True
         while more:
-            with self._versioned(flow, self._database.reading) as changes:
+            with self._versioned(flow, self._scanning) as changes:
                 scanner = Scanner(changes, flow)
                 total = scanner.count() if total is None else total
                 page, more = scanner.page_after(position)
@@ -192,7 +216,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
             yield page
 
     def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
-        with self._versioned(flow, self._database.reading) as changes:
+        with self._versioned(flow, self._scanning) as changes:
             found = Scanner(changes, flow).read_range(after, until, known)
         self._parse_json(found.events or ())
         return found

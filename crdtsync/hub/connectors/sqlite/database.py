@@ -2,7 +2,7 @@
 
 Each transaction has a connection of its own.  An idle connection would keep the write-ahead log and cached pages of a
 file alive while an administrator restores it, and SQLite would then mix the two states.  But a connection parses the
-whole schema, so a loop over all tables shares one; see `Database.one_look`.
+whole schema, so a loop over all tables shares one; see `Database.one_look` and `spare_readers.py`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
@@ -19,11 +20,13 @@ from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.fence import enter
 from crdtsync.hub.connectors.sqlite.file_watch import settled_state
+from crdtsync.hub.connectors.sqlite.spare_readers import SpareReaders
 from crdtsync.hub.spec import Flow
 
 PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
 LOOK_MILLISECONDS = 3  # of one attempt to get the write lock
+ENTRIES = "SELECT name, type, rootpage, sql FROM sqlite_master WHERE type IN ('table', 'view')"
 
 Row = tuple[Any, ...]
 T = TypeVar("T")
@@ -43,6 +46,28 @@ class Entry(NamedTuple):
     name: str  # as it was declared
     kind: str  # "table", "virtual table" or "view"
     definition: str
+
+
+class Reader(sqlite3.Connection):
+    """A read-only connection.  It remembers the catalogue's entries, since each search for one would read them all."""
+
+    _version: int | None = None
+    _entries: dict[bytes, Entry]
+
+    def entry(self, name: str) -> Entry | None:
+        if (version := self.execute("PRAGMA schema_version").fetchall()[0][0]) != self._version:
+            entries = (_entry(*row) for row in self.execute(ENTRIES).fetchall())
+            self._entries, self._version = {_folded(each.name): each for each in entries}, version
+        return self._entries.get(_folded(name))
+
+
+def _entry(name: str, kind: str, first_page: int, definition: str) -> Entry:
+    return Entry(name, kind if first_page or kind == "view" else "virtual table", definition)
+
+
+def _folded(name: str | bytes) -> bytes:
+    """SQLite ignores the case of ASCII letters in names.  One that is not UTF-8 is read as bytes."""
+    return (name.encode() if isinstance(name, str) else name).lower()
 
 
 class Transaction:
@@ -94,10 +119,9 @@ class Transaction:
                 self.execute("RELEASE crdtsync")
 
     def entry(self, name: str) -> Entry | None:
-        query = "SELECT name, type, rootpage, sql FROM sqlite_master WHERE type IN ('table', 'view') AND name = ?"
-        for declared, kind, first_page, definition in self.rows(f"{query} COLLATE NOCASE", name):
-            return Entry(declared, kind if first_page or kind == "view" else "virtual table", definition)
-        return None
+        if isinstance(self.connection, Reader):
+            return self.connection.entry(name)
+        return next((_entry(*row) for row in self.rows(f"{ENTRIES} AND name = ? COLLATE NOCASE", name)), None)
 
     def has_rows(self, table: str) -> bool:
         return self.has(table) and bool(self.rows(f"SELECT 1 FROM {quote(table)} LIMIT 1"))
@@ -130,6 +154,7 @@ class Database:
         self.joined: Transaction | None = None  # while it is set, `reading` and `writing` take part in it
         self.on_begin: Callable[[Transaction], None] | None = None  # it can refuse the file that was opened
         self.around_write: Callable[[], AbstractContextManager[None]] = nullcontext
+        self.spare_readers: Callable[[], SpareReaders] = partial(SpareReaders, self.path)
         self._look: ExitStack | None = None  # within `one_look`.  It closes the connections
         self._spare: list[sqlite3.Connection] = []  # those of the look that are between two reads
 
@@ -165,6 +190,20 @@ class Database:
                 yield self.joined
             return
         with self._reader() as connection:
+            connection.execute("BEGIN")
+            yield self._admitted(Transaction(connection, self.file_name, flows=self._flows))
+
+    @contextmanager
+    def reading_briefly(self) -> Iterator[Transaction]:
+        """Like `reading`, for a caller that leaves no cursor open.  It may get the connection of a recent scan."""
+        if self.joined is not None or self._look is not None:
+            with self.reading() as transaction:
+                yield transaction
+            return
+        with (
+            self._unavailable_on_error(),
+            self.spare_readers().lent(partial(self._connect, "ro", self._timeout)) as connection,
+        ):
             connection.execute("BEGIN")
             yield self._admitted(Transaction(connection, self.file_name, flows=self._flows))
 
@@ -220,15 +259,18 @@ class Database:
 
     @contextmanager
     def _connection(self, mode: str, timeout: float) -> Iterator[sqlite3.Connection]:
+        with self._unavailable_on_error(), closing(self._connect(mode, timeout)) as connection:
+            yield connection
+
+    def _connect(self, mode: str, timeout: float) -> sqlite3.Connection:
         if not self.path.is_file():
             raise Unavailable(f"The database {self.path} does not exist. Create it, or correct `path`.")
-        address = f"{self.path.as_uri()}?mode={mode}"
-        with (
-            self._unavailable_on_error(),
-            closing(sqlite3.connect(address, timeout=timeout, isolation_level=None, uri=True)) as connection,
-        ):
-            connection.text_factory = values.text
-            yield connection
+        address, kind = f"{self.path.as_uri()}?mode={mode}", Reader if mode == "ro" else sqlite3.Connection
+        connection = sqlite3.connect(
+            address, timeout=timeout, isolation_level=None, check_same_thread=mode != "ro", factory=kind, uri=True
+        )
+        connection.text_factory = values.text
+        return connection
 
     @contextmanager
     def _unavailable_on_error(self) -> Iterator[None]:

@@ -141,7 +141,7 @@ class Follower:
         """None if the catalogue or the history has changed."""
         self._file.note_read(self._clock.monotonic())
         start = self._position
-        with self._database.reading() as db:
+        with self._database.reading_briefly() as db:
             changes = ChangeTable(db, self._system)
             if db.one("PRAGMA schema_version") != self._schema or changes.relation_to(start) != "continues":
                 return None

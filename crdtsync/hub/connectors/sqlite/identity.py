@@ -36,7 +36,7 @@ class FileIdentity:
         if not database.path.exists() and any(flow.may_create_table for flow in self._flows):  # the hub will create it
             found = Identity({}, database.file_name, is_empty=True)
         else:
-            with database.reading() as db:
+            with database.reading_briefly() as db:
                 marks, status = _marks(db), database.path.stat()
                 is_empty = hub_marks.is_empty(self._system, self._flows, marks, db.has_rows)
             found = Identity({}, database.file_name, marks, is_empty, instance=f"{status.st_dev}:{status.st_ino}")
