@@ -11,7 +11,14 @@ from tests.hub.clock import clock
 
 # Only here: each further import of a fixture would be another fixture to pytest, with a server of its own.
 from tests.hub.servers.minio import bucket, minio_server  # noqa: F401
-from tests.hub.servers.mysql import mariadb_server, mariadb_url, mysql_server, mysql_url  # noqa: F401
+from tests.hub.servers.mysql import (  # noqa: F401
+    hosted_mariadb_server,
+    hosted_mysql_server,
+    mariadb_server,
+    mariadb_url,
+    mysql_server,
+    mysql_url,
+)
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.postgres import postgis_server, postgres_dsn, postgres_server  # noqa: F401
 

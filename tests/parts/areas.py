@@ -28,13 +28,13 @@ AREAS = {
     "system": Area(under("tests", "system"), servers="namespaces"),
     "tools": Area(under("tests", "devtools"), servers="bucardo debezium pgloader valgrind"),
     "hub": Area(["tests/hub"], servers="kubernetes minio mysql"),
-    "connectors": Area(["tests/hub/connectors"], servers="arcadedb debezium flink minio mysql spark"),
+    "connectors": Area(["tests/hub/connectors"], servers="arcadedb debezium flink mariadb11 minio mysql mysql9 spark"),
     "databases": Area(
         under(
             "tests/hub",
             "continuity exact_schemas existing_rows ids kinds leaving site_schemas triggers whole_databases",
         ),
-        servers="mysql mysql9 oscar postgis",
+        servers="mariadb11 mysql mysql9 oscar postgis",
     ),
     "mistakes": Area(under("tests/hub", "careless gate identity kept losses mistakes plan"), servers="mysql"),
     "applications": Area(

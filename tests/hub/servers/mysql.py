@@ -1,10 +1,13 @@
 """MariaDB and MySQL servers with a binary log.
 
 The tests of the hub share one of each kind, and each gets a database of its own.  MySQL is installed only for tests
-that are marked `long`.
+that are marked `long`.  So are the newest releases of both, which run with the settings of a hosted service.
+
+HUB_TEST_MARIADB=mariadb11 and HUB_TEST_MYSQL=mysql9 run any test on those releases, with the usual settings.
 """
 
 import itertools
+import os
 import shutil
 import signal
 import subprocess
@@ -97,6 +100,7 @@ class _Server(Server):
     start_seconds = 120
     scheme = ""
     own_settings = {}
+    key_rules = ()  # the settings by which it wants a primary key in each table
 
     def __init__(self, **settings):
         if pymysql is None:
@@ -165,13 +169,22 @@ class _Server(Server):
 
 class MariaDBServer(_Server):
     scheme = "mariadb"
+    installation = os.environ.get("HUB_TEST_MARIADB")  # as `.ci/servers` names it; None for the system's own
     own_settings = {"innodb-log-file-size": "16M", "log-slave-updates": "ON"}
 
     def find_program(self):
-        return Path(program("mariadbd", "/usr/sbin", advice="apt-get install mariadb-server"))
+        if not self.installation:
+            return Path(program("mariadbd", "/usr/sbin", advice="apt-get install mariadb-server"))
+        path = installed(self.installation) / "usr/sbin/mariadbd"
+        return path if path.exists() else absent(f"This MariaDB is not installed (.ci/servers {self.installation})")
+
+    def folder_options(self):
+        return [*super().folder_options(), *([f"--basedir={self.program.parents[1]}"] if self.installation else [])]
 
     def initialise(self):
-        installer = program("mariadb-install-db", advice="apt-get install mariadb-server")
+        installer = program(
+            "mariadb-install-db", self.program.parents[1] / "bin", advice="apt-get install mariadb-server"
+        )
         options = ["--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve"]
         small = ["--innodb-log-file-size=16M", "--innodb-flush-log-at-trx-commit=2", "--debug-no-sync"]
         self.run(installer, *self.folder_options(), *options, *small)
@@ -189,7 +202,7 @@ class MariaDBServer(_Server):
 
 class MySQLServer(_Server):
     scheme = "mysql"
-    installation = "mysql"  # as `.ci/servers` names it
+    installation = os.environ.get("HUB_TEST_MYSQL", "mysql")  # as `.ci/servers` names it
     own_settings = {
         "mysqlx": "OFF",
         "gtid-mode": "ON",
@@ -210,6 +223,28 @@ class MySQLServer(_Server):
 
 class MySQL9Server(MySQLServer):
     installation = "mysql9"
+
+
+class _Hosted(_Server):
+    """It has its `key_rules` on, and trusts its users' triggers."""
+
+    def __init__(self):
+        super().__init__(log_bin_trust_function_creators="ON", **dict.fromkeys(self.key_rules, "ON"))
+
+    def customer_of(self, database):
+        """Return the URL of a user who owns a database and may read the log, and has no other privilege."""
+        user = f"customer_{database}"
+        rights = f"GRANT ALL ON {database}.* TO {user}; GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {user}"
+        execute(self.url(), f"CREATE USER {user}; {rights}")
+        return self.url(database, user)
+
+
+class HostedMySQLServer(_Hosted, MySQL9Server):
+    key_rules = ("sql_require_primary_key", "sql_generate_invisible_primary_key")
+
+
+class HostedMariaDBServer(_Hosted, MariaDBServer):
+    installation, key_rules = "mariadb11", ("innodb_force_primary_key",)
 
 
 def fresh_database(server):
@@ -247,4 +282,16 @@ def mysql_url(mysql_server):
 @pytest.fixture(scope="session")
 def mysql9_server():
     with MySQL9Server() as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def hosted_mysql_server():
+    with HostedMySQLServer() as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def hosted_mariadb_server():
+    with HostedMariaDBServer() as server:
         yield server

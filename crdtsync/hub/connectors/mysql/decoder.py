@@ -362,6 +362,11 @@ class Decoder:
     ) -> None:
         if source.outbox and operation != "insert":
             return
+        if source.key_inputs and source.hides_former_key(operation, old, row):
+            reason = f"The log lacks the former key of a row of {source.resource}, since that is a generated column."
+            self._note(Gap(f"{reason} Set `key` to ordinary columns.", resource=source.resource))
+            if operation == "delete":
+                return
         if not is_whole and not source.can_complete(operation, old, row):
             reason = f"The log has too few columns of a row of {source.resource}. Keep binlog_row_image = FULL."
             self._note(Gap(reason, resource=source.resource))

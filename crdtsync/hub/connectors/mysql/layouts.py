@@ -78,7 +78,7 @@ class Layouts:
         first = layout.sources[0] if layout.sources else None
         layout.is_plain = len(layout.sources) == 1 and layout.sources[0].plain
         compared = {key for source in layout.sources for key in source.keys} | self._cascades.columns_of(name)
-        compared.update(first.locator if first else ())
+        compared.update(first.locator if first else (), *(source.key_inputs for source in layout.sources))
         try:
             table, json_nulls = (first.table, first.json_nulls) if first else (self._cascades.tables.get(name), {})
             columns = table_maps.columns_in(event, schema.db.server, table)

@@ -7,14 +7,15 @@ number 0: it follows all their changes, and precedes all later ones.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub.connector import Event
-from crdtsync.hub.connectors.mysql import values
+from crdtsync.hub.connectors.mysql import details, values
 from crdtsync.hub.connectors.mysql.charsets import Charsets
-from crdtsync.hub.connectors.mysql.tables import Relation
+from crdtsync.hub.connectors.mysql.tables import QUOTED, Relation
 from crdtsync.hub.connectors.mysql.values import Parser
 from crdtsync.hub.connectors.sql.table_sources import TableSource
 from crdtsync.hub.kit import codec, compiled
@@ -68,6 +69,19 @@ class RowFormat:
         return {name: None if raw is None else parse(raw) for (name, parse), raw in pairs}
 
 
+def _inputs_of(table: Relation, names: Iterable[str]) -> set[str]:
+    """Return the ordinary columns on which the generated ones among these depend."""
+    generated, inputs = [name for name in names if name in table.columns and table.columns[name].generated], set()
+    for name in generated:  # which grows
+        used = {details.unquoted(each) for each in re.findall(QUOTED, details.column_line(table, name))}
+        for column in (table.columns[each] for each in used.difference(generated) if each in table.columns):
+            if column.generated:
+                generated.append(column.name)
+            else:
+                inputs.add(column.name)
+    return inputs
+
+
 class Source(TableSource):
     table: Relation
 
@@ -78,6 +92,16 @@ class Source(TableSource):
         self.json_nulls = json_nulls
         self.format = RowFormat(table, table.columns, charsets, json_nulls)
         self.locator = table.key  # the columns that find a row
+        self.key_inputs = _inputs_of(table, self.keys)  # the columns from which the server computes the key
+
+    def hides_former_key(self, operation: str, old: dict[str, Any] | None, row: dict[str, Any]) -> bool:
+        """Return whether a change may have ended a generated key that the log lacks, as that of MariaDB 11.8 does."""
+        before = row if operation == "delete" else old
+        if before is None or all(name in before for name in self.keys):
+            return False
+        return old is None or any(
+            name in row and (name not in old or old[name] != row[name]) for name in self.key_inputs
+        )
 
     def can_complete(self, operation: str, old: dict[str, Any] | None, row: dict[str, Any]) -> bool:
         """Whether a change that lacks columns has enough to name its record, or to find its row in the table."""

@@ -3,12 +3,15 @@ from contextlib import ExitStack, closing
 import pytest
 
 from tests.hub.connectors.mysql.support import Site
+from tests.hub.servers.mysql import fresh_database
+
+LONG = ("mysql", "hosted_mysql", "hosted_mariadb")
 
 
-@pytest.fixture(params=["mariadb", pytest.param("mysql", marks=pytest.mark.long)])
-def url(request):
-    """Of a fresh database, on each of the two servers."""
-    return request.getfixturevalue(f"{request.param}_url")
+@pytest.fixture(params=["mariadb", *(pytest.param(name, marks=pytest.mark.long) for name in LONG)])
+def server(request):
+    """Each of the two products, and its newest release as a hosted service runs it."""
+    return request.getfixturevalue(f"{request.param}_server")
 
 
 @pytest.fixture
@@ -18,5 +21,13 @@ def site_at(tmp_path):
 
 
 @pytest.fixture
-def site(site_at, url):
-    return site_at(url)
+def url(server):
+    """The URL of a fresh database, for its superuser."""
+    yield from fresh_database(server)
+
+
+@pytest.fixture
+def site(server, url, tmp_path):
+    hub_url = server.customer_of(url.rpartition("/")[2]) if server.key_rules else url
+    with closing(Site(url, tmp_path, hub_url, server.key_rules)) as made:
+        yield made

@@ -1,5 +1,6 @@
 """Drives the connector without a hub."""
 
+import re
 import time
 from contextlib import ExitStack, closing
 
@@ -42,7 +43,9 @@ def deletion(key, key_column="id"):
 class Site:
     """A database, and connectors to it that are closed with it."""
 
-    def __init__(self, url, folder):
+    def __init__(self, url, folder, hub_url=None, key_rules=()):
+        """The connectors use `hub_url`.  The test's own tables are exempt from the server's `key_rules`."""
+        self.hub_url, self._key_rules = hub_url or url, key_rules
         self.url, self.folder, self.is_mariadb = url, folder, url.startswith("mariadb")
         self._cleanup = ExitStack()
 
@@ -50,10 +53,32 @@ class Site:
         self._cleanup.close()
 
     def run(self, statement, parameters=None):
-        return execute(self.url, statement, parameters)
+        if not (self._key_rules and re.search("(CREATE|ALTER) TABLE", statement)):
+            return execute(self.url, statement, parameters)
+        self._set_key_rules("OFF")
+        try:
+            return execute(self.url, statement, parameters)
+        finally:
+            self._set_key_rules("ON")
+
+    @property
+    def version(self):
+        return tuple(map(int, self.run("SELECT VERSION()")[0][0].split(".")[:2]))
+
+    @property
+    def logs_cascades(self):
+        return not self.is_mariadb and self.version >= (9, 6)
+
+    @property
+    def logs_former_generated_values(self):
+        return not self.is_mariadb or self.version < (11, 8)
+
+    def _set_key_rules(self, value):
+        """MariaDB's cannot be set for one session."""
+        execute(self.url, "SET " + ", ".join(f"GLOBAL {name} = {value}" for name in self._key_rules))
 
     def connector(self, flows, url=None, settings=""):
-        config = parse(hub_file(url or self.url, flows, settings), self.folder / "hub.toml")
+        config = parse(hub_file(url or self.hub_url, flows, settings), self.folder / "hub.toml")
         return self._cleanup.enter_context(closing(new_connector(config, "erp")))
 
     def follow(self, flows, position=None, **options):

@@ -1,4 +1,4 @@
-"""InnoDB does not log what foreign keys do."""
+"""InnoDB does not log what foreign keys do.  MySQL does from 9.6 on, in an order of its own."""
 
 import random
 from contextlib import suppress
@@ -7,6 +7,7 @@ import pymysql
 import pytest
 
 from crdtsync.hub.connectors.mysql import cascades
+from crdtsync.hub.connectors.mysql.database import Ignoring
 from crdtsync.hub.store import state
 from tests.hub.connectors.mysql.support import flow, hub_file, scan
 from tests.hub.contract import SECONDS
@@ -27,6 +28,7 @@ TABLES = """
 """
 ITEMS = flow("items", key=["sale", "line"])
 FLOWS = flow("orders") + ITEMS
+CASCADED_DUPLICATE = 1761  # an error number
 BOTH = [("cascaded", "items"), ("cascaded", "orders")]
 
 
@@ -45,7 +47,8 @@ def test_cascades_become_changes_of_the_same_transaction(site, stream):
     site.run("UPDATE customers SET code = 'bo' WHERE code = 'bob'")
     assert stream.changes() == [("update", order(2, "bo", 1))]
     site.run("UPDATE orders SET id = 3 WHERE id = 2")
-    assert [event.previous for event in stream.read()] == [{"id": 2}, {"sale": 2, "line": 1}]
+    moved = [{"id": 2}, {"sale": 2, "line": 1}]
+    assert [event.previous for event in stream.read()] == (moved[::-1] if site.logs_cascades else moved)
     site.run("DELETE FROM customers WHERE code = 'ann'")
     events = stream.read()
     assert sorted((event.type, event.resource, event.data.get("id")) for event in events) == [
@@ -53,7 +56,8 @@ def test_cascades_become_changes_of_the_same_transaction(site, stream):
         ("delete", "orders", 1),
         ("update", "orders", 3),
     ]
-    assert events[-1].data["id"] == 1 and len({event.transaction for event in events}) == 1
+    assert site.logs_cascades or events[-1].data["id"] == 1
+    assert len({event.transaction for event in events}) == 1
     assert not stream.gaps
 
 
@@ -72,6 +76,10 @@ def test_nothing_cascades_without_foreign_key_checks(site, stream):
 
 def test_what_cannot_be_worked_out_is_a_gap(site, stream, monkeypatch):
     site.run("INSERT INTO orders (id, customer) VALUES (3, 'BOB'); DELETE FROM customers WHERE code = 'bob'")
+    if site.logs_cascades:
+        assert sorted(event.data.get("id", 0) for event in stream.read() if event.deleted) == [0, 2, 3]
+        assert not stream.gaps
+        return
     assert (stream.changes(), stream.take_gaps()) == ([("insert", order(3, "BOB", None))], BOTH)
     monkeypatch.setattr(cascades, "CHANGES_MAX", 0)
     stream = site.follow(FLOWS)
@@ -109,7 +117,7 @@ def test_random_changes_leave_a_copy_equal(site, stream):
     copy = rows()
     for _ in range(20):
         for statement in chance.choices(statements, k=15):
-            with suppress(pymysql.IntegrityError):
+            with suppress(pymysql.IntegrityError), Ignoring(CASCADED_DUPLICATE):
                 site.run(statement.format(chance.randrange(5), chance.randrange(5)))
         for event in stream.read():
             known = copy.pop(key(event.resource, event.previous or event.data), {})

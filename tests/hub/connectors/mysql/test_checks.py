@@ -87,7 +87,23 @@ def test_a_binary_key_is_read_as_it_is_or_by_a_column_with_its_text(site):
     assert site.connector(flow("items", key="name")).check() == []
     stream = site.follow(flow("items", key="name"))
     site.run("INSERT INTO items (id) VALUES (X'ab'); DELETE FROM items")
-    assert [event.data["name"] for event in stream.read()] == ["AB".ljust(32, "0")] * 2
+    names = [event.data["name"] for event in stream.read()]
+    assert names == ["AB".ljust(32, "0")] * (2 if site.logs_former_generated_values else 1)
+    assert stream.take_gaps() == ([] if site.logs_former_generated_values else [("lost", "items")])
+
+
+def test_the_change_of_a_generated_key_is_never_missed(site):
+    site.run(
+        "CREATE TABLE items (id int PRIMARY KEY, n int, a int, b int AS (a + 1), name int AS (b * 2) STORED UNIQUE)"
+    )
+    site.run("INSERT INTO items (id, a) VALUES (1, 1)")
+    stream = site.follow(flow("items", key="name"))
+    site.run("UPDATE items SET n = 1")
+    assert ([event.data["name"] for event in stream.read()], stream.gaps) == ([4], [])
+    site.run("UPDATE items SET a = 2")
+    (event,) = stream.read()
+    expected = ({"name": 4}, set()) if site.logs_former_generated_values else (None, {("lost", "items")})
+    assert event.data["name"] == 6 and (event.previous, set(stream.take_gaps())) == expected
 
 
 def test_a_wrong_password_is_not_shown(site, guest):
