@@ -6,6 +6,7 @@ does.  The server then runs the RENAME before the writes that have been waiting,
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Sequence
 from contextlib import suppress
@@ -15,6 +16,7 @@ from typing import Any
 import pymysql
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.mysql import details, row_numbers
 from crdtsync.hub.connectors.mysql.alterations import SHORT_WAIT, alter, refused_on_error
 from crdtsync.hub.connectors.mysql.database import (
     DENIED,
@@ -25,29 +27,33 @@ from crdtsync.hub.connectors.mysql.database import (
     unavailable_on_error,
 )
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
+from crdtsync.hub.connectors.mysql.guards import lexicon_of
 from crdtsync.hub.connectors.mysql.keys import KeyColumns
 from crdtsync.hub.connectors.mysql.schema import Schema
-from crdtsync.hub.connectors.mysql.tables import Relation
+from crdtsync.hub.connectors.mysql.tables import HOLDS_UTC, HOLDS_UUID, Relation
 from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.sql.dialect import SqlRows
 from crdtsync.hub.connectors.sql.switching import DONE, ENTRIES, GAIN, HAD, INDEXED_MAX, Exchange, Switch, journaling
 from crdtsync.hub.connectors.sql.tables import Table
+from crdtsync.hub.connectors.sql.tokens import ESCAPED_STRING, find, tokens
 from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, SchemaObject, SchemaRefused
 
 LOOK_SECONDS = 0.005
 INDEX_CHARACTERS = 750  # of all parts of an index together
+TABLE_COMMENT = re.compile(rf"^\) [^\n]*? (COMMENT=(?:{ESCAPED_STRING}))", re.MULTILINE)
 WAITING = "SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting for table%' AND LOCATE({}, info)"
 
 
 class MySQLSwitch(Switch):
     is_transactional = False
     entry_id = "crdtsync_entry"
+    baseline_key = f"({row_numbers.VISIBLE_KEY})"
     object_class = MySQLObject
 
     def __init__(self, catalogue: Catalogue, schema: Schema) -> None:
         super().__init__(catalogue, lambda: MySQLRows(schema))
-        self._db = schema.db
+        self._db, self._tables = schema.db, schema.tables
 
     def create_beside(self, old: str, new: str, objects: Sequence[SchemaObject]) -> None:
         body = objects[0].statements[0].partition(" (\n")[2]
@@ -57,6 +63,7 @@ class MySQLSwitch(Switch):
         """Without the right to lock tables, the last edits reach the new table only just after the RENAME."""
         old, replaced, new, final = map(table_name, (tables.old, tables.replaced, tables.new, tables.final))
         objects = self._catalogue.schema_objects()
+        self._keep_comments(tables.old, tables.new)
         tables.ahead()
         with unavailable_on_error(), self._db.apart() as locker:  # the server ends its lock if it stays silent
             with refused_on_error(self._db), Ignoring(*DENIED):
@@ -73,6 +80,21 @@ class MySQLSwitch(Switch):
         for trigger in (each for each in objects if (each.id.kind, each.id.table) == ("trigger", tables.old)):
             alterations_of(self._catalogue).drop_object(trigger)  # the new table needs its name
         tables.after(tables.added)
+
+    def _keep_comments(self, old: str, new: str) -> None:
+        """Give the new table the comments that only the old one has, which a person may have added."""
+        with unavailable_on_error():
+            before, after = self._tables.require(old), self._tables.require(new)
+        clauses = [
+            f"MODIFY {_commented(details.column_line(after, name), column.comment)}"
+            for name, column in before.columns.items()
+            if column.comment not in ("", HOLDS_UTC, HOLDS_UUID) and name in after.columns
+            if not after.columns[name].comment
+        ]
+        if (comment := TABLE_COMMENT.search(before.definition)) and not TABLE_COMMENT.search(after.definition):
+            clauses.append(comment[1])
+        if clauses:
+            self._run(f"ALTER TABLE {after.sql} {', '.join(clauses)}")
 
     def create_journal(self, name: str, old: Table, columns: Sequence[str]) -> None:
         """The entries that an earlier attempt has repeated stay.  The outer join makes each column nullable."""
@@ -136,6 +158,13 @@ class MySQLSwitch(Switch):
 
     def _key_values(self, table: Relation, key: dict[str, str]) -> dict[str, Any]:
         return dict(zip(key, KeyColumns(table, list(key)).stored(key), strict=True))
+
+
+def _commented(line: str, comment: str) -> str:
+    """Add a comment to a column's definition.  MariaDB takes none after the column's check."""
+    found = tokens(line, lexicon_of(""))
+    end = len(line) if (check := find(found, "CHECK")) is None else found[check].start
+    return f"{line[:end]} COMMENT {text_literal(comment)} {line[end:]}"
 
 
 def _unlock(locker: Database, replaced: str, has_ended: threading.Event) -> None:
