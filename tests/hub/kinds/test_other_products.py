@@ -10,6 +10,7 @@ from crdtsync.hub.kit.catalogue import Column, TableDefinition
 from tests.hub.helpers import until
 from tests.hub.kinds.test_closest import is_healthy
 from tests.hub.servers import mysql
+from tests.hub.whole_databases.copying import is_in_step
 from tests.hub.whole_databases.databases import ERRORS, has, status_of
 
 OF_MYSQL_9 = """
@@ -116,3 +117,49 @@ def test_a_table_that_is_no_exact_copy_has_a_vector_where_the_server_does(is_mar
     column = Column("look", "bytes", "vector(2)", dialect="mysql")
     dialect = MySQLDialect(is_mariadb=is_mariadb, version=version)
     assert dialect.type_of(column, TableDefinition("item", (column,))) == type_
+
+
+@pytest.mark.long
+def test_constraints_whose_names_other_tables_have_are_copied_and_follow_their_model(database, connect):
+    """MariaDB lets two tables have a check of one name, and from 12.1 on a foreign key too."""
+    source, target = database("mariadb"), database("mysql9")
+    key = 'CONSTRAINT "1" FOREIGN KEY (a) REFERENCES'
+    target.run(f"CREATE TABLE own (id int PRIMARY KEY, a int, {key} own (id))")
+    source.run("CREATE TABLE a (id int PRIMARY KEY, n int, CONSTRAINT sane CHECK (n > 0))")
+    source.run(f"CREATE TABLE b (id int PRIMARY KEY, n int, a int, CONSTRAINT sane CHECK (n > 1), {key} a (id))")
+    running = connect(source, target)
+    until(lambda: "`n` > 0" in definition(target, "a") if target.rows("SELECT 1 FROM b") == [] else False)
+    until(lambda: "`n` > 1" in definition(target, "b") and "REFERENCES `a`" in definition(target, "b"))
+    until(lambda: is_healthy(running))
+
+    for table in "ab":
+        source.run(f"ALTER TABLE {table} DROP CONSTRAINT sane, ADD CONSTRAINT sane CHECK (n > 5)")
+    until(lambda: all("`n` > 5" in definition(target, table) for table in "ab"))
+    source.run('ALTER TABLE b DROP FOREIGN KEY "1", DROP CONSTRAINT sane')
+    until(lambda: "CONSTRAINT" not in definition(target, "b"))
+    until(lambda: is_healthy(running))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["sqlite", "mysql9"])
+def test_the_cascades_that_mysql_9_logs_reach_a_copy(database, connect, kind):
+    source, target = database("mysql9"), database(kind)
+    source.run(
+        "CREATE TABLE shelf (code varchar(9) PRIMARY KEY)",
+        """CREATE TABLE box (shelf varchar(9), n int, spare varchar(9), PRIMARY KEY (shelf, n),
+            FOREIGN KEY (shelf) REFERENCES shelf (code) ON UPDATE CASCADE ON DELETE CASCADE,
+            FOREIGN KEY (spare) REFERENCES shelf (code) ON UPDATE CASCADE ON DELETE SET NULL)""",
+        "INSERT INTO shelf VALUES ('a'), ('b'), ('c')",
+        "INSERT INTO box VALUES ('a', 1, 'b'), ('b', 2, 'a'), ('c', 3, 'b')",
+    )
+    running, boxes = connect(source, target, options=["--two-way"]), "SELECT * FROM box ORDER BY n"
+    until(lambda: status_of(running)["ready"] and is_healthy(running))
+    source.run("UPDATE shelf SET code = 'x' WHERE code = 'a'")
+    has(target, boxes, [("x", 1, "b"), ("b", 2, "x"), ("c", 3, "b")])
+    target.run("UPDATE shelf SET code = 'y' WHERE code = 'b'")
+    has(source, boxes, [("x", 1, "y"), ("y", 2, "x"), ("c", 3, "y")])
+    source.run("DELETE FROM shelf WHERE code = 'x'")
+    has(target, boxes, [("y", 2, None), ("c", 3, "y")])
+    target.run("DELETE FROM shelf WHERE code = 'y'")
+    has(source, boxes, [("c", 3, None)])
+    assert is_in_step(running) and target.run(boxes) == source.run(boxes)

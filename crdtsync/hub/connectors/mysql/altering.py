@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from xxhash import xxh3_64_hexdigest
 
-from crdtsync.hub.connectors.mysql import details
+from crdtsync.hub.connectors.mysql import details, row_numbers
 from crdtsync.hub.connectors.mysql.alterations import alter
 from crdtsync.hub.connectors.mysql.database import quote, table_name, unavailable_on_error
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
@@ -19,8 +19,6 @@ from crdtsync.hub.connectors.mysql.tables import Relation
 from crdtsync.hub.connectors.sql import ddl
 from crdtsync.hub.kit.alterations import Alterations, counting
 from crdtsync.hub.kit.catalogue import Column, ForeignKey, SchemaObject, SchemaRefused, TableDefinition
-
-KEY_SETTINGS = "SHOW VARIABLES WHERE Variable_name IN ('sql_require_primary_key', 'innodb_force_primary_key')"
 
 
 class MySQLAlterations(Alterations):
@@ -166,10 +164,7 @@ class MySQLAlterations(Alterations):
             return self._tables.get(table) is not None
 
     def _saving(self, table: str, columns: Sequence[str], saved_as: str) -> str:
-        """The rows are numbered where the server allows no table without a primary key, as on some hosted services."""
-        with unavailable_on_error():
-            needs_key = "ON" in dict(self._db.texts(KEY_SETTINGS)).values()
-        found, lines = self._table(table), ["crdtsync_row BIGINT AUTO_INCREMENT PRIMARY KEY"] * needs_key
+        found, lines = self._table(table), [row_numbers.VISIBLE_KEY] if row_numbers.are_wanted(self._db) else []
         # MariaDB would make plain text of them.
         lines += [
             f"{quote(name)} JSON" for name, each in found.columns.items() if each.type == "json" and name in columns

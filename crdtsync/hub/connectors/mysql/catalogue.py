@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.mysql import details, fitting, migrations, rules, values
+from crdtsync.hub.connectors.mysql import details, fitting, migrations, row_numbers, rules, values
 from crdtsync.hub.connectors.mysql.alterations import alter
 from crdtsync.hub.connectors.mysql.altering import MySQLAlterations
 from crdtsync.hub.connectors.mysql.database import quote, table_name, unavailable_on_error
@@ -316,8 +316,9 @@ class MySQLCatalogue(Catalogue):
             for database in {table.name.partition(".")[0] for table in missing if "." in table.name}:
                 if (database,) not in self._db.query("SHOW DATABASES"):
                     self._db.run([f"CREATE DATABASE IF NOT EXISTS {quote(database)}"])
+            creations = [row_numbers.with_key(self._db, each) for each in self._dialect.create_tables(missing)]
             try:
-                self._db.run(["SET foreign_key_checks = 0", *self._dialect.create_tables(missing)])
+                self._db.run(["SET foreign_key_checks = 0", *creations])
             finally:
                 self._db.run(["SET foreign_key_checks = 1"])
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from crdtsync.hub.connectors.mysql import row_numbers
 from crdtsync.hub.connectors.mysql.binlog import HEADER, KIND_AT, Reader, inflated
 from crdtsync.hub.connectors.mysql.cells import Cell, cell_of
 from crdtsync.hub.connectors.mysql.charsets import Charsets
@@ -13,6 +14,7 @@ from crdtsync.hub.connectors.mysql.rows import compiled_columns
 from crdtsync.hub.connectors.mysql.table_maps import LoggedColumn, Type
 from crdtsync.hub.connectors.mysql.tables import Relation
 from crdtsync.hub.connectors.mysql.values import Parser
+from crdtsync.hub.connectors.sql.tables import GENERATED_KEY
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import MySQLColumns
@@ -31,7 +33,8 @@ TABLE_NUMBER = slice(HEADER, HEADER + 6)
 FLAGS_AT, BODY_AT = HEADER + 6, HEADER + 8
 NO_FOREIGN_KEY_CHECKS = 2  # a flag
 LOGGED_CASCADES = 16  # a flag of MySQL from 9.6 on: the rows that foreign keys change have events of their own
-HIDDEN = ("!hidden!", "DB_ROW_HASH_")  # columns that the server adds for an index
+# The log has these columns even where the catalogue does not.  They serve an index, or number the rows.
+HIDDEN = ("!hidden!", "DB_ROW_HASH_", GENERATED_KEY, row_numbers.COLUMN)
 
 
 _from_bytes = int.from_bytes

@@ -12,13 +12,13 @@ from typing import Any
 import pymysql
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.mysql import defaults, queries
+from crdtsync.hub.connectors.mysql import defaults, queries, row_numbers
 from crdtsync.hub.connectors.mysql.database import DENIED, Database, Ignoring, error_number, quote
 from crdtsync.hub.connectors.mysql.queries import Name as Name
 from crdtsync.hub.connectors.mysql.queries import qualified as qualified
 from crdtsync.hub.connectors.mysql.reader import Reader, Status
 from crdtsync.hub.connectors.sql import tables
-from crdtsync.hub.connectors.sql.tables import Address, Index, MissingTable, NotATable, Table
+from crdtsync.hub.connectors.sql.tables import GENERATED_KEY, Address, Index, MissingTable, NotATable, Table
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES
 
 NO_SUCH_TABLE = (1049, 1103, 1146)  # error numbers
@@ -104,6 +104,11 @@ class Relation(Table):
     corrected_definition: str  # with the characters that `definition` lacks in defaults.  DDL is made from this one
 
     quote = staticmethod(quote)
+
+    @property
+    def generated_key(self) -> str:
+        column = self.columns.get(GENERATED_KEY)
+        return GENERATED_KEY if column and column.is_numbered and "INVISIBLE" in column.extra else ""
 
 
 def last_id(db: Database, table: Relation) -> int:
@@ -291,7 +296,7 @@ class Tables:
 
     def _definition(self, name: Name) -> str | None:
         try:
-            return NEXT_ID.sub(r"\1", self.reader.show_create("TABLE", name)[1])
+            return row_numbers.without_key(NEXT_ID.sub(r"\1", self.reader.show_create("TABLE", name)[1]))
         except pymysql.MySQLError as error:
             if error_number(error) in NO_SUCH_TABLE:
                 return None
@@ -309,6 +314,8 @@ class Tables:
         as_json = {_names(found)[0] for found in JSON_CHECK.findall(definition)}
         columns = {}
         for column, type_, declared, nullable, default, extra, *rest in rows:
+            if row_numbers.is_key(column, extra):
+                continue
             type_ = "json" if column in as_json and type_.endswith("text") else type_.lower()
             generated = "VIRTUAL GENERATED" in extra or "STORED GENERATED" in extra
             columns[column] = Column(bool(nullable), generated, column, type_, declared, default, extra, *rest)

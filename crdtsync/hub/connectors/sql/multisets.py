@@ -69,6 +69,8 @@ class Multiset:
         self._kinds = {name: db.kind_of(table, name) for name in table.columns}
         # A computed column follows from the others, and PostgreSQL's log leaves it out.
         self._computed = {name for name, column in table.columns.items() if column.generated}
+        if flow.table_like and table.generated_key and table.generated_key not in self._naming:
+            self._computed.add(table.generated_key)  # the model lacks it, so it is no value of the row either
         self._mapped = {field: column for field, path in flow.map.items() for column in sql.columns_in([path])}
         self._personal = {name for name, field in flow.fields.items() if field.pii}
         self._texts = {name for name, field in flow.fields.items() if field.type == "string"}

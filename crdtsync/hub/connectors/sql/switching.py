@@ -59,6 +59,7 @@ class Switch(ABC):
 
     is_transactional = True  # an exchange takes effect together with what it calls, or not at all
     entry_id: str  # the column that tells the entries of a journal apart
+    baseline_key = ""  # declares a primary key in CREATE TABLE ... AS, where a server may require one
     object_class: type[SchemaObject] = SchemaObject  # decodes the stored objects of an exchange that was cut short
 
     def __init__(self, catalogue: Catalogue, rows: Callable[[], SqlRows[Any]]) -> None:
@@ -136,12 +137,12 @@ class Switch(ABC):
         return replace(old, sql=self._in_sql(name), rows=self._in_sql(name))
 
     def take_baseline(self, flow: Flow, name: str) -> None:
-        """Copy the present rows of a flow's table."""
-        table, rows = self._in_sql(name), self._in_sql(flow.resource)
-        self._run(f"DROP TABLE IF EXISTS {table}", f"CREATE TABLE {table} AS SELECT * FROM {rows}")
+        """Copy the present rows of a flow's table.  The columns are named, since `*` leaves out invisible ones."""
         with (db := self.rows()).session():
-            key = db.table_of(flow.resource).quoted(sql.key_columns(flow))
-        if key:
+            old = db.table_of(flow.resource)
+        table, rows = self._in_sql(name), f"SELECT {old.quoted(old.columns)} FROM {self._in_sql(flow.resource)}"
+        self._run(f"DROP TABLE IF EXISTS {table}", f"CREATE TABLE {table} {self.baseline_key} AS {rows}")
+        if key := old.quoted(sql.key_columns(flow)):
             with suppress(SchemaRefused):  # it only saves time
                 self._run(f"CREATE INDEX {name.rpartition('.')[2]}_key ON {table} ({key})")
 

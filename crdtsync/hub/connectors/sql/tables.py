@@ -9,6 +9,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sql import quote
 
 Address = tuple[str, str]  # of a table: its schema, which may be empty, and its name
+GENERATED_KEY = "my_row_id"  # the invisible column that MySQL can add to a new table without a primary key
 
 
 class NoTable(Unavailable):
@@ -76,6 +77,11 @@ class Table:
     def key(self) -> list[str]:
         """Columns that tell all rows apart; empty if there are none."""
         return next((index.columns for index in self.row_keys), [])
+
+    @property
+    def generated_key(self) -> str:
+        """The column with which the server numbers the rows of a table that was declared without a key, if any."""
+        return ""
 
     def index_within(self, names: Collection[str]) -> Index | None:
         """An index that makes these columns unique."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from crdtsync.hub.config.checks import StoredNotes
 from crdtsync.hub.connectors.sql.multisets import naming_note
+from crdtsync.hub.connectors.sql.tables import GENERATED_KEY
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
@@ -25,10 +26,14 @@ def note_naming_columns(look: Look, likeness: Likeness) -> None:
 
 
 def _first_names(look: Look, likeness: Likeness) -> list[str] | None:
-    """Return None if all columns count.  One that the model has dropped counts while the copy keeps it."""
+    """Return None if all columns count.  One that the model has dropped counts while the copy keeps it.
+
+    A key that the server has generated counts only if it is listed.
+    """
     flow = likeness.flow
     known, table = Known.load(look.store, flow), look.tables.get(flow.resource)
-    if not known.is_ours or look.copies.pipeline.routes[flow.name].two_way:
+    may_differ = known.is_ours and not look.copies.pipeline.routes[flow.name].two_way
+    if not (may_differ or likeness.model.column(GENERATED_KEY)):
         return None
     kept = (name for name in known.copied if table is None or table.column(flow.column_for(name)))
     modelled = [*likeness.names().values(), *(column.name for column in likeness.model.columns)]

@@ -7,5 +7,6 @@
 | `programs`   | views, routines, triggers and sequences, without their owner and its database |
 | `products`   | rewrites what only MySQL, only MariaDB or only a newer version takes          |
 | `collations` | the nearest collation that a server has                                       |
+| `constraint_names` | another name for a constraint, where a second table has its own         |
 | `writing`    | creates and changes objects                                                   |
 """

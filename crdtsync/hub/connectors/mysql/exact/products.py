@@ -6,7 +6,7 @@ import re
 from itertools import pairwise
 
 from crdtsync.hub.connectors.mysql.database import Database, quote
-from crdtsync.hub.connectors.mysql.exact import collations
+from crdtsync.hub.connectors.mysql.exact import collations, constraint_names
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
 from crdtsync.hub.connectors.mysql.guards import lexicon_of
 from crdtsync.hub.connectors.mysql.sessions import Server
@@ -75,7 +75,7 @@ def _for_mariadb(server: Server, wanted: MySQLObject, statement: str) -> str:
 
 def _for_mysql(wanted: MySQLObject, statement: str) -> str:
     if wanted.id.kind == "check":
-        return re.sub(rf"(?<= ADD CONSTRAINT ){QUOTED}", lambda _: quote(wanted.id.name), statement, count=1)
+        return constraint_names.renamed(statement, wanted.id.name)
     for token in reversed(tokens(statement, lexicon_of(""))):
         if token.word == "IGNORED":  # of an index.  The server quotes every name
             statement = f"{statement[: token.start]}INVISIBLE{statement[token.end :]}"

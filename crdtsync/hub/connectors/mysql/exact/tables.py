@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from crdtsync.hub.connectors.mysql.database import quote
 from crdtsync.hub.connectors.mysql.details import CONSTRAINT, INDEX, lines_of, unquoted
+from crdtsync.hub.connectors.mysql.exact.constraint_names import name_in, without_suffix
 from crdtsync.hub.connectors.mysql.guards import lexicon_of
 from crdtsync.hub.connectors.mysql.tables import FOREIGN_KEY, QUOTED, Column, Name, Relation
 from crdtsync.hub.connectors.sql.definitions import empty, nullable
@@ -87,12 +88,13 @@ class _Parts:
 
     def foreign_key(self, line: str, parent: str, referenced: str) -> MySQLObject:
         """The rows are not checked, since their parents may be yet to come."""
-        name = unquoted(re.findall(QUOTED, line)[0])
+        definition = without_suffix(line)
         keys = (ObjectId("column", unquoted(each), parent) for each in re.findall(QUOTED, referenced))
         engines = (self._id("engine", ""), ObjectId("engine", "", parent))  # MyISAM ignores a foreign key
         needs = (*self._needs(line.partition(" REFERENCES ")[0]), ObjectId.of_table(parent), *keys, *engines)
         statements = ("SET foreign_key_checks = 0", f"{self._altering} ADD {line}")
-        return MySQLObject(self._id("foreign key", name), statements, needs, definition=line, line=line)
+        id = self._id("foreign key", name_in(definition))
+        return MySQLObject(id, statements, needs, definition=definition, line=line)
 
     def rule(self, line: str) -> Iterator[MySQLObject]:
         """What another server may refuse, such as an expression, is added to the finished table, which it then has."""
@@ -101,18 +103,16 @@ class _Parts:
             id = self._id("index", unquoted(index[2]))
             is_part = not any(part.startswith("(") for part in listed(line, found, find(found, "(") or 0))
             is_part &= index[1] != "VECTOR" and find(found, "PARSER") is None
-        elif check := CONSTRAINT.match(line):
+        elif CONSTRAINT.match(line):
             # MariaDB numbers the checks of each table, and MySQL needs a name that no other table has.
-            id, is_part = (
-                self._id("check", re.sub(r"^CONSTRAINT_(?=\d+$)", self._check_stem, unquoted(check[1]))),
-                False,
-            )
+            name = re.sub(r"^CONSTRAINT_(?=\d+$)", self._check_stem, name_in(without_suffix(line)))
+            id, is_part = self._id("check", name), False
         elif line.startswith("PRIMARY KEY"):
             id, is_part = self._id("primary key", ""), True
         else:
             return
         statements, part_of = (f"{self._altering} ADD {line}",), self._whole if is_part else None
-        yield MySQLObject(id, statements, self._needs(line), part_of, definition=line, line=line)
+        yield MySQLObject(id, statements, self._needs(line), part_of, definition=without_suffix(line), line=line)
 
     def _check_stem(self, _: re.Match[str]) -> str:
         return f"{self._table.name}_chk_"

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from crdtsync.hub.connectors.mysql import guards, values
+from crdtsync.hub.connectors.mysql import guards, row_numbers, values
 from crdtsync.hub.connectors.mysql.alterations import alter
 from crdtsync.hub.connectors.mysql.database import Database, quote, table_name, text_literal, unavailable_on_error
 from crdtsync.hub.connectors.mysql.details import CONSTRAINT
-from crdtsync.hub.connectors.mysql.exact import collations, products
+from crdtsync.hub.connectors.mysql.exact import collations, constraint_names, products
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
 from crdtsync.hub.connectors.mysql.references import modify_column
 from crdtsync.hub.connectors.mysql.tables import Column, Tables
@@ -25,7 +25,17 @@ HIDDEN = (
 
 def create(db: Database, wanted: SchemaObject) -> None:
     assert isinstance(wanted, MySQLObject)
-    _run(db, wanted, _creation(db, wanted))
+    id, statements = wanted.id, _creation(db, wanted)
+    if id.kind == "table":
+        statements = [row_numbers.with_key(db, each) for each in statements]
+    elif id.kind == "primary key" and row_numbers.has_key(db, id.table):
+        statements = [f"{each}, DROP COLUMN {row_numbers.COLUMN}" for each in statements]
+    try:
+        _run(db, wanted, statements)
+    except SchemaRefused as error:
+        if error.is_passing or id.kind not in constraint_names.KINDS or not constraint_names.is_taken(db, id):
+            raise
+        _run(db, wanted, [constraint_names.renamed(each, constraint_names.with_suffix(id)) for each in statements])
 
 
 def update(db: Database, wanted: SchemaObject, present: SchemaObject) -> None:
@@ -68,9 +78,12 @@ def _replace_program(db: Database, wanted: MySQLObject, present: MySQLObject) ->
 
 def _replace(db: Database, dropping: list[str], wanted: MySQLObject, present: MySQLObject) -> None:
     """If the new object is refused, the old one is put back."""
-    old = _creation(db, present)
+    old, new = _creation(db, present), _creation(db, wanted)
+    if present.id.kind in constraint_names.KINDS and present.line != present.definition:  # its name has a suffix
+        name = constraint_names.name_in(present.line)
+        old, new = ([constraint_names.renamed(each, name) for each in some] for some in (old, new))
     try:
-        _run(db, wanted, [*dropping, *_creation(db, wanted)])
+        _run(db, wanted, [*dropping, *new])
     except SchemaRefused:
         with suppress(SchemaRefused):  # as when it has not been dropped
             _run(db, present, old)
