@@ -1,4 +1,4 @@
-"""Says whether a system that only other nodes reach is away, so that nothing here waits for it."""
+"""Says whether a system is out of reach, so that the others need not wait for it."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import math
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.heartbeats import Beat
 from crdtsync.hub.store.state import State
 
 FRESH_SECONDS = 1.0  # for which one look at the members serves
@@ -28,8 +29,20 @@ def is_away(config: HubConfig, store: State, system: str) -> bool:
     return not answers[system]
 
 
+def is_down(config: HubConfig, store: State, system: str) -> bool:
+    """Return whether it is away, or is a database that this node connects to and that does not answer."""
+    if not reaches(config, system, store):
+        return is_away(config, store, system)
+    beat = store.rows.get(state.HEARTBEATS + store.hub_node) if store.hub_node else None
+    return beat is not None and _fails(beat, system)
+
+
 def _serves(store: State, node: str, system: str) -> bool:
     beat = store.rows.get(state.HEARTBEATS + node)
     if beat is None or beat["stopped"] or system not in beat["roles"]:
         return False
-    return not any(beat["workers"].get(f"{task}/{system}", {}).get("failures") for task in ("sequences", "tables"))
+    return not _fails(beat, system)
+
+
+def _fails(beat: Beat, system: str) -> bool:
+    return any(beat["workers"].get(f"{task}/{system}", {}).get("failures") for task in ("sequences", "tables"))

@@ -45,7 +45,7 @@ from crdtsync.hub.rules.migrations.models import (
 )
 from crdtsync.hub.rules.migrations.reading import Reading
 from crdtsync.hub.rules.migrations.values import logged_as_altered
-from crdtsync.hub.rules.presence import is_away
+from crdtsync.hub.rules.presence import is_down
 from crdtsync.hub.spec import Alteration, Flow, HubConfig, Naming
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
@@ -204,7 +204,7 @@ class Tracker:
             return False
         copies = (each for each in self._copies_of(flow) if not self._store.is_paused(each.name))
         behind = (each for each in copies if self._reader.of(each.system).followed.get(flow.entity, 0) < revision)
-        return not all(is_away(self._config, self._store, each.system) for each in behind)
+        return not all(is_down(self._config, self._store, each.system) for each in behind)
 
     def _copies_of(self, flow: Flow) -> list[Flow]:
         others = (each for each in self._config.flows_about(flow.entity) if each.outbound and not each.dry_run)

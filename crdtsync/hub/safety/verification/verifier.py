@@ -329,7 +329,9 @@ class Verifier:
 
         pace = None if is_urgent else Pace(self._budget, self._clock, self._system_time)
         others = (each for each in self._pipeline.config.flows_about(flow.entity) if each.system != flow.system)
-        rivals = LogWait(self._pipeline, self.worker.context.progress, (self._pipeline.routes[f.name] for f in others))
+        routes = (self._pipeline.routes[each.name] for each in others)
+        is_migration = gap is not None and gap.is_migration  # it may have a pass for every table, and holds the writes
+        rivals = LogWait(self._pipeline, self.worker.context.progress, routes, awaits_offline=not is_migration)
         timing = Timing(self.worker, flow, self._source, schedule.delivery, rivals, go_on, pace)
         late = LateChanges.of(self._pipeline, schedule.delivery) if gap is None else None  # a gap may hold the writes
         try:

@@ -25,7 +25,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.rules.migrations.holds import Hold, Holds
 from crdtsync.hub.rules.migrations.recopies import is_yet_to_be_created, policies_have_names
-from crdtsync.hub.rules.presence import is_away
+from crdtsync.hub.rules.presence import is_away, is_down
 from crdtsync.hub.schema.new_tables.forgotten import ForgottenRows
 from crdtsync.hub.schema.new_tables.proposal import Tables
 from crdtsync.hub.schema.tables.copies import SUCCESSIONS, is_own_table, successions
@@ -180,7 +180,19 @@ class Endings:
                 self._store.rows.put(SUCCESSIONS + self._system, entities)
             else:
                 self._store.rows.delete(SUCCESSIONS + self._system)
-        return list(filter(self._are_copies_ready, entities))
+        ready = list(filter(self._are_copies_ready, entities))
+        for entity in (each for each in entities if each not in ready):
+            self.warnings += self._about_offline_copies(entity)
+        return ready
+
+    def _about_offline_copies(self, entity: str) -> list[str]:
+        """Only a site's own node can go on with the old entity until it has found its copy's edits."""
+        near = (name for name in self._unprepared(entity) if reaches(self._config, name, self._store))
+        return [
+            f"The table of {entity} has to be copied again, and waits in all databases until {name} answers."
+            for name in near
+            if is_down(self._config, self._store, name)
+        ]
 
     def _are_copies_ready(self, entity: str) -> bool:
         return all(is_away(self._config, self._store, name) for name in self._unprepared(entity))

@@ -1,6 +1,7 @@
 """Finds the tables that the targets have or will get for new entities, or says why a target is not ready for one.
 
-A table waits for the targets that this node reaches.  It starts without any other that is not ready, which joins later.
+A table waits for the targets that this node connects to, as long as they answer.  It starts without any other target
+that is not ready, which joins later.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.migrations.recopies import is_yet_to_be_created
+from crdtsync.hub.rules.presence import is_down
 from crdtsync.hub.schema.setup import migrations, text
 from crdtsync.hub.schema.setup.addresses import Address
 from crdtsync.hub.schema.setup.entities import Subject
@@ -42,7 +44,7 @@ class Placer:
         """The tables that are `leaving`, as (system, table), count as gone."""
         self._config, self._store, self._source = config, store, source
         self._describe, self._is_quiet, self._leaving = describe, is_quiet, leaving
-        self.late: dict[str, dict[str, str]] = {}  # by other nodes' systems and by table, why the last call left it out
+        self.late: dict[str, dict[str, str]] = {}  # by system and by table, why the last call left it out
 
     def place(self, subjects: list[Subject], wildcards: list[Document]) -> tuple[list[Target], dict[str, str]]:
         """The databases that the flows with "*" write to, and by table, why one of them is not ready."""
@@ -52,26 +54,38 @@ class Placer:
             if system == self._source or not is_database(self._config, system):
                 continue
             try:
-                found = self._describe(system).tables()
+                found = self._tables_of(system)
             except Unavailable as error:
-                reason = f"The tables of {system} cannot be looked at. {error}"
-                return [], {each.table.name: reason for each in subjects}
+                found_reasons = {each.table.name: f"Its tables cannot be looked at. {error}" for each in subjects}
+                if self._leaving:
+                    return [], {name: f"It waits for {system}. {reason}" for name, reason in found_reasons.items()}
+                targets.append(target_of(self._address(system), [], self._address(self._source), subjects))
+                self._leave_for_later(targets[-1], subjects, found_reasons)
+                continue
             tables = [table for table in found if (system, table.name) not in self._leaving]
             targets.append(target := target_of(self._address(system), tables, self._address(self._source), subjects))
             found_reasons = {name: f"In {system}, {reason}." for name, reason in target.left_out.items()}
             found_reasons |= self._unplaced(target, may_create=self._creates_tables(wildcard, tables))
-            is_reached = reaches(self._config, system, self._store)
+            is_late = any(system in each.awaited for each in self._config.additions)
+            is_awaited = reaches(self._config, system, self._store) and not is_late
             if any(each.exists for each in target.placements) and not self._is_quiet(system, tables):
                 reason = f"It follows once the migration in {system} has ended."
                 found_reasons = {each.table.name: reason for each in subjects}
-                if is_reached:
+                if is_awaited:
                     return [], found_reasons
-            if is_reached or self._leaving:  # a successor has to replace every copy
+            if is_awaited or self._leaving:  # a successor has to replace every copy
                 reasons |= found_reasons
             else:
                 self._leave_for_later(target, subjects, found_reasons)
         list(migrations.set_apart(subjects, targets))
         return targets, reasons
+
+    def _tables_of(self, system: str) -> list[TableDefinition]:
+        """Raises Unavailable.  An attempt on a dead line would hold up the source's other tasks for a timeout."""
+        config, store = self._config, self._store
+        if store is not None and reaches(config, system, store) and is_down(config, store, system):
+            raise Unavailable("It does not answer, and gets the table when it does.")
+        return self._describe(system).tables()
 
     def _leave_for_later(self, target: Target, subjects: list[Subject], reasons: dict[str, str]) -> None:
         system, tables = target.address.name, [each.table for each in subjects]

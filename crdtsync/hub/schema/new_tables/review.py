@@ -18,7 +18,7 @@ from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.rules.migrations.holds import Holds, load_holds
 from crdtsync.hub.rules.migrations.models import load_models
-from crdtsync.hub.rules.presence import is_away
+from crdtsync.hub.rules.presence import is_down
 from crdtsync.hub.schema.new_tables.endings import QUIET_SECONDS, Endings
 from crdtsync.hub.schema.new_tables.forgotten import ForgottenRows
 from crdtsync.hub.schema.new_tables.placing import IsQuiet
@@ -127,7 +127,7 @@ class Review:
         filling = filter(is_beside, self._config.flows)
         entities = {
             *holds.held,
-            *(each.entity for each in filling if not is_away(self._config, self._store, each.system)),
+            *(each.entity for each in filling if not is_down(self._config, self._store, each.system)),
         }
         parents = {name for name, flow in self._later.flows.items() if flow.entity in entities}
         pairs = ((table.name, key.table) for table in new for key in table.foreign_keys if key.table in parents)

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.recovery.gaps import FAILING_SECONDS_MAX
+from crdtsync.hub.rules.presence import is_down
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
 from crdtsync.hub.tasks.lifecycle import conditions
@@ -16,7 +17,11 @@ from crdtsync.hub.tasks.lifecycle.conditions import Reason
 class LogWait:
     """For the logs of those `sources` that this node reads.  It gives up a minute after it has first had to wait."""
 
-    def __init__(self, pipeline: Pipeline, progress: Progress, sources: Iterable[Route]) -> None:
+    def __init__(
+        self, pipeline: Pipeline, progress: Progress, sources: Iterable[Route], *, awaits_offline: bool = True
+    ) -> None:
+        """Unless it `awaits_offline` databases, it gives those up at once, like a site that is away."""
+        self._awaits_offline = awaits_offline
         self._pipeline, self._progress, self._deadline = pipeline, progress, math.inf
         self._flows = [each.flow for each in sources if each.exact and each.flow.inbound and not each.flow.dry_run]
 
@@ -25,6 +30,8 @@ class LogWait:
         pipeline = self._pipeline
         here = (flow for flow in self._flows if flow.system in pipeline.layouts.standing.systems)
         behind = (flow for flow in here if not self._progress.streams.has_reached(flow.system, moment))
+        if not self._awaits_offline:
+            behind = (flow for flow in behind if not is_down(pipeline.config, pipeline.state, flow.system))
         if (flow := next((flow for flow in behind if not pipeline.state.is_paused(flow.name)), None)) is None:
             return None
         now = pipeline.clock.monotonic()

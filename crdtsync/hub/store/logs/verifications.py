@@ -65,6 +65,11 @@ class OpenGap(Struct):
         return self.state_time > 0 or not self.is_log_whole
 
     @property
+    def is_migration(self) -> bool:
+        """Whether only the table has changed without a trace in the log, and was neither emptied nor restored."""
+        return self.is_only_of_table and self.kinds == ["lost"]
+
+    @property
     def hides_edits(self) -> bool:
         return not HIDING_EDITS.isdisjoint(self.kinds)
 
