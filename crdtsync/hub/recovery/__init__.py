@@ -18,6 +18,7 @@ is stored, and closes only after the last step, so a kill merely repeats the rec
    | `old_deletions`        | postpones the deletions that a restored hub reads again                       |
    | `source`, `target`     | extend the passes of `safety/verification/` over a table                      |
    | `unmerged_edits`       | lets such a pass wait until a branch's earlier edits are merged               |
+   | `computed_columns`     | notes the columns to which a migration has given other values                 |
    | `link_notes`           | stores what a pass has found, where no event can say it                       |
 
 3. **Tell which record a row is.**

@@ -14,6 +14,7 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import forgotten_increments
 from crdtsync.hub.recovery.changed_keys import with_former_keys
+from crdtsync.hub.recovery.computed_columns import ComputedColumns
 from crdtsync.hub.recovery.doubled_rows import report_doubles
 from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves, may_hide_moves
 from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
@@ -62,6 +63,7 @@ class SourceRecovery(SourcePass):
         route = job.side.route
         self._gap, self._notes, self._takes_unknown_rows = gap, LinkNotes(job.pipeline, job.side), True
         self.repairs = _Repairs(job, gap)
+        self._computed_columns = ComputedColumns(job.pipeline, self._flow, gap)
         self._may_hide_key_changes = bool(gap.lost_at) and not (gap.may_have_gone_back or self._flow.is_keyless)
         self._may_hide_key_changes &= route.exact
         self._unknown: list[Mismatch] = []  # the missed rows that may be missing ones under another key
@@ -228,6 +230,7 @@ class SourceRecovery(SourcePass):
     def _take_rows(self, rows: list[Mismatch]) -> None:
         """A row that was certainly inserted while the log was lost can clash with another site's, like any new one."""
         self._taken.extend(each.key for each in rows)
+        self._computed_columns.count(rows, self._comparison.read)
         inserted = {each.key: each.event for each in rows if each.event and self._was_inserted_unlogged(each)}
         super()._take_rows([each for each in rows if each.key not in inserted])
         self.repairs.take([dataclasses.replace(each, type="insert") for each in inserted.values()], is_baseline=False)

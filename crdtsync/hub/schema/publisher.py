@@ -19,6 +19,7 @@ from crdtsync.hub.rules.descriptions.facts import DESCRIBED, Facts, Index, decod
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.rules.ids.ranges.copies import copied_flows
 from crdtsync.hub.rules.ids.recorded import REQUESTS, IdRequest, open_requests
+from crdtsync.hub.rules.migrations.column_notes import FOLLOWED, NOTES
 from crdtsync.hub.rules.migrations.holds import HOLDS, HoldReader
 from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.sequences import allot_ranges
@@ -50,8 +51,11 @@ def publisher(context: WorkerContext, system: str) -> Publisher | None:
 
 
 def forget_former_systems(config: HubConfig, store: State) -> None:
-    """Remove what the nodes have told each other about the systems that have left the file."""
-    for prefix in () if config.site else (DESCRIBED, NOTICES, REQUESTS):  # a site's file may be behind the office's
+    """Remove what the nodes have told each other about the systems that have left the file.
+
+    Only the office does so, since a site's file may be behind.
+    """
+    for prefix in () if config.site else (DESCRIBED, NOTICES, REQUESTS, NOTES, FOLLOWED):
         systems = ((key, key.removeprefix(prefix).partition("/")[0]) for key in store.bucket.keys(prefix))
         store.rows.delete_all([key for key, system in systems if system not in config.whole.systems])
 

@@ -12,6 +12,7 @@ A restore goes back to a backup from the start.  The restored database is the se
 from contextlib import contextmanager
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.operations import letters, views
 from tests.hub.cases import migrations
 from tests.hub.cases.dimensions import BRANCH, MIGRATIONS, OFFICE
 from tests.hub.cases.tables import BYSTANDER
@@ -34,6 +35,9 @@ class Incident:
 
     def on_delivery(self, system):
         """The hub has just committed a write to this database."""
+
+    def clear_reports(self):
+        """Do what the manual says about the reports that the incident is meant to cause."""
 
     @property
     def is_pending(self):
@@ -155,6 +159,15 @@ class RestoredDatabase(Restore):
 
 
 class Migration(Incident):
+    def clear_reports(self):
+        """The branch's new rows have a value for the column that the office drops."""
+        run, store = self._run, self._run.hubs.store
+        for report in views.dead_letters(store, kind="report") if self._setting.incident == "drop-column" else ():
+            if report["payload"] == {"spare": "spare"}:
+                run.operator.note_records()
+                run.listed.add(run.operator.pair_about(report))
+                letters.drop(store, [report["id"]])
+
     def at(self, moment):
         if moment == self._setting.moment:
             self._run.note_write()
@@ -167,4 +180,5 @@ INCIDENTS = dict.fromkeys(MIGRATIONS, Migration) | {
     "none": Incident, "kill": Kill, "lost-answer": BrokenDelivery, "takeover": Takeover, "lost-log": LostLog,
     "restored-hub": RestoredHub, "restored-hub-one-log": RestoredHubWithOneLog,
     "restored-database": RestoredDatabase,
+    "require-column": Migration,  # no choice, since an application that inserts rows after it would have to know it
 }  # fmt: skip

@@ -19,6 +19,7 @@ def statements(setting, kind):
     }
     return {
         "add-column": [f"ALTER TABLE items ADD colour {tables.TEXT} DEFAULT 'red'"],
+        "require-column": _required_column(setting),
         "rename-column": [f"ALTER TABLE items RENAME COLUMN name TO {RENAMED_COLUMN}"],
         "drop-column": ["ALTER TABLE items DROP COLUMN spare"],
         "widen-type": widening[setting.engine],
@@ -28,11 +29,20 @@ def statements(setting, kind):
     }[kind]
 
 
-def _swap(setting, name_type):
+def _required_column(setting):
+    """Django fills the rows with a default, and then drops that."""
+    added = f"ALTER TABLE items ADD colour {tables.TEXT} NOT NULL DEFAULT 'red'"
+    if setting.engine != "sqlite":
+        return [added, "ALTER TABLE items ALTER colour DROP DEFAULT"]
+    return _swap(setting, tables.TEXT, f", colour {tables.TEXT} NOT NULL", ", 'red'")
+
+
+def _swap(setting, name_type, new_column="", new_value=""):
     """Put a copy of the table in its place, as Django does in SQLite, and pt-online-schema-change with `drop_swap`."""
     if setting.engine == "postgres":
         return _swap_in_postgres(setting)
-    copy = [tables.create_items(setting, "new_items", name_type), "INSERT INTO new_items SELECT * FROM items"]
+    created = tables.create_items(setting, "new_items", name_type).removesuffix(")") + f"{new_column})"
+    copy = [created, f"INSERT INTO new_items SELECT *{new_value} FROM items"]
     swap = ["DROP TABLE items", "ALTER TABLE new_items RENAME TO items", *tables.create_triggers(setting)]
     if setting.engine == "mariadb":
         return ["SET foreign_key_checks = 0", *copy, *swap, "SET foreign_key_checks = 1"]

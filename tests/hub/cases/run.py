@@ -53,6 +53,7 @@ class Run:
         self._incident, self.expectations = INCIDENTS[setting.incident](self), Expectations(setting, pairs)
         keeps_count = setting.extra == "counter" and setting.incident not in RECOVERIES
         self._amounts = self.expectations.amounts() if keeps_count else {}
+        self.listed = set()  # the pairs with a report about a value for a dropped column
         self._done = 0  # of the two operations
         self._timers = []
         self._agreed = {}  # the rows of the pairs on which all databases agree, until somebody writes
@@ -176,6 +177,7 @@ class Run:
             if (state := (rows := self._rows(), questions)) != seen:
                 seen, changed = state, self.hubs.now()
             calm = self.hubs.now() - changed
+            self._incident.clear_reports()
             if questions and calm >= waits.answer and not self._is_comparing():
                 self.operator.answer(truth)
                 changed = self.hubs.now()

@@ -1,7 +1,7 @@
 import pytest
 
 import crdtsync
-from crdtsync.hub.operations import views
+from crdtsync.hub.operations import letters, views
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows
@@ -57,6 +57,13 @@ class Sites:
         stuck = [(name, each.get("waiting_for"), each["error"]) for name, each in tasks if each["state"] != "running"]
         warnings = [text for _, each in tasks for text in each.get("warnings", ())]
         return [*questions, *rows(running, state.DEAD_LETTERS), *stuck, *warnings]
+
+    def take_reports(self):
+        """Drop the reports, as a person does who has dealt with them, and return their values."""
+        store = next(iter(self.running.values())).pipeline.state
+        reports = list(views.dead_letters(store, kind="report"))
+        letters.drop(store, [each["id"] for each in reports])
+        return sorted((each["payload"] for each in reports), key=str)
 
     def have(self, databases, query, wanted):
         deadline = clock.monotonic() + 60

@@ -126,6 +126,7 @@ def test_a_site_follows_the_migrations_that_it_has_missed(sites, files, is_runni
     sites.have(files, "SELECT * FROM customers", wanted)
     sites.have(files, ORDERS.replace("orders", "sales"), [("Yan", "ale"), *FIRST_ORDERS])
     sites.have(files, "SELECT text FROM notes", [("hello",)])
+    assert sites.take_reports() == [{"fax": "23"}, {"fax": "33"}]
     sites.come_to_rest()
 
 

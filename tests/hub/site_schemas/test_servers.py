@@ -92,4 +92,5 @@ def test_a_site_follows_the_migrations_that_it_has_missed(open_sites, kinds):
     wanted = [("Ann", "Bern", 6, "a@b"), ("Yan", "York", 9, None)]
     sites.have(databases, "SELECT name, town, points, email FROM customers ORDER BY name", wanted)
     sites.have([york], "SELECT fax FROM customers", None)
+    assert sites.take_reports() == [{"fax": "33"}]
     sites.come_to_rest()

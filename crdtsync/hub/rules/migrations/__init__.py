@@ -16,6 +16,7 @@ database: `schema/tables/` repeats the changes in the copies.
 | `questions`     | asks a person whether a table or a column was renamed                        |
 | `losses`        | what else such a question covers                                             |
 | `holds`         | the tables that wait, and the copies that have yet to follow                 |
+| `column_notes`  | the changed columns, for the edits that a copy has made before it followed   |
 | `keyless_copies` | holds a copy without a key that has dropped a column                        |
 | `lost_keys`     | the foreign keys that one database has given up, and another still has       |
 | `tracker`       | stores what a look has found, and screens the rows that are read             |

@@ -31,6 +31,7 @@ from crdtsync.hub.rules.migrations.changes import (
     match_tables,
     possible_changes,
 )
+from crdtsync.hub.rules.migrations.column_notes import ColumnNote, editing_copies, notes_about, store_note
 from crdtsync.hub.rules.migrations.documents import as_kept
 from crdtsync.hub.rules.migrations.holds import Hold, HoldReader, Holds, Loss, Question, load_holds, store_holds
 from crdtsync.hub.rules.migrations.keyless_copies import KeylessCopies
@@ -75,6 +76,7 @@ class _Look:
     converted: set[str] = field(default_factory=set)  # likewise
     gaps: dict[str, str] = field(default_factory=dict)  # by flow, why its rows have changed without a trace in the log
     changes: dict[str, list[Change]] = field(default_factory=dict)  # of the tables with flows, by their earlier names
+    notes: list[ColumnNote] = field(default_factory=list)
 
 
 class _Conversion(NamedTuple):
@@ -111,6 +113,7 @@ class Tracker:
         self._conversions = _conversions(config, self._flows)
         self._screened: dict[str, frozenset[str]] = {}  # by resource, the columns that its events may have
         self.findings: dict[str, Any] | None = None  # the last look's `Findings`, if partitions read the system
+        self.noted_at: dict[str, float] = {}  # by entity, the time of its last `ColumnNote`
         self.has_looked = False  # and has stored what it has found
         self._keyless_copies = KeylessCopies(config, store)
         self.keys = SystemKeys(config, self._reader, system)
@@ -362,6 +365,8 @@ class Tracker:
             elif flow.is_keyless and any(each.kind is Kind.COLUMN_DROPPED for each in changes):
                 look.gaps[flow.name] = f"The table {flow.resource} has no key, and has lost a column."
             _replace_naming(look.namings, flow, naming)
+            if changes and editing_copies(self._config, flow):
+                look.notes += notes_about(changes, old, new, flow, naming, self._store)
             earlier = look.holds.held.get(flow.entity)
             hold = self._hold_for_new_copy(earlier, flow, changes, new)
             hold = hold or self._keyless_copies.hold_after(earlier, flow, changes, look.now[new.name])
@@ -410,11 +415,14 @@ class Tracker:
             with store.bucket.batch():
                 store_models(store, self._system, look.before, look.now)
                 store_holds(store, self._system, now)
+                for note in look.notes:
+                    store_note(store, self._system, note)
                 if has_new_names:
                     renames.store_namings(store, self._system, look.namings)
                 for flow in (each for each in self._flows if each.verify and each.name in look.gaps):
                     verifications.note_gap(store, flow.name, "lost", look.gaps[flow.name], is_only_of_table=True)
         self.is_outdated = has_new_names
+        self.noted_at |= {each.entity: each.time for each in look.notes}
         self._questions = [each for each in now.questions if questions.is_open(store, each)]
         self._ask_at = math.inf if all(each.id for each in now.questions) else questions.end_of_migration(now)
         self._remember(look)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import struct
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, date, datetime, time
-from decimal import Decimal
+from decimal import ROUND_HALF_UP, Decimal
 from typing import Any
 from uuid import UUID
 
@@ -36,6 +37,17 @@ def survives(value: Any, old: Column, new: Column) -> bool:
     except ValueError:
         return False
     return True
+
+
+def nearest(value: Any, old: Column, new: Column) -> Any:
+    """Return a value that the new column can take: this one, the rounded number, or NULL.  Failing those, this one."""
+    if survives(value, old, new):
+        return value
+    if new.kind in ("integer", "decimal"):
+        with suppress(ArithmeticError, TypeError, ValueError):
+            rounded = Decimal(str(value)).quantize(Decimal(1).scaleb(-(new.scale or 0)), ROUND_HALF_UP)
+            return converted(rounded, Column("", "decimal"), new)
+    return None if new.nullable else value
 
 
 def as_altered(value: Any, alteration: Alteration) -> Any:

@@ -26,6 +26,7 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `dropped_objects`  | drops the views, functions and types that a model has dropped    |
 | `drop_answers`     | whether `follow_drops` or an earlier answer covers a drop        |
 | `lost_columns`     | prepares the return of a column that only a copy has dropped     |
+| `followed_notes`   | stores when a copy has followed its model's changed columns      |
 | `conversions`      | follows a narrower or another type                               |
 | `recopying/`       | copies a table again if it cannot follow in place                |
 | `late_successors`  | lets a site do that after the others                             |

@@ -176,7 +176,9 @@ class Conversions:
                 self._noticed.pop((flow.entity, change.field, change.declared))
                 since = copies.pipeline.clock.time()
         if case.answer and not (_takes_new_values(change.old, change.new) or _is_in_a_key(change)):
-            _replace(copies, change, case)
+            copies.waiting.add(flow.entity)
+            if copies.has_read_own_log(flow, case.noticed):
+                _replace(copies, change, case)
         elif wider := _holding_both(change.old, change.new):
             _widen(copies, change, wider)
         elif copies.pipeline.clock.time() > since + OUTDATED_SECONDS:

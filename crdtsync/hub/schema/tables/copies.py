@@ -14,6 +14,7 @@ from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.alterations import Alterations, alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, TableDefinition
+from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.erasures import RetainedTables, row_key_of
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.questions import Case, Cases
@@ -81,6 +82,11 @@ class Copies:
             if self.worker.stopping:
                 raise Unavailable("The hub is stopping.")
             yield page.events
+
+    def has_read_own_log(self, flow: Flow, since: float) -> bool:
+        """Return whether a column may go.  Its values in an earlier change would read as edits afterwards."""
+        is_read = self.pipeline.routes[flow.name].two_way
+        return not is_read or has_read_until(self.worker.context, self.system, since)
 
     def row_key(self, flow: Flow) -> RowKey | None:
         return row_key_of(self.pipeline.config, self.pipeline.state, flow)

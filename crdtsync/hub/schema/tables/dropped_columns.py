@@ -69,6 +69,8 @@ def follow(copies: Copies, likeness: Likeness, table: TableDefinition, earlier: 
             if is_due and flow.is_keyless and not earlier.has_caught_up(flow, likeness.model_flow):
                 copies.is_unfinished = True
                 copies.notes.append(f"{flow.system} drops {place} once it has the present rows of {flow.table_like}.")
+            elif is_due and not copies.has_read_own_log(flow, case.noticed):
+                copies.is_unfinished = True
             elif is_due:
                 _drop(copies, flow, case, table)
                 log.info("%s: dropped %s, as %s has", flow.system, place, flow.table_like)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.rules.migrations.column_notes import NOTES
 from crdtsync.hub.rules.migrations.holds import HOLDS
 from crdtsync.hub.schema.tables import declared
 from crdtsync.hub.schema.tables.copies import successions
@@ -176,4 +177,5 @@ class TableKeeper:
         models = self._steps.models.systems
         holds = [(each.looks, each.held) for each in map(self._steps.holds.of, (self._system, *models))]
         replaced = [successions(self._store, name) for name in models if name in self._pipeline.config.followed]
-        return [holds, replaced, self._steps.models.stamps(), self._steps.cases.closed_conflicts()]
+        notes = list(self._store.bucket.items(NOTES))
+        return [holds, replaced, notes, self._steps.models.stamps(), self._steps.cases.closed_conflicts()]

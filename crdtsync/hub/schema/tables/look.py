@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
+from crdtsync.hub.rules.migrations.column_notes import ColumnNote
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.keys import Keys
 from crdtsync.hub.schema.tables.likeness import Likeness
@@ -32,6 +33,7 @@ class Look:
     unfilled: set[str] = field(default_factory=set)  # the flows that were before their first copy when it began
     unsettled: set[str] = field(default_factory=set)  # the entities whose migration is still under way
     revisions: dict[str, int] = field(default_factory=dict)  # by entity: the model's revision that it follows
+    notes: list[tuple[str, ColumnNote]] = field(default_factory=list)  # each with the system of its model
     lacking_keys: dict[str, list[str]] = field(default_factory=dict)  # by flow: the warnings about them
     warnings: list[str] = field(default_factory=list)
     is_blocked: bool = False  # a copy may refuse or delete rows that its model keeps

@@ -8,7 +8,15 @@ from functools import partial
 from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.rules.migrations.holds import HoldReader
-from crdtsync.hub.schema.tables import columns, declared, dropped_columns, dropped_tables, late_successors, rights
+from crdtsync.hub.schema.tables import (
+    columns,
+    declared,
+    dropped_columns,
+    dropped_tables,
+    followed_notes,
+    late_successors,
+    rights,
+)
 from crdtsync.hub.schema.tables.awaited_keys import AwaitedKeys
 from crdtsync.hub.schema.tables.closest import Rules, detailed
 from crdtsync.hub.schema.tables.completion import WARNINGS_MAX, Completion
@@ -59,6 +67,7 @@ class LookSteps:
             self._follow_dropped_tables,
             self._create_declared_tables,
             self._read_tables,
+            followed_notes.load,
             self._settling.find_due_revisions,
             self._settling.find_settled,
             preparation.prepare,
@@ -75,6 +84,7 @@ class LookSteps:
             self._follow_rules,
             self._follow_dropped_columns,
             self._ask,
+            followed_notes.store,
             partial(switching.advance, self.exact),
             self._publish,
         ]

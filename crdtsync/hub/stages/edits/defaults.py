@@ -89,7 +89,7 @@ class Defaults:
     def date_as_found(self, record: Record, link: Link, names: Iterable[str]) -> None:
         """Date the edits of such fields as if a scan had found them."""
         for name in names:
-            _mark_as_first_value(record, link, name)
+            mark_as_first_value(record, link, name)
 
     def backdate_inserted(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> None:
         """Date the defaults among the edits that a backfill, or the echo of an insert, has brought."""
@@ -106,12 +106,12 @@ class Defaults:
                 continue
             value = arrival.event.data.get(column.name)
             if _column_at(work, creator, name, creation.time) is None:
-                if is_copy and _is_constant_default(column, value):
+                if is_copy and is_constant_default(column, value):
                     _mark_before_migration(work, record, link, name, column, creator)
             elif is_copy and _may_be_default(column, value, creation.time, arrival.origin.received):
                 _mark_in_copy(record, link, name, column, value)
-            elif not is_copy and _is_constant_default(column, value):
-                _mark_as_first_value(record, link, name)
+            elif not is_copy and is_constant_default(column, value):
+                mark_as_first_value(record, link, name)
 
     def backdate_filled(
         self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str], *, may_be_unlogged: bool
@@ -137,8 +137,8 @@ class Defaults:
             elif lacked_triggers and not may_be_default and self._replaces_default(work, record, name, value):
                 after = record.merged.time_of(name)
                 corrections.date_edit(link, name, max(edit.time, just_after(after)), after=after)
-            elif is_filled or _is_constant_default(column, value):
-                _mark_as_first_value(record, link, name)
+            elif is_filled or is_constant_default(column, value):
+                mark_as_first_value(record, link, name)
 
     def _replaces_default(self, work: Work, record: Record, field: str, value: Any) -> bool:
         """Return whether the record has only the default of a migration or its insert, and the value is another."""
@@ -148,9 +148,9 @@ class Defaults:
         if flow is None or merged.time_of(field) > max(INITIAL, merged.time_of(EXISTS)):
             return False
         column, _ = _added_column(work, flow, field)
-        if column is None or _is_constant_default(column, value):  # a rebuild can fill it in without declaring it
+        if column is None or is_constant_default(column, value):  # a rebuild can fill it in without declaring it
             return False
-        return _is_constant_default(column, merged.values.get(field))
+        return is_constant_default(column, merged.values.get(field))
 
     def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
         """Return whether the hub has copied the row from one in which only a user can have left the field NULL."""
@@ -178,7 +178,7 @@ class Defaults:
 def is_filled_in(work: Work, flow: Flow, field: str, value: Any) -> bool:
     """Return whether a value is the constant default of a column that a migration has added."""
     column, added_at = _added_column(work, flow, field)
-    return column is not None and added_at > NEVER and _is_constant_default(column, value)
+    return column is not None and added_at > NEVER and is_constant_default(column, value)
 
 
 def _is_copy(link: Link) -> bool:
@@ -199,7 +199,7 @@ def _added_column(work: Work, flow: Flow, field: str) -> tuple[Column | None, Ti
     return (None, NEVER) if model is None else (model.table.column(name), model.added_at.get(name, NEVER))
 
 
-def _is_constant_default(column: Column, value: Any) -> bool:
+def is_constant_default(column: Column, value: Any) -> bool:
     default = column.default
     if default.startswith("'"):
         text = default[1:-1].replace("''", "'")
@@ -213,7 +213,7 @@ def _may_be_default(column: Column, value: Any, created: Time, now: Time) -> boo
     if column.default in CLOCKS:
         return is_stamp(value, None, created, now)
     is_computed = not column.default or column.default.endswith("()")  # such as a UUID, so it can be any value
-    return is_computed or _is_constant_default(column, value)
+    return is_computed or is_constant_default(column, value)
 
 
 def _mark_in_copy(record: Record, link: Link, name: str, column: Column, value: Any) -> None:
@@ -223,7 +223,7 @@ def _mark_in_copy(record: Record, link: Link, name: str, column: Column, value: 
     elif column.nullable and record.merged.deleted_at == NEVER:
         corrections.mark(link, name, Basis.DEFAULT, BLANK)
     else:
-        _mark_as_first_value(record, link, name)
+        mark_as_first_value(record, link, name)
 
 
 def _mark_before_migration(work: Work, record: Record, link: Link, name: str, column: Column, creator: Flow) -> None:
@@ -233,10 +233,10 @@ def _mark_before_migration(work: Work, record: Record, link: Link, name: str, co
     if original is not None and original.dialect == "sqlite" and original.has_default and not is_added_by_hub:
         _mark_in_copy(record, link, name, column, link.known[name])  # only a user can have left the original NULL
     else:
-        _mark_as_first_value(record, link, name)
+        mark_as_first_value(record, link, name)
 
 
-def _mark_as_first_value(record: Record, link: Link, name: str) -> None:
+def mark_as_first_value(record: Record, link: Link, name: str) -> None:
     """It follows the nulls, and any deletion of the record, which voids earlier edits."""
     deleted_at = record.merged.deleted_at
     corrections.mark(link, name, Basis.DEFAULT, INITIAL if deleted_at == NEVER else just_after(deleted_at))

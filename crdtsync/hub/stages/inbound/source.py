@@ -131,6 +131,7 @@ class Source:
         if self._may_have_unseen_gap(reader, within=FAILING_SECONDS_MAX):
             return conditions.FAILING_LOG.about(flow.system)
         awaited = max(self._started, self._pipeline.in_flight.awaited_log.get(reader.link_prefix, 0))
+        awaited = max(awaited, self.tracker.noted_at.get(flow.entity, 0))  # the catalogue is ahead of the log
         if self._pages.reports_backlog and not self.has_read_until(awaited):
             return conditions.LOG.about(flow.system)
         has_gap = self._can_find_missed_edits(reader) and self.gaps.holds_writes(reader)

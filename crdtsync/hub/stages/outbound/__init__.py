@@ -15,6 +15,8 @@
 | `settled`          | a compiled shortcut for settled records                                   |
 | `stored_forms`     | whether a database has to return the rows that it gets                    |
 | `updates`          | an update adds to counters, and overwrites no unread edit                 |
+| `outdated_edits`   | carries a copy's edits from before a migration over, or lists them        |
+| `migrated_values`  | works out what that migration has done to a column's values               |
 | `missing_rows`     | an update whose row is gone waits for the log, and inserts nothing        |
 | `ignored_values`   | finds the values that a system has accepted and not stored                |
 | `resends`          | sends those once more to a target that is not verified                    |

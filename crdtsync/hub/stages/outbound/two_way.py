@@ -31,6 +31,7 @@ from crdtsync.hub.stages.outbound import ignored_values
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.items import item_for_intent
 from crdtsync.hub.stages.outbound.missing_rows import MissingRows, has_found_no_row
+from crdtsync.hub.stages.outbound.outdated_edits import OutdatedEdits
 from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
 from crdtsync.hub.stages.outbound.skipped_checks import watch_totals
@@ -68,6 +69,7 @@ class TwoWay:
         self._forms, self._missing = StoredForms(pipeline.config, route), missing
         self.updates = Updates(pipeline.state, route, has_read_until)
         self.pages = PageCreations(pipeline, route, self._settled, self._forms)
+        self._outdated_edits = OutdatedEdits(pipeline, route)
         self._dependents = Dependents.of(pipeline.state, route)
         self._subset, self._members = subset, Members.of(pipeline.state, route.flow)
         self.levels = extension_of(route).level_planner(route)
@@ -84,6 +86,7 @@ class TwoWay:
         if self._expects_stamps:
             self._take_unanswered_stamps(keys)
         with self._pipeline.work() as work:
+            self._outdated_edits.carry_over(work, keys)
             records = work.entity(self._flow.entity)
             keys, plan.placed = Places(work, self._route).writable(keys)
             records.load(keys)

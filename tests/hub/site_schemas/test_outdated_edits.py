@@ -1,0 +1,209 @@
+"""A branch goes on with the old columns while it is out of reach, and the office runs a migration meanwhile."""
+
+from decimal import Decimal
+
+import pytest
+
+from crdtsync.hub.rules.migrations.column_notes import LISTED, NOTES
+from crdtsync.hub.stages.outbound import outdated_edits
+from tests.hub.clock import clock
+from tests.hub.helpers import until
+from tests.hub.site_schemas.absences import DIRECT, OWN_NODE, STOPPED_HUB, listed, open_business, store_of
+from tests.hub.site_schemas.test_files import rebuilt
+
+KEY = "code varchar(9) PRIMARY KEY"
+SHOP = (
+    f"CREATE TABLE orders ({KEY}, note varchar(20))",
+    f"CREATE TABLE people ({KEY}, name varchar(20) NOT NULL, town varchar(20))",
+    f"CREATE TABLE goods ({KEY}, price decimal(8, 2), title varchar(20))",
+    "INSERT INTO orders VALUES ('old', 'first')",
+    "INSERT INTO people VALUES ('ann', 'Ann Lee', 'Ayr')",
+    "INSERT INTO goods VALUES ('tea', 2.50, 'Tea'), ('jam', 3, 'Jam'), ('pie', 4.25, 'Pie'), ('oil', 7.75, 'Oil')",
+)
+SPLIT_NAME = (
+    "ALTER TABLE people ADD given varchar(20)",
+    "UPDATE people SET given = substr(name, 1, 3)",
+    "ALTER TABLE people DROP COLUMN name",
+)
+DJANGO = (
+    "ALTER TABLE orders ADD channel varchar(9) DEFAULT 'shop' NOT NULL",
+    "ALTER TABLE orders ALTER channel DROP DEFAULT",
+)
+MIGRATIONS = {
+    "postgres": (*DJANGO, *SPLIT_NAME, "ALTER TABLE goods ALTER price TYPE int USING price * 100"),
+    "mariadb": (*DJANGO, *SPLIT_NAME, "UPDATE goods SET price = price * 100", "ALTER TABLE goods MODIFY price int"),
+    "sqlite": (
+        *rebuilt("orders", f"{KEY}, note varchar(20), channel varchar(9) NOT NULL", "*, 'shop'"),
+        *SPLIT_NAME,
+        *rebuilt("goods", f"{KEY}, price int, title varchar(20)", "code, price * 100, title"),
+    ),
+}
+LAYOUTS = (OWN_NODE, DIRECT, STOPPED_HUB)
+ITEMS = "id INTEGER PRIMARY KEY, name TEXT, price INT, size TEXT, legacy TEXT DEFAULT 'none'"
+ROWS = "INSERT INTO items (name, price, size) VALUES ('tea', 2, '10'), ('jam', 3, '20'), ('pie', 4, '30')"
+NEW_ROW = "INSERT INTO items (name, price, size) VALUES ('ale', 5, '40')"
+
+
+def leave(request, kind, layout, statements, query):
+    """Start the sites, and take the branch away once it has the answer to a query."""
+    sites, databases = open_business(request, kind, layout, statements)
+    sites.have(databases, query, databases[0].run(query))
+    sites.come_to_rest()
+    sites.go_away()
+    return sites, databases
+
+
+@pytest.fixture
+def away(request):
+    """It has a table with local ids in two SQLite files."""
+    return leave(request, "sqlite", OWN_NODE, [f"CREATE TABLE items ({ITEMS})", ROWS], "SELECT name FROM items")
+
+
+def come_back(sites):
+    clock.sleep(8)
+    sites.return_again()
+
+
+def come_back_with_late_log(sites):
+    clock.stall("stream/leeds")
+    come_back(sites)
+    clock.sleep(15)
+    clock.stall()
+
+
+def values(sites):
+    return sorted((item for _, _, each in listed(sites) for item in each.items()), key=str)
+
+
+def prices(sites):
+    return {key: Decimal(str(values["price"])) for entity, key, values in listed(sites) if entity == "goods"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.parametrize("kind", MIGRATIONS)
+def test_each_edit_is_carried_over_or_listed(request, kind, layout):
+    sites, both = leave(request, kind, layout, SHOP, "SELECT count(*) FROM orders, people, goods")
+    office, branch = both
+    branch.run(
+        "INSERT INTO orders VALUES ('new', 'offline')",
+        "INSERT INTO people VALUES ('cy', 'Cy Poe', 'Ely')",
+        "UPDATE people SET name = 'Ann Day', town = 'Bath' WHERE code = 'ann'",
+        "UPDATE goods SET price = 2.75 WHERE code = 'tea'",
+        "INSERT INTO goods VALUES ('ale', 5.50, 'Ale')",
+    )
+    clock.sleep(1)
+    office.run(*MIGRATIONS[kind])
+    clock.sleep(8)
+    branch.run("UPDATE goods SET price = 4, title = 'Gel' WHERE code = 'jam'")
+    sites.return_again()
+
+    sites.have(both, "SELECT * FROM orders ORDER BY code", [("new", "offline", "shop"), ("old", "first", "shop")])
+    sites.have(both, "SELECT * FROM people ORDER BY code", [("ann", "Bath", "Ann"), ("cy", "Ely", None)])
+    goods = [(6, "Ale"), (300, "Gel"), (775, "Oil"), (425, "Pie"), (250, "Tea")]
+    sites.have(both, "SELECT price, title FROM goods ORDER BY code", goods)
+    until(lambda: len(listed(sites)) >= 5)
+    assert prices(sites) == {"ale": Decimal("5.5"), "jam": 4, "tea": Decimal("2.75")}
+    assert listed(sites)[3:] == [("people", "ann", {"name": "Ann Day"}), ("people", "cy", {"name": "Cy Poe"})]
+
+    sites.take_reports()
+    branch.run("UPDATE goods SET price = 275 WHERE code = 'tea'", "UPDATE people SET town = 'York'")
+    sites.have(both, "SELECT price, town FROM goods, people WHERE title = 'Tea'", [(275, "York")] * 2)
+    sites.come_to_rest()
+
+
+def test_a_new_row_gets_the_value_of_all_earlier_ones_and_a_dropped_value_is_listed(request):
+    statements = [f"CREATE TABLE items ({ITEMS})", ROWS]
+    sites, both = leave(request, "sqlite", STOPPED_HUB, statements, "SELECT name FROM items")
+    both[1].run(NEW_ROW)
+    columns = "id INTEGER PRIMARY KEY, name TEXT, price INT, stars INT NOT NULL"
+    both[0].run(*rebuilt("items", columns, "id, name, price, 3"))
+    sites.return_again()
+    sites.have(both, "SELECT price, stars FROM items WHERE name = 'ale'", [(5, 3)])
+    assert values(sites) == [("size", "40")]  # nobody has entered the default of `legacy`
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("backfill", "wanted"),
+    [("'shop'", "shop"), ("name", None), ("CASE name WHEN 'tea' THEN NULL ELSE 'shop' END", None)],
+    ids=["one value", "several", "a null"],
+)
+def test_a_later_update_counts_if_it_gives_all_rows_one_value(away, backfill, wanted):
+    sites, (office, branch) = away
+    branch.run(NEW_ROW)
+    office.run("ALTER TABLE items ADD channel TEXT")
+    clock.sleep(8)
+    office.run(f"UPDATE items SET channel = {backfill}")
+    come_back(sites)
+    sites.have([office, branch], "SELECT channel FROM items WHERE name = 'ale'", [(wanted,)])
+    sites.come_to_rest()
+
+
+@pytest.mark.long
+def test_only_the_rows_from_before_the_column_get_the_value_that_it_had_at_first(away):
+    sites, (office, branch) = away
+    branch.run(NEW_ROW)
+    office.run(*rebuilt("items", f"{ITEMS}, channel TEXT", "*, 'shop'"))
+    for channel in ("web", "phone"):
+        clock.sleep(8)
+        office.run(f"UPDATE items SET channel = '{channel}'")
+    come_back(sites)
+    sites.have([office, branch], "SELECT channel FROM items WHERE name = 'ale'", [("shop",)])
+    sites.come_to_rest()
+    branch.run("INSERT INTO items (name) VALUES ('gin')")
+    sites.have([office, branch], "SELECT channel FROM items WHERE name = 'gin'", [(None,)])
+
+
+@pytest.mark.long
+def test_values_that_are_computed_without_another_type_are_noticed(away):
+    sites, (office, branch) = away
+    office.run(*rebuilt("items", ITEMS, "id, name, price * 100, size, legacy"))
+    clock.sleep(8)
+    branch.run(NEW_ROW, "UPDATE items SET price = 7, size = '11' WHERE name = 'tea'")
+    come_back(sites)
+    wanted = [(5, "40"), (300, "20"), (400, "30"), (200, "11")]
+    sites.have([office, branch], "SELECT price, size FROM items ORDER BY name", wanted)
+    assert values(sites) == [("price", 5), ("price", 7)]
+
+
+@pytest.mark.long
+def test_a_plain_conversion_lists_only_the_values_that_do_not_fit(away):
+    sites, (office, branch) = away
+    branch.run(NEW_ROW, "INSERT INTO items (name, size) VALUES ('gin', 'large')")
+    branch.run("UPDATE items SET size = '11' WHERE name = 'tea'", "UPDATE items SET size = 'tiny' WHERE name = 'jam'")
+    office.run(*rebuilt("items", ITEMS.replace("size TEXT", "size INT"), "*"))
+    come_back(sites)
+    wanted = [("ale", 40), ("gin", None), ("jam", 20), ("pie", 30), ("tea", 11)]
+    sites.have([office, branch], "SELECT name, size FROM items ORDER BY name", wanted)
+    assert values(sites) == [("size", "large"), ("size", "tiny")]
+    sites.take_reports()
+    sites.come_to_rest()
+
+
+@pytest.mark.long
+def test_a_column_that_has_to_be_replaced_gets_all_values_although_its_log_is_late(request):
+    sites, both = leave(request, "sqlite", OWN_NODE, SHOP, "SELECT count(*) FROM goods")
+    both[1].run("INSERT INTO goods VALUES ('ale', 5.50, 'Ale'), ('gin', 9, 'Gin')", "UPDATE goods SET title = code")
+    both[0].run(*MIGRATIONS["sqlite"][-7:])
+    come_back_with_late_log(sites)
+    sites.have(both, "SELECT price FROM goods ORDER BY title", [(6,), (9,), (300,), (775,), (425,), (250,)])
+    assert prices(sites) == {"ale": Decimal("5.5"), "gin": 9}
+    sites.take_reports()
+    sites.come_to_rest()
+
+
+@pytest.mark.long
+def test_an_edit_is_listed_although_its_log_is_read_after_the_drop_and_the_notes_end(away, monkeypatch):
+    monkeypatch.setattr(outdated_edits, "LINGER_SECONDS", 5)
+    sites, (office, branch) = away
+    branch.run("UPDATE items SET size = '11' WHERE name = 'tea'")
+    office.run("ALTER TABLE items DROP size")
+    come_back_with_late_log(sites)
+    until(lambda: values(sites) == [("size", "11")])
+    for price in (8, 9):
+        clock.sleep(10)
+        office.run(f"UPDATE items SET price = {price}")
+    sites.have([branch], "SELECT DISTINCT price FROM items", [(9,)])
+    assert [key for prefix in (NOTES, LISTED) for key in store_of(sites).bucket.keys(prefix)] == []
+    assert values(sites) == [("size", "11")]
