@@ -15,7 +15,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights check test test-client test-alone test-long test-sanitized long-pure long-sanitized durations bench bench-publish bench-everyday bench-quick bench-large bench-micro lint mypy stubs types docs proto-check proto lock build env clean
+.PHONY: demo demo-flights check test test-client test-alone test-long test-sanitized long-pure long-sanitized long-postgres18 durations bench bench-publish bench-everyday bench-quick bench-large bench-micro lint mypy stubs types docs proto-check proto lock build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.groceries
@@ -186,6 +186,11 @@ long-pure: $(VENV)/.kernels $(DATA)
 	$(PURE_PYTEST) $(ALONE)
 	$(PURE_PYTEST) -n 3 --dist worksteal $(ON_PURE) $(HUB_ON_PURE) --ignore $(ALONE)
 
+# The PostgreSQL connector's tests on version 18, under a role like that of a hosted service.
+long-postgres18: $(VENV)/.kernels $(DATA)
+	HUB_TEST_POSTGRES=hosted ALL_CASES=1 $(PYTEST) -m 'long or not long' -n 4 --dist loadgroup \
+		tests/hub/connectors/postgres $(wildcard tests/hub/connectors/test_postgres*.py)
+
 # Build the kernels with AddressSanitizer and UBSan in a copy of the tree, and feed them valid and invalid bytes.
 SANITIZED := .sanitized
 PRELOAD = $(shell $(CC) -print-file-name=libasan.so) $(shell $(CC) -print-file-name=libubsan.so)
@@ -205,7 +210,7 @@ long-sanitized: env
 		tests/system/fuzz tests/system/hostile $(PAGES) $(HUB_ROUTINES) $(REDIS_ROUTINES) --timeout 3600
 
 # Run tests and store their durations, on an otherwise idle machine.  OF chooses, as in OF='quick-hub long-hub'.
-OF = $(AREAS:%=quick-%) $(AREAS:%=long-%) long-pure long-sanitized
+OF = $(AREAS:%=quick-%) $(AREAS:%=long-%) long-pure long-sanitized long-postgres18
 durations:
 	@$(MAKE) --no-print-directory --keep-going -j1 STORE='--store-durations=$(CURDIR)/tests/parts/durations/$$@.txt' $(OF)
 

@@ -5,7 +5,7 @@ import subprocess
 
 from tests.parts import durations
 from tests.parts.areas import AREAS, ROOT, arguments_for
-from tests.parts.division import all_parts
+from tests.parts.division import OTHER_SERVERS, all_parts
 
 
 def quick_seconds(area):
@@ -39,7 +39,7 @@ def main():
         print(*arguments_for(parts[asked.paths].area if asked.paths in parts else asked.paths))
     elif asked.servers:
         area = AREAS.get(parts[asked.servers].area)
-        print(area.servers if area else "")
+        print(area.servers if area else OTHER_SERVERS.get(asked.servers, ""))
     else:
         for part in parts.values():
             print(f"{part.name:16} {part.seconds() / 60:.1f} min")

@@ -7,6 +7,8 @@ from tests.parts import durations
 from tests.parts.areas import AREAS, OTHER_BUILDS
 
 SECONDS_MAX = 13 * 60  # of 15 minutes.  The rest is for collecting the tests, and for the last one that still runs
+# Parts that repeat tests on another server, with its name in `.ci/servers`.  The Makefile has a rule for each.
+OTHER_SERVERS = {"postgres18": "postgis"}
 
 
 class Part(NamedTuple):
@@ -26,7 +28,8 @@ class Part(NamedTuple):
 
 def all_parts():
     divided = [part for area in AREAS for part in divide(area, durations.load(f"long-{area}"))]
-    return {part.name: part for part in [*divided, *(Part(name, name) for name in OTHER_BUILDS)]}
+    repeated = [Part(name, name) for name in (*OTHER_BUILDS, *OTHER_SERVERS)]
+    return {part.name: part for part in [*divided, *repeated]}
 
 
 def divide(area, stored):
