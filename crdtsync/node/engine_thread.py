@@ -244,6 +244,9 @@ class EngineLoop:
         if link not in self._paused:
             self._transport.resume(link)
 
+    def link_moved(self, link: int) -> None:
+        self._inbox.put((self._link_moved, link))
+
     def link_down(self, link: int, reason: str) -> None:
         self._inbox.put((self._link_down, link, reason))
 
@@ -439,6 +442,9 @@ class EngineLoop:
             self._transport.resume(link)
         self._kicked = False
         self._engine.receive(link, message, self._monotonic(), self._now_ms())
+
+    def _link_moved(self, link: int) -> None:
+        self._engine.link_moved(link, self._monotonic())
 
     def _link_down(self, link: int, reason: str) -> None:
         with self._links:

@@ -73,6 +73,7 @@ class EdgeRounds:
         def state() -> RoundState:
             seen = self._engine.sync_progress()
             work = seen["rows_sent"] + seen["rows_received"] - seen["rows_retried"]
+            work += self._engine.ctx.counters["edge_slow_steps"]
             return RoundState(seen["done"] >= number, seen["pending"], (*seen["buckets_left"],), seen["blocked"], work)
 
         return state

@@ -263,6 +263,16 @@ class Engine:
         self.edges.link_up(link, edge_role)
         self.handshake.link_up(link, address, outgoing, node)
 
+    def link_moved(self, link: int, now: float) -> None:
+        """Note that a large message is crossing a slow link. The peer is alive, and its answers are only late."""
+        self.ctx.now = max(self.ctx.now, now)
+        known = self.ctx.links.get(link)
+        if link in self.edges.devices:
+            self.edges.devices[link].session.on_moved()
+        elif known is not None and known.peer is not None:
+            known.peer.detector.heard(self.ctx.now)
+            self.transfers.on_link_moved(known)
+
     def link_down(self, link: int, now: float) -> None:
         """Handle a closed connection."""
         self.ctx.now = max(self.ctx.now, now)

@@ -4,6 +4,7 @@
     grpc        the network transport: one bidirectional gRPC stream per link
     memory      an in-memory transport without sockets or threads, driven by a scheduler
     link        the read and write loops of one gRPC link; `outbox` is its send queue
+    pieces      splits and paces large frames, so that a slow line is not taken for a dead one
     calls       calls between members over gRPC, which use connections of their own
     encryption  mutual TLS and peer identity
     loop        the event loop thread that the whole process shares

@@ -38,6 +38,12 @@ class TransportEvents(Protocol):
     def message(self, link: int, message: Message) -> None:
         """Deliver a message. The messages of one link arrive in the order in which they were sent."""
 
+    def link_moved(self, link: int) -> None:
+        """Report that a large message, in either direction, is making progress on a slow link.
+
+        The peer is alive, and the messages behind that one are late. A transport need not report this.
+        """
+
     def link_down(self, link: int, reason: str) -> None:
         """Report that either side ended the link. Called once per `link_up`, as the link's last event."""
 

@@ -159,6 +159,8 @@ class Callee:
             raise
         if edge_role is not None:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "an edge node cannot call a member")
+        if invitation:  # the answer describes every table, and has to cross a slow line within the caller's deadline
+            context.set_compression(grpc.Compression.Gzip)
         call = Call(
             request.cluster, invitation or request.caller, request.epoch, request.callee, request.name, request.body
         )

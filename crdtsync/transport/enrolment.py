@@ -33,7 +33,7 @@ def call_office(token: Token, request: bytes, config: Config, timeout: float) ->
     message = pb.CallRequest(name=ENROL, body=request).SerializeToString()
     for host in dict.fromkeys([host_name(token.address), ""]):
         named = [*options, *name_options(server_name(token.node), host)]
-        with grpc.secure_channel(target, credentials, named) as channel:
+        with grpc.secure_channel(target, credentials, named, grpc.Compression.Gzip) as channel:
             try:
                 return _body(token, pb.CallResponse.FromString(channel.unary_unary(CALL)(message, timeout=timeout)))
             except grpc.RpcError as error:

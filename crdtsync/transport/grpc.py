@@ -40,6 +40,7 @@ from crdtsync.transport.link import Link, Stream
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_mailbox
 from crdtsync.transport.outages import Outages
 from crdtsync.transport.pb import replication_pb2 as pb
+from crdtsync.transport.pieces import OFFER
 from crdtsync.transport.resolver import Resolver, grpc_target, is_name
 from crdtsync.transport.streams import Incoming, Outgoing, ascii_text, describe_error, plain_address
 from crdtsync.transport.wire import encode
@@ -239,7 +240,7 @@ class GrpcTransport(BaseTransport):
             if self._state == "stopped":
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "the node is stopping")
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"the node has reached {limit}")
-        await context.send_initial_metadata(())
+        await context.send_initial_metadata((OFFER,))
         certificate = node_certificate(context) if node else None
         await self._run_link(plain_address(context.peer()), False, Incoming(context), node, certificate, edge_role)
 
@@ -348,12 +349,12 @@ class GrpcTransport(BaseTransport):
                 return f"UNAVAILABLE: {error}"
             if refusal := self._tls.refusal(certificate):
                 return refusal
-            call = channel.stream_stream(EXCHANGE)()
+            call = channel.stream_stream(EXCHANGE)(metadata=(OFFER,))
             reason = await self._wait_accepted(call)
             if not reason:
                 self._tls.reached(address, node, host)
                 self._outages.reached(address)
-                await self._run_link(address, True, Outgoing(call), node, certificate)
+                await self._run_link(address, True, Outgoing(call, await call.initial_metadata()), node, certificate)
             return reason
         finally:
             await channel.close()

@@ -22,12 +22,13 @@ from crdtsync.transport.base import NOT_READING, PREFIX_BYTES, SILENT, Traffic, 
 from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.loop import shared_mailbox
 from crdtsync.transport.outbox import Outbox
+from crdtsync.transport.pieces import MARK, PIECE_BYTES_MIN, RECEIPT, Joiner, Splitter
 from crdtsync.transport.wire import decode_all
 
 log = logging.getLogger("crdtsync.transport")
 
 Count = Callable[[str, int], None]
-
+MOVED_INTERVAL = 0.1  # seconds between two `link_moved` of one link, at least
 
 # Substrings of the stream errors, gRPC's and ours, that indicate an oversized frame.
 SENT_TOO_LARGE = ("SERVER: Received message larger than max", "message_bytes_max")
@@ -40,6 +41,8 @@ class StreamLost(Exception):
 
 class Stream(Protocol):
     """Either end of a gRPC stream. `read` and `write` raise StreamLost if it breaks."""
+
+    takes_pieces: bool  # whether both ends have offered to send large frames in pieces
 
     async def read(self) -> bytes | None: ...  # None: the peer has finished sending
     async def write(self, frame: bytes) -> None: ...
@@ -65,6 +68,8 @@ class Link:
         self.outbox = Outbox(config.send_queue_bytes_max, config.frame_batch_bytes)
         self._stream, self._config, self._events, self._count = stream, config, events, count
         self._limits = Limits.of(config)
+        self._splitter, self._joiner = Splitter(), Joiner(config.message_bytes_max)
+        self._moved_at = float("-inf")
         self._loop = asyncio.get_running_loop()
         self._loop_thread, self._mailbox = threading.get_ident(), shared_mailbox()
         self._ended: asyncio.Future[str] = self._loop.create_future()
@@ -145,6 +150,10 @@ class Link:
                 self._count("streams_lost", 1)
                 self._report_oversized(str(error))
             self.end(self._closing or str(error))
+        except BadFrame as error:
+            self._count(error.counter, 1)
+            log.warning("Link %d: %s sent a bad frame: %s", self.number, self.address, error.message)
+            self.end(f"bad frame: {error.message}")
         except Exception as error:
             self._count("link_failures", 1)
             log.exception("Link %d to %s failed.", self.number, self.address)
@@ -162,17 +171,34 @@ class Link:
 
     async def _write(self) -> None:
         while True:
+            while self._joiner.receipts_owed:
+                await self._stream.write(self._joiner.take_receipts())
             frame, messages = self.outbox.take()
             self._check_accepted()
             if messages:
-                await self._stream.write(frame)
+                in_pieces = len(frame) > PIECE_BYTES_MIN and self._stream.takes_pieces
+                await (self._write_pieces(frame) if in_pieces else self._stream.write(frame))
                 self._sent(frame, messages)
-            elif self._closing:
+            # A receipt that is written to a finished call fails, and gRPC then discards what its sender has not read.
+            elif self._closing and not self._splitter.unconfirmed_bytes:
                 await self._stream.finish()
                 self._orderly = True
                 if not self.outgoing:  # the server closes by ending the RPC; the client waits for that
                     self.end(self._closing)
                 return
+            else:
+                await self._wake.wait()
+                self._wake.clear()
+
+    async def _write_pieces(self, frame: bytes) -> None:
+        """Write a frame as the window allows. Receipts go in between, or two busy ends would wait for each other."""
+        splitter, now = self._splitter, self._loop.time
+        splitter.begin(frame, now())
+        while splitter.has_more:
+            if self._joiner.receipts_owed:
+                await self._stream.write(self._joiner.take_receipts())
+            elif self._closing or splitter.has_room(now()):
+                await self._stream.write(splitter.take(now()))
             else:
                 await self._wake.wait()
                 self._wake.clear()
@@ -186,10 +212,25 @@ class Link:
                 self._orderly = True
                 self.end(self._closing or "closed by the other side")
                 return
-            if self._closing:
-                continue
-            self._check_accepted()
-            self._received(frame)
+            if frame.startswith(MARK) and self._stream.takes_pieces:
+                frame = self._receive_piece(frame)
+            if frame is not None and not self._closing:
+                self._check_accepted()
+                self._received(frame)
+
+    def _receive_piece(self, data: bytes) -> bytes | None:
+        """Handle a piece or receipts, and return the frame that is now complete, if any."""
+        now, frame = self._loop.time(), None
+        if data.startswith(RECEIPT):
+            is_slow = self._splitter.confirm(data, now)
+        else:
+            is_slow = self._joiner.is_slow(now)
+            frame = self._joiner.add(data, now)
+        self._wake.set()
+        if is_slow and not self._closing and now - self._moved_at >= MOVED_INTERVAL:
+            self._moved_at = now
+            self._events.link_moved(self.number)
+        return frame
 
     def _check_accepted(self) -> None:
         if reason := self._refusal():
@@ -201,13 +242,7 @@ class Link:
         traffic.frames_received += 1
         self._count("bytes_received", size)
         self._count("frames_received", 1)
-        try:
-            messages = decode_all(frame, self._limits)
-        except BadFrame as error:
-            self._count(error.counter, 1)
-            log.warning("Link %d: %s sent a bad frame: %s", self.number, self.address, error.message)
-            self.end(f"bad frame: {error.message}")
-            return
+        messages = decode_all(frame, self._limits)
         traffic.messages_received += len(messages)
         for message in messages:
             if isinstance(message, Hello):

@@ -10,6 +10,7 @@ import grpc
 import grpc.aio
 
 from crdtsync.transport.link import StreamLost
+from crdtsync.transport.pieces import OFFER
 
 aio: Any = grpc.aio
 
@@ -19,6 +20,7 @@ class Incoming:
 
     def __init__(self, context: Any) -> None:
         self._context = context
+        self.takes_pieces = OFFER in tuple(context.invocation_metadata() or ())
 
     async def read(self) -> bytes | None:
         try:
@@ -45,8 +47,10 @@ class Incoming:
 class Outgoing:
     """The client end of a stream."""
 
-    def __init__(self, call: Any) -> None:
+    def __init__(self, call: Any, metadata: Any) -> None:
+        """`metadata` is that of the server's response."""
         self._call = call
+        self.takes_pieces = OFFER in tuple(metadata or ())
 
     async def read(self) -> bytes | None:
         try:

@@ -27,6 +27,7 @@ class Owner:
         self.got: dict[int, list[m.Message]] = {}
         self.downs: list[tuple[int, str]] = []
         self.failures: list[tuple[str, str]] = []
+        self.moves = 0
         self.log: list[tuple[Any, ...]] = []
         self.notice: Callable[..., None] = lambda *event: None
 
@@ -35,6 +36,9 @@ class Owner:
 
     def message(self, link: int, message: m.Message) -> None:
         self._record(self.got.setdefault(link, []), message, "message", link, message)
+
+    def link_moved(self, link: int) -> None:
+        self.moves += 1
 
     def link_down(self, link: int, reason: str) -> None:
         self._record(self.downs, (link, reason), "down", link)

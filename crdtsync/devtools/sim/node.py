@@ -529,6 +529,9 @@ class SimNode:
     def link_up(self, link: int, address: str, outgoing: bool, node: str = "", edge_role: str | None = None) -> None:
         self._step(lambda: self.engine.link_up(link, address, outgoing, self.time(), node, edge_role))
 
+    def link_moved(self, link: int) -> None:
+        self._step(lambda: self.engine.link_moved(link, self.time()))
+
     def link_down(self, link: int, reason: str) -> None:
         self.world.note(self.name, f"link {link} down: {reason}")
         self._step(lambda: self.engine.link_down(link, self.time()))

@@ -164,6 +164,12 @@ class EdgeEngine:
         self._at(now)
         self.uplinks.link_up(Link(link, address, outgoing and edge_role is None, self.ctx.now, node))
 
+    def link_moved(self, link: int, now: float) -> None:
+        """Note that a large message is crossing a slow link."""
+        self._at(now)
+        if link in self.uplinks.open:
+            self.uplinks.open[link].session.on_moved()
+
     def link_down(self, link: int, now: float) -> None:
         """Handle a closed connection."""
         self._at(now)

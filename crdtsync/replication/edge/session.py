@@ -112,6 +112,12 @@ class Session:
         else:
             self.ctx.counters["edge_unexpected"] += 1
 
+    def on_moved(self) -> None:
+        """Note that a large message is crossing the link. That is progress, unless it may be a failing one again."""
+        self.heard_at = self.ctx.now
+        if not self.channel.problems and not any(each.problem for each in self.reports.theirs.values()):
+            self.ctx.counters["edge_slow_steps"] += 1
+
     def beat(self) -> None:
         """Repeat what may have been lost. A device also sends the heartbeat of an idle session."""
         now, receiver = self.ctx.now, self.receiver

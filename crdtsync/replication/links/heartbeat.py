@@ -392,8 +392,9 @@ class Heartbeats:
     def _skew(self, peer: Peer, wall_ms: int) -> None:
         ctx, settings = self.ctx, self.ctx.settings
         is_loading = any(asked.peer is peer and asked.expected for asked in self.gossip.transfers.asked.values())
-        if is_loading and peer.skews and wall_ms - ctx.wall_ms < peer.skew_ms:
-            return  # the heartbeat has waited behind a transfer's chunks
+        is_busy = peer.link is not None and ctx.now - peer.link.moved_at < settings.heartbeat_interval
+        if (is_loading or is_busy) and peer.skews and wall_ms - ctx.wall_ms < peer.skew_ms:
+            return  # the heartbeat has waited behind bulk data
         peer.skews.append(wall_ms - ctx.wall_ms)
         # Delay only makes the author's clock look slow, so the greatest sample is the most accurate.
         before, peer.skew_ms = abs(peer.skew_ms), max(peer.skews)

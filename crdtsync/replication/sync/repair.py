@@ -64,8 +64,9 @@ class Repair:
         ctx = self.ctx
         attempt = self.attempts.get(bucket)
         if attempt is not None:
+            since = max(attempt.began, attempt.link.moved_at)  # the reply may be queued behind bulk data
             # A pull may take long, and `Transfers` aborts one that stalls.
-            waits = ctx.now < attempt.began + ANSWER_TIMEOUT or self._pull_in_progress(bucket, attempt)
+            waits = ctx.now < since + ANSWER_TIMEOUT or self._pull_in_progress(bucket, attempt)
             if waits and attempt.peer.link is attempt.link:
                 return
             del self.attempts[bucket]

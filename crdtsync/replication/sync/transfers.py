@@ -41,8 +41,7 @@ UNSURE = 5.0  # seconds for which a peer that missed other nodes' pushes also ge
 SLICE_PAUSE = 0.0002  # seconds between time slices of serving, to let other threads run
 SLICE_DELAY_MAX = 0.005  # maximum seconds that a time slice is delayed in favour of pushes
 # Once send_queue_bytes_max / IN_FLIGHT_DIVISOR bytes are in flight to a peer, only small pushes follow. By default that
-# equals credit_parts chunks of one transfer. On a slow link gRPC's keepalive pings queue behind this data, and a late
-# reply closes the link.
+# equals credit_parts chunks of one transfer. On a slow link, heartbeats and requests queue behind this data.
 IN_FLIGHT_DIVISOR = 32
 # A sender is silent while it reads a delta. A requester that gave up before a busy sender was done would ask for a
 # larger delta each time, and never catch up.
@@ -132,7 +131,8 @@ class Transfers:
         self.install, self.on_applied, self.on_failed = install, on_applied, on_failed
         self.served: dict[tuple[int, int], ServedPull] = {}  # by (link, transfer id)
         self.asked: dict[str, RequestedPull] = {}  # by bucket
-        self.taken = 0  # total of received chunks that made progress
+        self.taken = 0  # total of received chunks that made progress, and of the steps of large ones on slow links
+        self._is_failing = False  # this node has aborted a pull, and taken no new chunk since
         self._furthest: dict[str, int] = {}  # bucket -> the last chunk number that counted as progress
         self._slice_at = ctx.now  # time of the next slice of serving
         self.joining = False  # whether pulls are part of a bootstrap: from the sponsor only, straight to the row table
@@ -249,7 +249,7 @@ class Transfers:
         if verdict == verdicts.STAGED and not asked.scan and part.number <= self._furthest.get(part.bucket, -1):
             return
         if verdict in (verdicts.APPLIED, verdicts.STAGED):
-            self.taken += 1
+            self.taken, self._is_failing = self.taken + 1, False
             self._furthest[part.bucket] = part.number
 
     def _acknowledge(self, asked: RequestedPull, part: Part) -> None:
@@ -308,6 +308,7 @@ class Transfers:
         asked.peer.hold[bucket] = ctx.now + ctx.jitter(HOLD_AFTER_FAILURE)
         ctx.counters["pulls_failed"] += 1
         if send_abort:
+            self._is_failing = True
             ctx.send(asked.link, Abort(transfer=asked.pull.transfer, push=False, code=code))
         if code in (verdicts.STALE_BASE, verdicts.BELOW_FLOOR, verdicts.OLD_NEWS):
             self._drop_scan(bucket)
@@ -565,7 +566,16 @@ class Transfers:
             return False
         return any(one.peer is peer and one.bucket == bucket and not one.done for one in self.served.values())
 
-    # -- closed links and timers
+    # -- slow links, closed links and timers
+    def on_link_moved(self, link: Link) -> None:
+        """Extend the deadlines of everything that may be queued behind a large message on this link."""
+        link.moved_at = self.ctx.now
+        for served in self.served.values():
+            if served.link is link and served.done:
+                served.moved_at = self.ctx.now
+        if not self._is_failing:  # a chunk that is rejected again and again must not keep a caller waiting
+            self.taken += 1
+
     def on_link_lost(self, link: Link, peer: Peer) -> None:
         """Abort all transfers on a closed link."""
         for key in [key for key in self.served if key[0] == link.number]:

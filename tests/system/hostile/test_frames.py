@@ -159,6 +159,7 @@ def test_frame_over_twice_the_limit_is_rejected_by_grpc(node: Node, liar: Liar) 
     """From twice the limit, gRPC itself rejects the frame unread and reports the reason only to the sender."""
     liar.ready()
     before, refused = state(node), liar.transport.copy_counters().get("frames_refused", 0)
+    liar.transport._links[liar.link]._stream.takes_pieces = False  # in pieces, the node would reject it first
     liar.post(bytes(40 * MIB))
     until(liar.is_down, DEADLINE)
     assert "RESOURCE_EXHAUSTED" in liar.owner.downs[-1][1]
