@@ -34,7 +34,7 @@ SECTIONS = {
         "compact": "Shrink a node's row table by returning its free space to the file system.",
         "doctor": "Check ports, certificates, clocks, disk and versions, and say what to fix.",
         "config": "Show, validate and list settings.",
-        "tls": "Create and inspect TLS certificates.",
+        "tls": "Create, renew and inspect TLS certificates.",
     },
     "Hub": {
         "hub": "Set up, watch and correct the hub, which keeps your systems in step.",

@@ -65,7 +65,8 @@ def own_edge(status: Status) -> Iterator[str]:
     edge = status["edge"]
     link = f"online with {_listed(edge['servers'])}" if edge["online"] else "offline"
     yield f"{'Edge:':<11}{link}; changes pending: {edge['pending']:,}; lease {duration(edge['lease'])}"
-    if refusal := edge["refusal"]:
+    refusal = edge["refusal"]
+    if refusal and not any(each["reason"] == refusal["code"] for each in status.get("warnings", ())):
         yield safe(f"! {refusal['address']} refuses this node: {refusal['text']} {refusal['hint']}".rstrip())
 
 

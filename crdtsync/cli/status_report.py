@@ -11,7 +11,7 @@ from crdtsync.cli.units import duration, size
 from crdtsync.daemon.escape import safe
 from crdtsync.membership.workers import is_worker, parent_of
 
-CERTIFICATE_WARNING_DAYS = 14.0  # warn when a certificate expires sooner than this
+CERTIFICATE_WARNING_DAYS = 14.0  # for a node of 0.6.0 or earlier, whose status has no `warnings`
 STALE_SECONDS = 1.0  # warn when the replication status is older than this
 LAG_WARNING_SECONDS = 60.0  # warn when a connected member has lagged or blocked GC for longer than this
 STATE_WARNINGS = {
@@ -182,15 +182,18 @@ def _storage(storage: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
+    own, explained = status.get("warnings", ()), _refused_peers(status)  # an older node has no such field
+    yield from (f"{each['text']} {each['remedy']}" for each in own)
     if bootstrap := status.get("bootstrap"):
         yield f"This node has no cluster yet. {bootstrap['waiting_for']}"
-    elif status["state"] in STATE_WARNINGS:
+    elif status["state"] in STATE_WARNINGS and not any(each["reason"] == status["state"] for each in own):
         yield STATE_WARNINGS[status["state"]]
     elif status.get("catching_up"):
         yield "This node is catching up on the writes that it missed, and serves no clients until then."
     yield from workers_report.warnings(status)
     for name, record in sorted(status["members"].items()):
-        if name != status["node"] and not (is_worker(name) and _absence(record) and _has_other_warning(name, status)):
+        is_covered = name in explained or (is_worker(name) and _absence(record) and _has_other_warning(name, status))
+        if name != status["node"] and not is_covered:
             yield from _member_warnings(name, record, status)
     if "placement" in status:
         yield from placement_report.warnings(status)
@@ -200,9 +203,17 @@ def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
     up = {name for name, peer in status["peers"].items() if peer["state"] == "up"}
     linked = {record["address"] for name, record in status["members"].items() if name in up}  # they dialed this node
     for address, failure in status["unreachable"].items():
-        if address not in linked:
+        if address not in linked and address not in explained:
             attempts = _count(failure["times"], "attempt")
             yield f"{attempts} to connect to {address} failed. Last error: {failure['reason']}"
+
+
+def _refused_peers(status: Mapping[str, Any]) -> set[str]:
+    """Return the names and addresses of the members whose absence follows from a refusal, which has its own warning."""
+    peers = {peer for each in status.get("warnings", ()) for peer in each["peers"]}
+    if peers and not status["address"] and not status["reachable"]:  # a spoke reaches the others through that peer
+        peers.update(status["members"])
+    return peers | {record["address"] for name, record in status["members"].items() if name in peers}
 
 
 def _has_other_warning(worker: str, status: Mapping[str, Any]) -> bool:
@@ -233,7 +244,7 @@ def _node_warnings(status: Mapping[str, Any]) -> Iterator[str]:
     if storage["checkpoint_error"]:
         free = size(storage["disk_free_bytes"])
         yield f"The last checkpoint failed. Check the disk ({free} free). Error: {storage['checkpoint_error']}"
-    if tls and (days := tls["days_left"]) < CERTIFICATE_WARNING_DAYS:
+    if tls and "warnings" not in status and (days := tls["days_left"]) < CERTIFICATE_WARNING_DAYS:
         when = f"expires in {days:.1f} days, at" if days > 0 else "expired at"
         yield f"The node or CA certificate {when} {min(tls['not_after'], tls['ca_not_after'])}. Replace it."
     if tls and tls["last_error"]:

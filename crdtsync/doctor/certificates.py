@@ -12,13 +12,13 @@ from crdtsync.config import Config
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
 from crdtsync.errors import CertificateError
 from crdtsync.security.algorithms import PEM
-from crdtsync.security.files import DAY, WARN_DAYS
+from crdtsync.security.expiry import DAY, WARN_DAYS
 from crdtsync.security.identity import EDGE, NODE
 from crdtsync.security.keypair import Material, Paths, load
 from crdtsync.security.validity import not_after
 
 CHECK = "certificate"
-RENEW = "Renew it, for example with `crdtsync tls`, and replace the files. A node reloads them by itself."
+RENEW = "Renew it with `crdtsync tls renew FILE --ca DIR`, or replace the files. A node reloads them by itself."
 
 
 def check_files(config: Config, for_node: bool) -> tuple[Material | None, list[Finding]]:

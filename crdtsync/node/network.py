@@ -35,8 +35,10 @@ from crdtsync.node.exchange import Exchange, SyncProgress
 from crdtsync.node.handover import Handover
 from crdtsync.node.local import LocalReplica
 from crdtsync.node.machine import Machine
+from crdtsync.node.refusals import Refusals
 from crdtsync.node.rounds import EdgeRounds, MemberRounds
 from crdtsync.node.sessions import Sessions
+from crdtsync.node.warnings import NodeWarning, node_warnings
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster import compatibility
 from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT
@@ -83,6 +85,7 @@ class Network:
         self._stopped = False  # the engine has stopped and will send no more notifications
         self._evictions: dict[str, tuple[int, str]] = {}  # see `_outcome`
         self.refusals: list[dict[str, Any]] = []  # the latest Refuse of each address, for JoinError
+        self._refused_peers = Refusals(self._config, self._clock)
         self._incompatible: JoinError | None = None  # set if the current join can never succeed
         self.bootstrap: dict[str, Any] | None = None  # what the node waits for under `bootstrap_expect`
         self.first_sync = self._config.is_edge and not role.read(self._store).synced  # `start` waits for it
@@ -246,6 +249,7 @@ class Network:
 
     def _notify(self, event: str, details: dict[str, Any]) -> None:
         log_event(self._store.node, event, details, is_repeat=event == "refused" and not self._should_log(details))
+        self._refused_peers.note(event, details)
         if event in ("state", "placement"):
             self._local.holdings.refresh()
         if event == "state":
@@ -376,6 +380,11 @@ class Network:
         if self.tls is None or not self.tls.cut_off(linked=False):
             return ""
         return self.tls.cut_off(linked=bool(self._transport.stats()["links"]))
+
+    def warnings(self) -> list[NodeWarning]:
+        """Return what keeps the node from replicating, or soon will. Never blocks."""
+        members = self._store.identity.members()
+        return node_warnings(self._store.node, self.state, members, self._refused_peers, self.tls)
 
     def ended(self) -> bool:
         """Return whether the engine thread has ended unexpectedly."""

@@ -39,6 +39,7 @@ from crdtsync.node.rescue import Rescue
 from crdtsync.node.resources import load_tls, named, open_store
 from crdtsync.node.revoked import RevokedList
 from crdtsync.node.status import status
+from crdtsync.node.warnings import NodeWarning
 from crdtsync.node.watcher import W, Watcher, start_watcher
 from crdtsync.query.live import Live
 from crdtsync.query.request import Parameters, Request
@@ -389,6 +390,10 @@ class Node(TypedAccessors, BulkCalls):
         It can be called on a closed node; `reasons` then says that it is closed.
         """
         return health(self._resources, self.local, self._network, self.workers)
+
+    def warnings(self) -> list[NodeWarning]:
+        """Return the peers that this node refuses or is refused by, and a certificate near its end. Never blocks."""
+        return [] if self._network is None else self._network.warnings()
 
     # -- offline use
 

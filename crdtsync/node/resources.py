@@ -62,7 +62,8 @@ def load_tls(config: Config, path: str | os.PathLike[str] | None = None) -> TlsF
     from crdtsync.security.files import TlsFiles
     from crdtsync.security.identity import EDGE, NODE
 
-    files = TlsFiles.of(config, offline=config.is_edge and path is not None and role.has_synced(Path(path)))
+    offline = config.is_edge and path is not None and role.has_synced(Path(path))
+    files = TlsFiles.of(config, offline=offline, renews=True)
     if files is not None:
         if files.identity.role == EDGE and not config.is_edge:
             raise CertificateError(

@@ -67,6 +67,7 @@ def status(
         "encryption": transport.get("encryption"),
         "tls": network.tls.status() if network.tls is not None else None,
         "unreachable": transport.get("unreachable", {}),
+        "warnings": [each._asdict() | {"peers": list(each.peers)} for each in network.warnings()],
         "watchers": [
             {"bucket": each.bucket, "prefix": each.prefix, "pending": each.pending} for each in notifier.watchers
         ],

@@ -282,6 +282,12 @@ class Context:
             if link is not besides:
                 self.send(link, MembersUpdate(members=news))
 
+    def report_refusal(self, link: Link, code: str, text: str, hint: str, *, by_peer: bool = False) -> None:
+        """Send the notification "refused". Its `peer` is empty for a stranger, and for a node that was removed."""
+        is_removed = self.record(link.name) is not None and not self.is_counted(link.name)
+        peer = (link.name or link.address) if link.is_ours and not is_removed else ""
+        self.notify("refused", address=link.address, code=code, text=text, hint=hint, peer=peer, by_peer=by_peer)
+
     def count(self, error: CrdtsyncError, who: str = "") -> None:
         """Log and count an error. `who` is the peer that caused it, if any."""
         self.counters[error.counter] += 1

@@ -63,6 +63,8 @@ class Link:
     def __init__(self, number: int, address: str, outgoing: bool, now: float, node: str = "") -> None:
         self.number, self.address, self.outgoing, self.opened = number, address, outgoing, now
         self.node = node  # the node name in the peer's certificate; "" without TLS
+        self.name = node  # likewise, or else the name in its Hello
+        self.is_ours = outgoing or bool(node)  # whether the peer is meant to replicate with this node
         self.state = GREETING
         self.peer: Peer | None = None  # set once the link is ready
         self.sent_clocks: dict[str, tuple[Clock, Clock, Clock | None]] = {}  # bucket -> vectors sent in heartbeats

@@ -13,6 +13,8 @@
     rejections         decides from failed dials whether a node is cut off by its own files
     issue              issues certificates for `crdtsync tls` and tests; needs `cryptography`
     invitations        makes and reads the token of a site, and signs its certificate; needs `cryptography`
+    expiry             the lifetimes of certificates, and the advice for one that is near its end
+    renewal            extends a certificate in its file; needs `cryptography`
     inspection         describes PEM files for `crdtsync tls inspect`; needs `cryptography`
 
 A server with mutual TLS:

@@ -2,6 +2,8 @@
 
 An invalid set never replaces a valid one. The error is counted and logged, the previous set stays in use, and the next
 poll tries again. The files can therefore be replaced one at a time, in any order.
+
+A node that finds its authority's key beside `tls_ca` renews its own certificate, at its start and at each poll.
 """
 
 from __future__ import annotations
@@ -19,30 +21,33 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.config import TLS_FILES, Config, ConnectConfig
-from crdtsync.errors import CertificateError, Revoked
+from crdtsync.errors import CertificateError, CrdtsyncError, Revoked
+from crdtsync.security.expiry import DAY, WARN_DAYS, authority_key, is_renewal_due
 from crdtsync.security.identity import EDGE, Identity
 from crdtsync.security.keypair import Material, Paths, load
 from crdtsync.security.rejections import Rejections
 from crdtsync.security.revocations import NodeCertificate, Revocations
 
 log = logging.getLogger("crdtsync.security")
-DAY = 86_400.0  # seconds
 LOG_AFTER_FAILURES = 2  # consecutive polls that must find invalid files before an error is logged
-WARN_DAYS = (7.0, 30.0)  # days before expiry at which a warning is logged and counted
 DATES_HINT = "Renew the certificate or correct this machine's clock; no restart is needed."
 
 
 class TlsFiles:
     """This process's certificate and key, and the CA that must have signed its peers' certificates.
 
-    Thread-safe. `counters` has tls_reloads, tls_reloads_failed, tls_expiry_warnings and tls_key_readable_by_others.
+    Thread-safe. `counters` has tls_reloads, tls_reloads_failed, tls_renewals, tls_renewals_failed, tls_expiry_warnings
+    and tls_key_readable_by_others.
     """
 
-    def __init__(self, paths: Paths, interval: float = Config().tls_reload_interval, offline: bool = False) -> None:
+    def __init__(
+        self, paths: Paths, interval: float = Config().tls_reload_interval, offline: bool = False, renews: bool = False
+    ) -> None:
         """Load the files. `interval` is the seconds between polls after `start`. Raises CertificateError.
 
         `offline` is for a node that works without peers. It accepts files whose only fault is their dates, and every
-        poll checks them again. Each handshake verifies the dates regardless.
+        poll checks them again. Each handshake verifies the dates regardless. With `renews`, the certificate's file
+        may be rewritten.
         """
         self.paths, self.counters = paths, Counter[str]()
         self.rejections, self.revocations = Rejections(), Revocations()
@@ -52,6 +57,9 @@ class TlsFiles:
         self._listeners: list[Callable[[], None]] = []
         self._error, self._warned = "", math.inf  # `_warned`: the threshold of the last expiry warning, in days
         self._failed_polls = 0  # consecutive
+        self._renews, self.renewal_error = renews, ""
+        if self._can_renew():  # first, since it may have expired while the node was stopped
+            self._renew_if_due(load(paths, check_dates=False))
         self._seen = self._fingerprint()
         self.out_of_date = ""  # why the files were out of date when they were loaded, until a poll finds valid ones
         try:
@@ -68,12 +76,12 @@ class TlsFiles:
         self._check_key_mode()
 
     @classmethod
-    def of(cls, config: Config | ConnectConfig, offline: bool = False) -> TlsFiles | None:
+    def of(cls, config: Config | ConnectConfig, offline: bool = False, renews: bool = False) -> TlsFiles | None:
         """Load the files named in the settings, or return None if TLS is off. Raises CertificateError."""
         if not config.tls_cert:
             return None
         paths = Paths(*(str(Path(getattr(config, setting)).absolute()) for setting in TLS_FILES))
-        return cls(paths, config.tls_reload_interval, offline) if isinstance(config, Config) else cls(paths)
+        return cls(paths, config.tls_reload_interval, offline, renews) if isinstance(config, Config) else cls(paths)
 
     @property
     def material(self) -> Material:
@@ -126,6 +134,8 @@ class TlsFiles:
         """Reload the files if they have changed, and return whether a new set is in use. Invalid files do not raise."""
         with self._lock:
             changed = self._reload_if_changed()
+            if self._renew_if_due(self._material):
+                changed |= self._reload_if_changed()
             self._warn_of_expiry()
         if changed:
             for listener in list(self._listeners):
@@ -192,6 +202,34 @@ class TlsFiles:
         (refused, reason), cert = self._refused, self._material.cert
         return reason if refused == cert else self.revocations.refusal(NodeCertificate.of_pem(self.identity.name, cert))
 
+    # -- renewal
+    def _can_renew(self) -> bool:
+        return self._renews and os.path.exists(authority_key(self.paths.tls_ca))
+
+    def _renew_if_due(self, material: Material) -> bool:
+        """Return whether the certificate's file has been renewed. A failure is logged once, and tried again."""
+        if not is_renewal_due(material) or not self._can_renew():
+            self.renewal_error = ""
+            return False
+        try:
+            if Path(self.paths.tls_cert).read_bytes() != material.cert:
+                return False  # somebody is replacing the files
+            from crdtsync.security.invitations import load_authority
+            from crdtsync.security.renewal import renew_file
+
+            end = renew_file(Path(self.paths.tls_cert), load_authority(self.paths.tls_ca))
+        except (CrdtsyncError, OSError) as error:
+            reason = error.message if isinstance(error, CrdtsyncError) else f"{self.paths.tls_cert}: {error.strerror}."
+            if reason != self.renewal_error:
+                self.counters["tls_renewals_failed"] += 1
+                log.warning("Cannot renew the certificate of %s. %s", material.identity, reason)
+            self.renewal_error = reason
+            return False
+        self.renewal_error = ""
+        self.counters["tls_renewals"] += 1
+        log.info("Renewed the certificate of %s until %s.", material.identity, _date(end.timestamp()))
+        return True
+
     # -- expiry
     def days_left(self) -> float:
         """Return the days until the certificate or its CA expires. Negative after expiry."""
@@ -216,7 +254,7 @@ class TlsFiles:
         level = logging.ERROR if left <= WARN_DAYS[0] else logging.WARNING
         end = self._expiry()
         when = f"expires in {left:.1f} days, at {end}" if left > 0 else f"expired at {end}, so new connections fail"
-        log.log(level, "The certificate of %s, or its CA, %s. Renew it with `crdtsync tls`.", self.identity, when)
+        log.log(level, "The certificate of %s, or its CA, %s. See `crdtsync tls renew`.", self.identity, when)
 
     def _expiry(self) -> str:
         return _date(min(self._material.not_after, self._material.ca_not_after))

@@ -15,15 +15,13 @@ from pathlib import Path
 import msgspec
 
 from crdtsync.errors import CertificateError, InvitationRefused
-from crdtsync.security.files import DAY
+from crdtsync.security.expiry import AUTHORITY_KEY, DAY, SITE_DAYS, authority_key
 from crdtsync.security.identity import CLIENT, INVITATION, NODE, SITE, Identity
 from crdtsync.security.issue import Pair, alt_names, key_text, read_certificates, read_key, sign
 from crdtsync.security.x509 import ec, hashes, serialization, x509
 
 PREFIX = "crdtsync1."
 CHECKSUM_BYTES, KEY_BYTES = 8, 32
-AUTHORITY_KEY = "ca.key"  # in the folder of tls_ca
-SITE_DAYS = 36_500  # so it expires with its authority.  A site may be offline for any time, and its removal revokes it
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
@@ -72,20 +70,18 @@ def _checksum(data: bytes) -> bytes:
 
 def load_authority(tls_ca: str) -> Pair:
     """Return the authority of a node's `tls_ca` whose key is beside that file.  Raises CertificateError."""
-    path = Path(tls_ca).with_name(AUTHORITY_KEY)
+    path = authority_key(tls_ca)
     hint = (
         f"Copy the {AUTHORITY_KEY} that `crdtsync tls ca` has made to {path}, readable for the node's user, and run "
-        "`crdtsync hub invite` as that user on that machine. Take the key away again once the site has joined."
+        "`crdtsync hub invite` as that user on that machine. You can take the key away once the site has joined."
     )
     try:
         trusted, text = read_certificates(Path(tls_ca).read_bytes()), path.read_bytes()
     except OSError as error:
-        problem = (
-            f"The office needs its authority's key to sign a site's certificate. {error.filename}: {error.strerror}."
-        )
+        problem = f"The node needs its authority's key to sign a certificate. {error.filename}: {error.strerror}."
         raise CertificateError(problem, hint=hint) from None
     key = read_key(text)
-    for certificate in trusted:
+    for certificate in sorted(trusted, key=lambda each: each.not_valid_after_utc, reverse=True):
         if key is not None and certificate.public_key() == key.public_key():
             return Pair(certificate.public_bytes(serialization.Encoding.PEM), text, tls_ca)
     raise CertificateError(f"{path} is not the unencrypted key of an authority in {tls_ca}.", hint=hint)

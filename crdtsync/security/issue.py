@@ -1,6 +1,6 @@
 """Issues certificates: a CA, and the certificates of nodes and clients that it signs. Keys are ECDSA P-256.
 
-Only this module, `invitations` and `inspection` need `cryptography`. A running node reads certificates with `ssl`.
+Only this module, `invitations`, `renewal` and `inspection` need `cryptography`. A node reads certificates with `ssl`.
 """
 
 from __future__ import annotations

@@ -9,6 +9,8 @@ from crdtsync.support.clock import monotonic
 
 KEPT_SECONDS = 60.0  # an address that is no longer dialled stops counting after this time
 CONFIRMATIONS = 2  # equal diagnoses in a row; a peer that is shutting down can look like a rejection once
+OURS_MAY_BE_WRONG = ("refused_ours", "wrong_ca")
+DISTRUST = (*OURS_MAY_BE_WRONG, "expired", "wrong_role", "plaintext")
 
 
 class Rejection(NamedTuple):
@@ -29,10 +31,14 @@ class Rejections:
         """Record the diagnosis of a failed dial, or None for a successful one."""
         latest = self._recent()
         before = latest.pop(address, None)
-        if diagnosis is not None and diagnosis.code in ("refused_ours", "wrong_ca"):
+        if diagnosis is not None and diagnosis.code in DISTRUST:
             times = before.times if before is not None and before.diagnosis.code == diagnosis.code else 0
             latest[address] = Rejection(diagnosis, times + 1, monotonic())
         self._latest = latest
+
+    def confirmed(self) -> dict[str, Diagnosis]:
+        """Return the diagnosis of each address at which trust has failed repeatedly."""
+        return {address: each.diagnosis for address, each in self._recent().items() if each.times >= CONFIRMATIONS}
 
     def reason(self) -> str:
         """Return why this node's files are at fault, or "".
@@ -40,7 +46,7 @@ class Rejections:
         They are if a peer rejects our certificate, or if several peers have a CA that we do not trust. One such peer is
         not enough, because both sides would blame themselves.
         """
-        confirmed = [each.diagnosis for each in self._recent().values() if each.times >= CONFIRMATIONS]
+        confirmed = [each for each in self.confirmed().values() if each.code in OURS_MAY_BE_WRONG]
         blamed = confirmed if len(confirmed) > 1 else [each for each in confirmed if each.code == "refused_ours"]
         return f"The node's TLS files cut it off from its peers: {blamed[0].text}" if blamed else ""
 

@@ -294,6 +294,7 @@ def test_status_report_warns_about_each_problem() -> None:
     status["unreachable"] = {"127.0.0.1:1": {"reason": "Connection refused.", "times": 7}}
     expiry = {"not_after": "2026-03-31T00:00:00Z", "ca_not_after": "2026-01-31T00:00:00Z"}
     status["tls"] = {"days_left": 3.0, "last_error": "expired", **expiry}
+    del status["warnings"]  # as from an earlier release, whose certificate the command judges itself
     status["members"] = {"b\x1b": {"state": "member\x1b", "address": "\x1b:1"}}
     status["state"] = status["encryption"] = "\x1b"
     status["peers"], status["rescue"] = {"b\x1b": peer}, ["rescue-1"]

@@ -19,7 +19,8 @@ from cryptography.x509.oid import NameOID
 
 import crdtsync
 from crdtsync.errors import CertificateError, ConfigError
-from crdtsync.security.files import DAY, TlsFiles
+from crdtsync.security.expiry import DAY
+from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import CLIENT, NODE, Identity
 from crdtsync.security.inspection import inspect
 from crdtsync.security.issue import Pair, issue, make_authority, read_pair

@@ -17,6 +17,7 @@ from crdtsync.cli.options import Decorator, FilePath, output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import FileThere
+from crdtsync.security.expiry import AUTHORITY_CERT, AUTHORITY_DAYS, AUTHORITY_KEY, LEAF_DAYS
 from crdtsync.storage.util.atomic_file import check_free, opened
 from crdtsync.storage.wal.mmap_disk import sync_directory
 
@@ -24,8 +25,8 @@ if TYPE_CHECKING:
     from crdtsync.security.issue import Pair
 
 INVALID = 5  # exit status: a certificate has a problem
-CA_DAYS, LEAF_DAYS = 3650, 365
-CA_CERT, CA_KEY = "ca.crt", "ca.key"
+CA_CERT, CA_KEY = AUTHORITY_CERT, AUTHORITY_KEY
+DAYS = click.FloatRange(0, 36_500, min_open=True)
 FOLDER = click.Path(file_okay=False, path_type=Path)
 FILE = FilePath(exists=True)
 
@@ -43,14 +44,14 @@ out_option: Decorator = click.option("--out", type=FOLDER, metavar="DIR", help="
 def days_option(default: int) -> Decorator:
     """Return the `--days` option."""
     return click.option(
-        "--days", type=click.FloatRange(0, 36_500, min_open=True), default=default, metavar="N",
+        "--days", type=DAYS, default=default, metavar="N",
         help=f"Validity in days.  [default: {default}]",
     )  # fmt: skip
 
 
 @click.group("tls")
 def command() -> None:
-    """Create and inspect TLS certificates.
+    """Create, renew and inspect TLS certificates.
 
     Creating certificates requires the cryptography package: pip install '.[tls]'.
     """
@@ -59,7 +60,7 @@ def command() -> None:
 @command.command("ca")
 @click.argument("directory", type=FOLDER, metavar="DIR")
 @click.option("--name", default="crdtsync", metavar="NAME", help="Name of the CA.  [default: crdtsync]")
-@days_option(CA_DAYS)
+@days_option(AUTHORITY_DAYS)
 @force_option
 @output_option
 def ca(directory: Path, name: str, days: float, force: bool, output: str) -> None:
@@ -67,7 +68,7 @@ def ca(directory: Path, name: str, days: float, force: bool, output: str) -> Non
 
     Distribute DIR/ca.crt to every node and client. Keep DIR/ca.key secret: anyone who has it can issue a node
     certificate and join the cluster. No node needs it, except an office from `crdtsync hub invite` until that site has
-    joined.
+    joined. A node that has it beside its ca.crt renews its own certificate.
     """
     from crdtsync.security.issue import make_authority
 
@@ -137,6 +138,25 @@ def edge(
     _issue("edge", name, ca, ca_key, (), days, out, force, output, role)
 
 
+@command.command("renew")
+@click.argument("file", type=FILE, metavar="FILE")
+@ca_option
+@ca_key_option
+@click.option("--days", type=DAYS, metavar="N", help="Validity in days from now.  [default: that of a new one]")
+@output_option
+def renew(file: Path, ca: Path, ca_key: Path | None, days: float | None, output: str) -> None:
+    """Extend the certificate in FILE, which may be the CA's own.
+
+    It keeps its key, names and rights, so only FILE changes, and everything that a renewed CA has signed stays valid.
+    A running node loads the file by itself. A revoked certificate stays revoked.
+    """
+    from crdtsync.security.renewal import renew_file
+
+    end = renew_file(file, _authority(ca, ca_key), days)
+    row = {"cert": str(file), "not_after": f"{end:%Y-%m-%dT%H:%M:%SZ}"}
+    Printer(output).one(row, [safe(f"{file} is valid until {end:%Y-%m-%d %H:%M} UTC.")])
+
+
 @command.command("inspect")
 @click.argument("files", type=FILE, nargs=-1, required=True, metavar="FILE...")
 @output_option
@@ -161,15 +181,20 @@ def inspect(files: tuple[Path, ...], output: str) -> int:
 # ---- files
 
 
+def _authority(ca: Path, ca_key: Path | None) -> Pair:
+    from crdtsync.security.issue import Pair
+
+    return Pair((ca / CA_CERT).read_bytes(), (ca_key or ca / CA_KEY).read_bytes(), str(ca / CA_CERT))
+
+
 def _issue(
     role: str, name: str, ca: Path, ca_key: Path | None, hosts: Iterable[str], days: float, out: Path | None,
     force: bool, output: str, edge_role: str = "",
 ) -> None:  # fmt: skip
     from crdtsync.security.identity import Identity
-    from crdtsync.security.issue import Pair, issue
+    from crdtsync.security.issue import issue
 
-    authority = Pair((ca / CA_CERT).read_bytes(), (ca_key or ca / CA_KEY).read_bytes(), str(ca / CA_CERT))
-    pair = issue(authority, Identity(role, name, edge_role), hosts, days)
+    pair = issue(_authority(ca, ca_key), Identity(role, name, edge_role), hosts, days)
     stem = quote(name, safe=" ")  # the name must not escape the directory or create a hidden file
     stem = "%2E" + stem[1:] if stem.startswith(".") else stem
     folder = out or ca

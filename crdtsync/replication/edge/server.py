@@ -160,10 +160,15 @@ class EdgeServer:
         stray = type(message) in (m.EdgeReport, m.EdgeFetch)
         if link is None or not (device or greets or stray or number in self._roles):
             return False
+        if number in self._roles:  # withdrawing a role is how a stolen certificate is locked out
+            link.is_ours = self._roles[number] in ctx.settings.edge_roles
         try:
             check(message, ctx.settings)
             if device is not None:
                 self._dispatch(device, message)
+            elif isinstance(message, m.Refuse):
+                ctx.report_refusal(link, message.code, message.text, message.hint, by_peer=True)
+                self.handshake.drop(link, "refused")
             elif isinstance(message, m.Hello) and link.state == states.GREETING:
                 self._on_hello(link, message)
             else:
@@ -189,6 +194,8 @@ class EdgeServer:
 
     def _on_hello(self, link: Link, hello: m.Hello) -> None:
         ctx, role, before = self.ctx, self._roles.get(link.number), self.named.get(hello.node)
+        link.name = link.node or hello.node
+        link.is_ours |= role is None and hello.node in self.leases.table
         refusal = admission.check_device(ctx, link, hello, role)
         if refusal is None and before is not None and (hello.start, hello.instance) < before.incarnation:
             refusal = _name_taken(hello.node)
@@ -247,7 +254,7 @@ class EdgeServer:
             self.handshake.refuse(link, *refusal)
             return
         self.ctx.counters["refused_" + refusal.code] += 1
-        self.ctx.notify("refused", address=link.address, code=refusal.code, text=refusal.text, hint=refusal.hint)
+        self.ctx.report_refusal(link, refusal.code, refusal.text, refusal.hint)
         self.ctx.send(link, m.Refuse(code=refusal.code, text=refusal.text, hint=refusal.hint))
         self._drop(device, refusal.code)
 

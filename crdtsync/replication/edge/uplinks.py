@@ -173,7 +173,7 @@ class Uplinks:
         terms = None if greeting is None else greeting.terms
         if isinstance(message, m.Refuse):
             self.ctx.counters["refused_by_peer_" + (message.code if message.code in _CODES else "other")] += 1
-            self._refused(link, Refusal(message.code, message.text, message.hint))
+            self._refused(link, Refusal(message.code, message.text, message.hint), by_peer=True)
         elif isinstance(message, m.Bye):
             released = terms is not None and terms[1].release
             if terms is not None and released:
@@ -190,6 +190,7 @@ class Uplinks:
 
     def _on_hello(self, greeting: Greeting, hello: m.Hello) -> None:
         ctx, settings, link = self.ctx, self.ctx.settings, greeting.link
+        link.name = link.node or hello.node
         follows = greeting.follows = not self.open and self._succession.applies(hello)
         refusal = admission.check_server(ctx, link, hello, follows)
         if refusal is not None:
@@ -265,9 +266,9 @@ class Uplinks:
         self.ctx.send(link, m.Refuse(code=refusal.code, text=refusal.text, hint=refusal.hint))
         self._refused(link, refusal)
 
-    def _refused(self, link: Link, refusal: Refusal) -> None:
+    def _refused(self, link: Link, refusal: Refusal, by_peer: bool = False) -> None:
         self.refusal = {"address": link.address, "code": refusal.code, "text": refusal.text, "hint": refusal.hint}
-        self.ctx.notify("refused", **self.refusal)
+        self.ctx.report_refusal(link, refusal.code, refusal.text, refusal.hint, by_peer=by_peer)
         self.close(link, "refused", failed=True)
 
     def close(self, link: Link, reason: str, failed: bool = False) -> None:

@@ -114,6 +114,7 @@ class Handshake:
             self.ctx.counters["hellos_repeated"] += 1
             self.drop_if_stale_hello(link, hello.node, hello.start)
             return
+        self._recognize(link, hello)
         mismatch = self._check_identity(link, hello)
         if mismatch is not None:  # first, before trusting anything in the Hello
             self.refuse(link, *mismatch)
@@ -131,6 +132,12 @@ class Handshake:
                 self.refuse(link, *refusal)
                 return
         self._accept(link, hello)
+
+    def _recognize(self, link: Link, hello: Hello) -> None:
+        """Note who the peer is, for reports only. It is no stranger if either node has the other in its list."""
+        lists_us = any(record.node == self.ctx.store.node for record in hello.members)
+        link.name = hello.node if link.node in ("", parent_of(hello.node)) else link.node
+        link.is_ours |= lists_us or self.ctx.is_counted(hello.node)
 
     def drop_if_stale_hello(self, link: Link, node: str, start: int) -> None:
         """Close the link if its peer shows a later incarnation than its Hello did, so the Hello was a delayed copy.
@@ -358,7 +365,7 @@ class Handshake:
         self.ctx.counters["refused_" + code] += 1
         if text:
             log.info("%s: link %d refused: %s: %s", self.ctx.store.node, link.number, code, text)
-            self.ctx.notify("refused", address=link.address, code=code, text=text, hint=hint)
+            self.ctx.report_refusal(link, code, text, hint)
             if link.number in self.ctx.links:
                 self.ctx.send(link, Refuse(code=code, text=text, hint=hint, start=start))
         self.drop(link, code)
@@ -368,7 +375,7 @@ class Handshake:
         ctx, store = self.ctx, self.ctx.store
         ctx.counters["refused_by_peer_" + (message.code if message.code in CODES else "other")] += 1
         log.warning("%s: refused at %s: %s: %s", store.node, link.address, message.code, message.text)
-        ctx.notify("refused", address=link.address, code=message.code, text=message.text, hint=message.hint)
+        ctx.report_refusal(link, message.code, message.text, message.hint, by_peer=True)
         about_me = (
             message.hint == f"{store.identity.start}:{store.identity.instance}"
         )  # otherwise it is for an earlier incarnation

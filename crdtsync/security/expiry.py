@@ -1,0 +1,51 @@
+"""How long certificates last, and what to tell an operator when one is near its end."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from crdtsync.security.keypair import Material, Paths
+
+DAY = 86_400.0  # seconds
+AUTHORITY_DAYS, LEAF_DAYS = 3650, 365
+SITE_DAYS = 36_500  # so it expires with its authority.  A site may be offline for any time, and its removal revokes it
+WARN_DAYS = (7.0, 30.0)  # days before expiry at which the log warns; the status does so from the earlier one
+RENEW_DAYS = 60.0  # days before expiry from which a node renews its certificate, so that only a failure is a warning
+AUTHORITY_CERT, AUTHORITY_KEY = "ca.crt", "ca.key"  # a node looks for the key in the folder of tls_ca
+
+
+def authority_key(tls_ca: str) -> Path:
+    """Return the place at which a node may have the key of its authority."""
+    return Path(tls_ca).with_name(AUTHORITY_KEY)
+
+
+def is_renewal_due(material: Material) -> bool:
+    """Return whether a certificate is near its end, and its authority lasts longer."""
+    now = time.time()
+    return material.not_after - now < RENEW_DAYS * DAY and material.ca_not_after > max(material.not_after, now)
+
+
+def is_near(end: float) -> bool:
+    """Return whether a time of expiry, in seconds since 1970, calls for a warning."""
+    return end - time.time() < max(WARN_DAYS) * DAY
+
+
+def ending(end: float) -> str:
+    """Return "expires on ..." or "expired on ...". The words do not change from day to day."""
+    return time.strftime(f"{'expires' if end > time.time() else 'expired'} on %Y-%m-%d at %H:%M UTC", time.gmtime(end))
+
+
+def renewal_advice(paths: Paths, file: str) -> str:
+    """Return the step that renews `file`, which is one of the two certificate files in `paths`."""
+    command, key = f"crdtsync tls renew {shlex.quote(file)} --ca", authority_key(paths.tls_ca)
+    if Path(paths.tls_ca).name == AUTHORITY_CERT and os.path.exists(key):
+        return f"Run: {command} {shlex.quote(str(key.parent))}"
+    return (
+        f"With the folder DIR that has the authority's {AUTHORITY_KEY}, run the following. If DIR is on another "
+        f"machine, run it there on a copy of the file, and copy that back: {command} DIR"
+    )
