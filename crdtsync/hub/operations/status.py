@@ -20,6 +20,7 @@ from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.letter_causes import LetterCauses
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
+from crdtsync.hub.operations.node_warnings import add_node_warnings
 from crdtsync.hub.operations.outages import Outages
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import ListedBucket, Row, backlog, instant
@@ -222,6 +223,7 @@ def status(store: State) -> Row:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
         _add_shared_streams(found, hub, beats, now)
     sites.add_sites(store, hub, beats, found)
+    add_node_warnings(beats, found)
     _add_inventory(store, hub, found)
     return _with_verdict(found)
 

@@ -446,6 +446,7 @@ class Hub:
         if self.config.partition is None:
             beat["reload"] = self._reloader.outcome.as_row()
             beat["gauges"] = self._disk.rows()
+            beat["node_warnings"] = [each._asdict() for each in self.node.warnings()]
             beat["pulses"] = self._pulses.exchange(self._held.keys(), self._coordination.roles.alive)
         beat |= self._coordination.heartbeat()
         self._heartbeat.write(beat, self.pipeline.config, is_alone=self._coordination.roles.alone)

@@ -4,7 +4,6 @@ import { count, duration, sum } from "./format.js";
 
 const LAG_SECONDS = 3; // a peer that has lacked events for longer is shown as lagging
 const GC_SECONDS = 60;
-const CERTIFICATE_DAYS = 14;
 
 /** One row for each member, with `condition`: up, lagging, down, or its state if it is not a full member. */
 export function members(status) {
@@ -40,12 +39,14 @@ export function blockers(collection) {
   return Object.entries(collection?.waits_for ?? {}).sort((a, b) => b[1] - a[1]);
 }
 
-export function findings(status, absentSites = []) {
+export function findings(status, hubAlerts = []) {
+  const absentSites = hubAlerts.filter((alert) => alert.condition === "absent_site").map((alert) => alert.subject);
   const problems = [], warnings = [];
-  const { storage, tls } = status;
+  const { storage } = status;
+  const refused = status.warnings.flatMap((warning) => warning.peers);
   for (const member of members(status)) {
     const { name, peer, lag } = member;
-    if (absentSites.includes(name)) continue; // the hub's own warning says more
+    if (absentSites.includes(name) || refused.includes(name)) continue; // another warning says more
     if (member.condition === "down") {
       problems.push(`${name} has been unreachable for ${duration(member.silence)}${lag ? ` and lacks ${count(lag, "event")}` : ""}.`);
     } else if (member.condition === "lagging") {
@@ -69,7 +70,10 @@ export function findings(status, absentSites = []) {
   if (storage.journal_error) problems.push(`The WAL failed and writes are rejected: ${storage.journal_error}`);
   if (storage.checkpoint_error) problems.push(`The last checkpoint failed: ${storage.checkpoint_error}`);
   if (storage.damaged_rows) problems.push(`${count(storage.damaged_rows, "corrupt row")} to repair from a peer.`);
-  if (tls?.days_left < CERTIFICATE_DAYS) warnings.push(`Days until a certificate expires: ${Math.floor(tls.days_left)}.`);
+  for (const { cause, reason, text, remedy } of status.warnings) {
+    const isShown = reason === status.state || hubAlerts.some((alert) => alert.condition === cause && alert.subject === reason);
+    if (!isShown) warnings.push(`${text} ${remedy}`);
+  }
   if (status.rescue.length) warnings.push(`${count(status.rescue.length, "rescue file")} to review with \`crdtsync rescue show\`.`);
   return { problems, warnings };
 }

@@ -210,6 +210,17 @@ ABSENT_SITE = _warning(
     remedy="Start its node, or repair its line. If it is gone for good, run: crdtsync hub remove FILE --site NAME",
     stops_system=True, group="nodes",
 )  # fmt: skip
+REFUSED = _warning(
+    "refused", MINUTE, "nodes refuse each other",
+    meaning="A node keeps refusing one of its own peers, or is refused by it, so they exchange no changes.",
+    remedy=OWN_ADVICE,
+    group="nodes",
+)  # fmt: skip
+CERTIFICATE = _warning(
+    "certificate", 5 * MINUTE, "a certificate is near its end",
+    meaning="The certificate of a node or of its authority ends within 30 days, and the node does not renew it itself.",
+    remedy=OWN_ADVICE,
+)  # fmt: skip
 RECEIVER = _warning(
     "receiver", 5 * MINUTE, "notifications do not arrive",
     meaning="Alerts do not reach one of the receivers.",

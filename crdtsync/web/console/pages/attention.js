@@ -22,8 +22,7 @@ const PAGES = {
 
 /** Each is {tone, condition, system, text, remedy, flows}. Either status may be null. `system` is "" for the hub or the nodes. */
 export function findingsOf(status, hub) {
-  const absentSites = hub?.alerts.filter((alert) => alert.condition === "absent_site").map((alert) => alert.subject);
-  const { problems, warnings } = status ? cluster.findings(status, absentSites) : { problems: [], warnings: [] };
+  const { problems, warnings } = status ? cluster.findings(status, hub?.alerts) : { problems: [], warnings: [] };
   const ofNodes = (tone) => (text) => ({ tone, condition: "", system: "", text, remedy: "", flows: [] });
   return [...problems.map(ofNodes("bad")), ...warnings.map(ofNodes("warn")), ...(hub ? ofHub(hub) : [])].sort(bySeverity);
 }
