@@ -362,6 +362,8 @@ class Decoder:
     ) -> None:
         if source.outbox and operation != "insert":
             return
+        if source.is_keyless and not is_whole:  # its generated columns do not count, and MariaDB 11.8 leaves them out
+            is_whole = all(name in row and name in (row if old is None else old) for name in source.keys)
         if source.key_inputs and source.hides_former_key(operation, old, row):
             reason = f"The log lacks the former key of a row of {source.resource}, since that is a generated column."
             self._note(Gap(f"{reason} Set `key` to ordinary columns.", resource=source.resource))

@@ -106,6 +106,15 @@ def test_the_change_of_a_generated_key_is_never_missed(site):
     assert event.data["name"] == 6 and (event.previous, set(stream.take_gaps())) == expected
 
 
+def test_a_table_without_a_key_may_have_generated_columns(site):
+    site.run("CREATE TABLE items (a int, b int AS (a + 1), c int AS (a * 2) STORED)")
+    stream, seen = site.follow(flow("items", key="*")), []
+    for statement in ("INSERT INTO items (a) VALUES (1)", "UPDATE items SET a = 2", "DELETE FROM items"):
+        site.run(statement)
+        seen += [(event.type, event.data["a"]) for event in stream.read()]
+    assert (seen, stream.gaps) == ([("insert", 1), ("delete", 1), ("insert", 2), ("delete", 2)], [])
+
+
 def test_a_wrong_password_is_not_shown(site, guest):
     with pytest.raises(Unavailable, match="Access denied") as failure:
         site.connector(flow("seen"), guest, 'password = "mistaken"').check()
@@ -146,7 +155,7 @@ def test_required_tls_never_falls_back(site_at, mariadb_url):
 @pytest.mark.long
 @pytest.mark.parametrize("kind", [MariaDBServer, MySQLServer])
 def test_tls_and_a_server_without_its_log_or_gtids(site_at, kind, tmp_path):
-    server = kind(log_bin=None) if kind is MariaDBServer else kind(gtid_mode=None, enforce_gtid_consistency=None)
+    server = kind(log_bin=None) if kind is MariaDBServer else kind(gtid_mode="OFF", enforce_gtid_consistency="OFF")
     certificate, key = self_signed(server.folder)
     server.settings |= {"ssl-cert": certificate, "ssl-key": key}
     shutil.copy(certificate, tmp_path / "ca.crt")
