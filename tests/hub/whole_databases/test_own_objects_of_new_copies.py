@@ -1,5 +1,7 @@
 """What a person has hung on a copy in MySQL or SQLite is still there after the table was copied again."""
 
+import pytest
+
 from tests.hub.kinds.conftest import database
 from tests.hub.kinds.test_other_products import definition
 from tests.hub.servers import mysql
@@ -14,7 +16,7 @@ COLUMNS, ROWS = "id int PRIMARY KEY, n int", "(1, 7), (2, 2)"
 WIDENED = "SELECT id, place, n FROM item ORDER BY 1, 2", [(1, 1, 7), (1, 2, 50), (2, 1, 2)]
 
 
-@pairs("mariadb mariadb")
+@pairs("mariadb mariadb", "sqlite mariadb", "mariadb sqlite")
 def test_indexes_triggers_and_views_stay(site, kinds):
     source, target = start_with(site, kinds, COLUMNS, ROWS)
     logging = "INSERT INTO seen VALUES (NEW.n)"
@@ -30,6 +32,18 @@ def test_indexes_triggers_and_views_stay(site, kinds):
     has(target, "SELECT n FROM large ORDER BY 1", [(7,), (8,), (50,)])
     assert target.run("SELECT n FROM seen") == [(8,)]
     assert is_refused(target, "INSERT INTO item (id, n) VALUES (3, 7)")
+
+
+@long
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
+def test_a_unique_key_of_a_person_stays_and_one_that_the_model_has_lost_does_not(site, kind):
+    source, target = start_with(site, ("sqlite", kind), f"{COLUMNS} UNIQUE", ROWS)
+    target.run("CREATE UNIQUE INDEX own ON item (id, n)")
+    widen_key(source)
+    ends_with(site, *WIDENED)
+    source.run("INSERT INTO item VALUES (3, 7, 1)")
+    has(target, "SELECT id FROM item WHERE n = 7 ORDER BY 1", [(1,), (3,)])
+    assert is_refused(target, "INSERT INTO item (id, n, place) VALUES (3, 7, 9)")
 
 
 @long

@@ -17,6 +17,7 @@ from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.definitions import editing_schema
 from crdtsync.hub.connectors.sqlite.guards import LEXICON
 from crdtsync.hub.connectors.sqlite.layout import Layout
+from crdtsync.hub.connectors.sqlite.objects import SQLiteObject
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.batching import grouped
@@ -29,6 +30,7 @@ BELONGINGS = (
 
 class SQLiteSwitch(Switch):
     entry_id = "_rowid_"
+    object_class = SQLiteObject
 
     def __init__(self, catalogue: Catalogue, database: Database) -> None:
         super().__init__(catalogue, lambda: SQLiteRows(database, ()))

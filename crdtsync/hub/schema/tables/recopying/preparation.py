@@ -11,7 +11,8 @@ from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql.switching import CanSwitch
-from crdtsync.hub.kit.catalogue import ObjectId, TableDefinition
+from crdtsync.hub.kit.alterations import is_unique_key
+from crdtsync.hub.kit.catalogue import ObjectId, SchemaObject, TableDefinition
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.stored import load_published
@@ -23,6 +24,7 @@ from crdtsync.hub.schema.tables.keys import key_id
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
+from crdtsync.hub.schema.tables.recopying.new_table import NAMED_BY_HUB
 from crdtsync.hub.schema.tables.recopying.progress import EDITS_LEFT_OUT, Recopy, load_recopies
 from crdtsync.hub.schema.tables.recopying.undelivered import Undelivered
 from crdtsync.hub.spec import Flow
@@ -66,16 +68,25 @@ def _begin(look: Look, flow: Flow) -> Recopy:
     return recopy
 
 
-def _note_added_foreign_keys(look: Look, recopy: Recopy, flow: Flow, table: TableDefinition) -> None:
-    """Those of the model come back by themselves."""
-    known = Known.load(look.store, flow).foreign_keys
-    added = [key for key in table.foreign_keys if key_id(flow, key.columns) not in known]
-    if added and not recopy.foreign_keys:
+def _note_added_keys(look: Look, recopy: Recopy, flow: Flow, table: TableDefinition) -> None:
+    """Those of the model come back by themselves.  In an exact copy, `NewTable` finds a person's unique keys."""
+    known = Known.load(look.store, flow)
+    added = [key for key in table.foreign_keys if key_id(flow, key.columns) not in known.foreign_keys]
+    if (added or not recopy.is_exact) and not recopy.added_keys:
+        objects = [each for each in look.catalogue.schema_objects() if each.id.table == table.name]
         wanted = [{ObjectId("column", name, table.name) for name in key.columns} for key in added]
-        keys = (each for each in look.catalogue.schema_objects() if each.id.kind == "foreign key" and not each.part_of)
-        own = [each for each in keys if each.id.table == table.name and any(ids <= {*each.needs} for ids in wanted)]
-        recopy.foreign_keys = to_builtins(own)
+        keys = (each for each in objects if each.id.kind == "foreign key" and not each.part_of)
+        own = [each for each in keys if any(ids <= {*each.needs} for ids in wanted)]
+        unique = [] if recopy.is_exact else [each for each in objects if _is_added_unique_key(each, flow, known)]
+        recopy.added_keys = to_builtins([*unique, *own])
         recopy.save(look.store)
+
+
+def _is_added_unique_key(found: SchemaObject, flow: Flow, known: Known) -> bool:
+    """The server names the keys that the hub declares with a table, so only their columns tell them apart."""
+    columns = [id.name for id in found.needs if id.kind == "column"]
+    of_hub = (*known.unique_keys, key_id(flow, sql.key_columns(flow)), key_id(flow, []))
+    return is_unique_key(found) and not NAMED_BY_HUB.fullmatch(found.id.name) and key_id(flow, columns) not in of_hub
 
 
 def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
@@ -85,7 +96,7 @@ def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
     if not recopy.taken_at:
         # A cascade from the source's deletions would pass for an edit, and new children would find no parent.
         dropped_tables.drop_references_to(copies, flow.resource)
-        _note_added_foreign_keys(look, recopy, flow, table)
+        _note_added_keys(look, recopy, flow, table)
         dropped_tables.detach(copies, flow, table)
         if copies.refusals.has_any and (found := look.catalogue.table(flow.resource)) and found.foreign_keys:
             return False

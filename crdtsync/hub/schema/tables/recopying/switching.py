@@ -142,7 +142,7 @@ def _finish(look: Look, recopy: Recopy, flow: Flow | None) -> None:
         recopy.save(look.store)
     _drop_old_table(look, recopy, recopy.replaced)
     # A crash, or a lock that was not granted, may have ended the exchange before it had created the `added` objects.
-    _carry_over_stored(look, [*recopy.added, *recopy.foreign_keys, *recopy.of_partitions])
+    _carry_over_stored(look, [*recopy.added, *recopy.added_keys, *recopy.of_partitions])
     _end(look, recopy)
 
 
@@ -161,7 +161,7 @@ def _give_up(look: Look, recopy: Recopy, flow: Flow | None) -> None:
         recopy.losses.append(f"{recopy.case.model} has dropped the table.")
         _drop_old_table(look, recopy, recopy.table)
     else:
-        _carry_over_stored(look, recopy.foreign_keys)
+        _carry_over_stored(look, recopy.added_keys)
     if recopy.new_table:
         look.copies.alterations.drop_table(recopy.new_table)
     if flow is None or flow.entity == recopy.case.entity:
