@@ -59,3 +59,19 @@ def test_an_edit_that_counts_again_when_its_record_returns_leaves_the_log(site):
     execute(erp, "INSERT INTO items VALUES ('1', 'Light', 10)")
     site.wait(1)
     assert not list(views.conflict_log(site.store))
+
+
+@pytest.mark.parametrize("loader", [0, 1])
+@pytest.mark.parametrize(("name", "logged"), [("Lamp", []), ("Light", ["name"])])
+def test_a_reload_that_meets_a_deletion_loses_only_the_values_that_it_has_changed(site, pair, loader, name, logged):
+    """The hub reads the reload's deletion by itself, as it does if the reload fills several pages."""
+    site.wait(3)
+    pair[1 - loader].go_down()
+    for statement in DELETION, f"INSERT INTO items VALUES ('1', '{name}', 10)":
+        execute(pair[loader], statement)
+        site.wait(1)
+    execute(pair[1 - loader], DELETION)
+    pair[1 - loader].come_up()
+    site.until(lambda: rows(pair[0]) == rows(pair[1]) == [("2", "Desk", 90)])
+    site.wait(3)
+    assert [each["field"] for each in views.conflict_log(site.store)] == logged

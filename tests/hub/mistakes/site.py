@@ -131,13 +131,12 @@ class Site:
 
     @contextmanager
     def asking_nothing(self):
-        """Not even in a conflict that lapses again.  A reloaded row may meet a deletion, which is only logged."""
+        """Not even in a conflict that lapses again."""
         before = {each["id"] for each in self.hub.conflicts("all")}
         yield
         self.work(10)
         self.settle()
-        asked = [each for each in self.hub.conflicts("all") if each["id"] not in before]
-        assert all(each["status"] == "merged" and "has deleted the record" in each["reason"] for each in asked), asked
+        assert [each for each in self.hub.conflicts("all") if each["id"] not in before] == []
 
     @contextmanager
     def wrong_file(self, text):

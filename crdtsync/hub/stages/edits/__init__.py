@@ -13,6 +13,7 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `counters`             | keeps the hub's increments and deleted rows out of a counter      |
 | `reinsertions`         | reads a row that is saved by deleting and inserting it            |
 | `cascades`             | marks a reference that has only followed its parent's key         |
+| `deletions`            | notes which edits a deleted row had without a delivery            |
 | `removals`             | keeps a row that has left a subset from being deleted elsewhere   |
 | `filters`              | notes that a row has left the flow's `where`, or is back          |
 | `overlaps`             | tells apart the rows of a system that have one key for a while    |

@@ -22,7 +22,7 @@ from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen
-from crdtsync.hub.stages.edits import cascades, echoes, reused_keys, slow_reads
+from crdtsync.hub.stages.edits import cascades, deletions, echoes, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.openings import Openings
@@ -91,7 +91,7 @@ class EditFinder:
         """`routes` are those of the flow's entity."""
         self._route, self._flow, self._fields = route, route.flow, route.mapper.fields
         readers = [each for each in routes if each.flow.inbound]
-        other_links = sorted({each.link_prefix for each in readers} - {route.link_prefix})
+        self._other_links = other_links = sorted({each.link_prefix for each in readers} - {route.link_prefix})
         self.writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
         self.removals = Removals(route) if self.writer and self.writer.flow.has_subset else None
         self.counters, self.openings = Counters(route, readers), Openings(route, routes)
@@ -132,6 +132,9 @@ class EditFinder:
             if (rest := slow_reads.after_writes(snapshot, replaced, link.known)) is None:
                 return None
             snapshot = rest
+        if not snapshot[EXISTS] and arrival.is_logged_edit and self._route.exact and self._route.two_way:
+            others = (work.link(record, each) for each in self._other_links)
+            deletions.note_equal_edits(link, self._route.rules, others)
         self.counters.prepare(work, record, snapshot, arrival)
         if arrival.event.own and self._written_amounts:
             echoes.claim_amounts(snapshot, link, record, self._written_amounts)

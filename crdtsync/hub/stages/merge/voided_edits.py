@@ -39,7 +39,7 @@ class VoidedEdits:
             for name, edit in link.edits.items() if link.exists else ():
                 is_void = name != EXISTS and (edit.time <= merged.deleted_at or not merged.exists)
                 side = Candidate(route.flow.system, route.flow.link, edit.time, edit.value, edit.old, edit.after)
-                if is_void and self._is_in_row(link, name) and edit.time > _last_received(record, deleter, name):
+                if is_void and self._is_in_row(link, name) and not _was_known(record, link, deleter, name):
                     self._conflicts.log_voided(record, name, self._policies.field(name), side, deletion)
                 elif has_returned and not is_void:  # as when a reload's deletions are merged before its inserts
                     self._conflicts.withdraw_voided(record, name, side)
@@ -66,6 +66,23 @@ def _deleted_at(link: Link) -> Time:
     if edit is None or (edit.value and edit.old is not False):
         return NEVER
     return edit.after if edit.value else edit.time
+
+
+def _was_known(record: Record, link: Link, deleter: Route | None, name: str) -> bool:
+    """Return whether the deleting system had got a link's edit, or had its value all along.
+
+    A reload that fills several pages creates the record again, so each value that it enters passes for a new one.  But
+    it is an old one if the hub has delivered it to either system.
+    """
+    edit, existence = link.edits[name], link.edits.get(EXISTS)
+    if edit.time <= _last_received(record, deleter, name):
+        return True
+    if existence is None or existence.old is not False or edit.after > existence.after:
+        return False
+    writes = (each.written.get(name) for each in (link, _link(record, deleter) if deleter else link))
+    return any(
+        each is not None and each.seen == each.time > NEVER and equal(each.stored, edit.value) for each in writes
+    )
 
 
 def _last_received(record: Record, deleter: Route | None, name: str) -> Time:
