@@ -40,6 +40,7 @@ class Origin(Struct, frozen=True):
     filling: frozenset[str] = frozenset()  # flows whose first backfill since their mapping changed is not complete
     replaced: Replaced | None = None  # since they were asked for; see `edits/slow_reads.py`
     follows_failure: bool = False  # the hub may have lost its notes of the writes that they show, as with a failed node
+    is_unfinished: bool = False  # their last transaction may go on in the next page
 
 
 class ReusedKey(Struct, frozen=True):

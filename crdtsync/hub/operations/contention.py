@@ -5,16 +5,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.records.counter_forms import FORMS, Forms
-from crdtsync.hub.stages.merge import counter_questions, oversold
+from crdtsync.hub.stages.merge import counter_questions, oversold, repeats
 from crdtsync.hub.stages.merge.lost_updates import COUNTS
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
 
-KINDS = (counter_questions.KIND, oversold.KIND)  # of the conflicts that `warnings` takes
+KINDS = (counter_questions.KIND, oversold.KIND, repeats.KIND)  # of the conflicts that `warnings` takes
 
 
 def counts(store: State, hub: Description) -> list[Row]:
@@ -39,6 +40,12 @@ def warnings(conflicts: list[Row]) -> Iterator[Alert]:
     if refused := [row for row in conflicts if row["kind"] == oversold.KIND]:
         text = f"{refused[0]['cause']} Refused totals: {len(refused):,}. See: crdtsync hub conflicts list"
         yield alerts.QUESTION.alert(text, subject=oversold.KIND)
+    if repeated := [row for row in conflicts if row["kind"] == repeats.KIND]:
+        columns = listed(sorted({repeats.column_of(row) for row in repeated}), 3)
+        text = (
+            f"Changes of {columns} that two sites have both made, and that may have counted twice: {len(repeated):,}."
+        )
+        yield alerts.QUESTION.alert(f"{text} See: crdtsync hub conflicts list", subject=repeats.KIND)
     for row in (row for row in conflicts if row["kind"] == counter_questions.KIND):
         yield alerts.QUESTION.alert(f"{row['cause']} See: crdtsync hub conflicts show {row['id']}", subject=row["id"])
 

@@ -1,4 +1,4 @@
-"""Says what each system will have after each answer to an open conflict about a stock level or a restore."""
+"""Says what each system will have after each answer to an open conflict about a stock level, a repeat or a restore."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from crdtsync.hub.records.ledger_reads import level_of, movements_after
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Sells
-from crdtsync.hub.stages.merge import level_conflicts
+from crdtsync.hub.stages.merge import level_conflicts, repeats
 from crdtsync.hub.store.links.edit import moved
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State, digest
@@ -33,6 +33,8 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
             for side in row["sides"]
         ]
         return row | {"sides": [side | {"results": some} for side, some in zip(row["sides"], current, strict=True)]}
+    if (row["kind"], row["status"]) == (repeats.KIND, "open"):
+        return _with_repeat_results(store, row)
     if (row["kind"], row["status"]) != (level_conflicts.KIND, "open") or row["entity"] not in hub.entities:
         return row
     work, name = Work(store), row["field"]
@@ -53,6 +55,15 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
                 now.setdefault((field, after), {})[system] = level
         results = [{"record": record.name, "field": key[0], "now": now[key], "value": key[1]} for key in now]
         sides.append(side | {"results": results})
+    return row | {"sides": sides}
+
+
+def _with_repeat_results(store: State, row: Row) -> Row:
+    """Each answer corrects the total that the counter has by then."""
+    record, name = Work(store).record(row["entity"], row["key"]), row["field"]
+    row = repeats.with_totals(row, record.merged.values.get(name))
+    now = {"hub": row["value"]}
+    sides = [side | {"results": [result(record.name, name, now, side["value"])]} for side in row["sides"]]
     return row | {"sides": sides}
 
 

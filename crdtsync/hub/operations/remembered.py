@@ -7,11 +7,16 @@ from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition, partitions_with
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.stages.gate import allowances
+from crdtsync.hub.stages.merge import repeats
+from crdtsync.hub.store.logs.counter_log import ACCEPTED
 from crdtsync.hub.store.state import State
 
 
 def remembered_answers(store: State) -> list[Row]:
-    """Return a row for each flow and kind of event.  One that a partition remembers has that `partition`."""
+    """Return a row for each flow and kind of event.  One that a partition remembers has that `partition`.
+
+    An answer about a counter's repeats has the column in place of a flow.
+    """
     hub = describe(store)
     # An answer about dropped data has the name of the copy's system.
     systems = {flow.name: flow.system for flow in hub.flows if flow.inbound} | {name: name for name in hub.systems}
@@ -23,6 +28,10 @@ def remembered_answers(store: State) -> list[Row]:
         for name, system in systems.items()
         for each in allowances.stored(store, name)
     ]  # fmt: skip
+    rows += [
+        {"flow": column, "kind": repeats.KIND, "effect": repeats.ALWAYS} | answer | {"time": instant(answer["time"])}
+        for column, answer in store.rows.items(ACCEPTED)
+    ]
     for number in partitions_with(hub, ""):
         rows += [row | {"partition": number} for row in in_partition(store, number, remembered_answers)]
     return rows
@@ -36,6 +45,8 @@ def withdraw(store: State, flow: str, kind: str = "") -> list[Row]:
         what = f"no answer of the kind {kind!r}" if kind else "no answer"
         raise NotFound(f"The hub remembers {what} for the flow {flow!r}.", hint=f"It remembers: {others or 'none'}.")
     allowances.withdraw(store, flow, [row["kind"] for row in found])
+    if any(row["kind"] == repeats.KIND for row in found):
+        store.rows.delete(ACCEPTED + flow)
     store.node.sync()
     for number in {row["partition"] for row in found if "partition" in row}:
         in_partition(store, number, withdraw, flow, kind)

@@ -23,6 +23,7 @@ from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen, Withheld
+from crdtsync.hub.stages.merge import repeats
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import metrics, queues
@@ -162,7 +163,8 @@ def conflict_log(
                 yield row
 
     found = sorted(rows(state.OPEN_CONFLICTS), key=lambda row: (-row["priority"], row["deadline"]))
-    yield from (_conflict(hub, with_results(store, hub, row) if row.get("flow") else row) for row in found)
+    for row in found:
+        yield _conflict(hub, with_results(store, hub, row) if row.get("flow") or row["kind"] == repeats.KIND else row)
     if status != "open":
         found = sorted(rows(state.CLOSED_CONFLICTS), key=lambda row: -row["closed"])
         yield from (_conflict(hub, row) for row in found)

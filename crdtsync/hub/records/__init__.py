@@ -11,6 +11,7 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `settled`        | the row of a settled record                                                  |
 | `settling`       | converts between the two forms                                               |
 | `stored`         | reads a record's row, in whichever form and format it is                     |
+| `glances`        | reads one link of a record without expanding it                              |
 | `shared_links`   | the links that a bulk creation stores once for a page of records             |
 | `invariants`     | the rules that every stored record keeps                                     |
 | `unmerged`       | what a branch has edited since the record's last merge                       |

@@ -179,6 +179,10 @@ class EntityWork:
         """The prefixes under which a record that was loaded has a link in the store, but for those `elsewhere`."""
         return self._link_rows.get(key, ())
 
+    def link_row(self, key: str, prefix: str) -> bytes | None:
+        """Return the stored row of one of those links."""
+        return self._link_rows.get(key, {}).get(prefix)
+
     def own_link_rows(self, keys: Iterable[str]) -> dict[str, bytes | None]:
         """Return the rows of a branch's link as the compiled shortcuts have left them, by their keys in the store."""
         prefix = self.layout.own_link
@@ -275,7 +279,7 @@ class EntityWork:
             if prefix in record.outdated:
                 row = None
             elif prefix in self.layout.links and prefix not in self.layout.elsewhere:
-                row = self._link_rows.get(record.key, {}).get(prefix)
+                row = self.link_row(record.key, prefix)
             else:
                 (row,) = self._store.rows.packed(prefix, [record.key])
             link = stored.read_link(row, record.merged) if row is not None else record.inherited.get(prefix) or Link()

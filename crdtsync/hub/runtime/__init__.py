@@ -12,6 +12,7 @@
 | `link_follower`   | on that node too: merges other nodes' edits, in whole transactions          |
 | `requests`        | on that node too: resolves conflicts and erases records, as operators ask   |
 | `undoing`         | on that node too: carries out the steps of an undo                          |
+| `repeats`         | on that node too: compares the systems' transactions that move counters     |
 | `concurrency`     | notes for how long another hub may have worked beside this one              |
 | `identities`      | checks again who a system is, and ends the wait after a restore             |
 | `pulses`          | asks a database server whether its schema has changed                       |

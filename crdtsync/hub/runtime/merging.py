@@ -19,12 +19,14 @@ from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.recovery.doubted_counts import HELD_LEVELS
 from crdtsync.hub.runtime import counters, link_follower, requests
 from crdtsync.hub.runtime.concurrency import Concurrency
+from crdtsync.hub.runtime.repeats import find_repeats
 from crdtsync.hub.spec import STORE, Flow
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.stages.merge.repeats import contested_counters
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import idle_refresh_seconds
@@ -66,6 +68,8 @@ def workers(pipeline: Pipeline, context: WorkerContext, exchange: Exchange | Non
     else:
         with pipeline.lock:
             pipeline.boundaries.end_merging(set())
+    if contested_counters(pipeline.config):
+        found.append(Worker(context, "repeats", partial(find_repeats, pipeline), lane=LANE))
     if branch_systems(pipeline.config) and not pipeline.state.rows.get(HAD_BRANCHES):
         pipeline.state.rows.put(HAD_BRANCHES, True)
     for entity in pipeline.config.entities:

@@ -14,11 +14,12 @@ from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.merged import Merged, Winner, doubt_name
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import counters, undoing
+from crdtsync.hub.runtime.repeats import accept_always, choose_side, repeats_of
 from crdtsync.hub.runtime.upkeep import pieces
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import overlaps
 from crdtsync.hub.stages.kept import erasure
-from crdtsync.hub.stages.merge import level_conflicts, oversold, starts
+from crdtsync.hub.stages.merge import level_conflicts, oversold, repeats, starts
 from crdtsync.hub.stages.merge.conflicts import digest_of_sides
 from crdtsync.hub.stages.merge.lost_updates import set_lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
@@ -73,6 +74,12 @@ def resolve(
         if row["kind"] == level_conflicts.KIND:
             _resolve_level(pipeline, work, row | {"value": value, "by": by, "reason": reason}, given_at)
             return
+        if row["kind"] == repeats.KIND and always:
+            accept_always(pipeline, work, row, by, reason)
+            return
+        if row["kind"] == repeats.KIND and side:
+            choose_side(pipeline, work, row, side, by, reason)
+            return
         merger, record, name = pipeline.mergers[row["entity"]], work.record(row["entity"], row["key"]), row["field"]
         try:
             if row["policy"] == "sum":  # a side's total includes the changes since the answer
@@ -92,6 +99,7 @@ def resolve(
                 merger.starts.resolve(work, record, row, value, by, reason)
             else:
                 merger.resolve(work, record, name, value, by, reason)
+                repeats_of(pipeline, record.entity).settle(record, name, value, id, by, reason)
             if row["kind"] == oversold.KIND:
                 oversold.close(work, record, name, "resolved", value, by=by, reason=reason)
                 _send_again(pipeline, record.entity, record.key)
@@ -105,11 +113,15 @@ def _send_again(pipeline: Pipeline, entity: str, key: str) -> None:
 
 
 def resolve_starts(pipeline: Pipeline, ids: list[str], side: str, by: str, reason: str) -> None:
-    """Choose one side in those conflicts about the starts of counters that are still open."""
+    """Choose one side in those conflicts about the starts of counters, or about their repeats, that are still open."""
     with pipeline.work() as work:
         for row in filter(None, (work.get(state.OPEN_CONFLICTS + id) for id in ids)):
             values = {each["system"]: each["value"] for each in row["sides"]}
-            if side in values and row["entity"] in pipeline.mergers:
+            if side not in values or row["entity"] not in pipeline.mergers:
+                continue
+            if row["kind"] == repeats.KIND:
+                choose_side(pipeline, work, row, side, by, reason)
+            else:
                 record = work.record(row["entity"], row["key"])
                 record.cause.correlation = f"conflict-{row['id']}"
                 pipeline.mergers[row["entity"]].starts.resolve(work, record, row, values[side], by, reason)

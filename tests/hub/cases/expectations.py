@@ -20,6 +20,9 @@ def scripts_of(setting, pair):
     """Return the scripts whose results are right.  There are two only where the hub may see a deletion by itself."""
     if not setting.overlaps:
         return [[(FIRST, pair.first), (SECOND, _after_leaving(setting, pair))]]
+    # A change that both sites have made counts once, after the operator has said so.
+    if pair in operations.REPEATS:
+        return [[(FIRST, pair.first)]]
     # An upsert that has found the row is an update.
     first, second = ("overwrite" if each == "upsert" else each for each in pair[1:])
     in_turn = [(FIRST, first), (SECOND, second)]
@@ -101,10 +104,21 @@ class Expectations:
         return in_order([*(row for row in merged if row["table"] != "audit"), *audit])
 
     def amounts(self):
-        """Return by pair the values that its counters have with neither operation, with one, and with both."""
+        """Return by pair the values that its counters have with neither operation, with one, and with both.
+
+        Until the operator has answered the question about a repeat, both differences count.  A row that was created
+        anew adds its whole number.
+        """
         states = [self.at_start(), self.alone(FIRST), self.alone(SECOND)]
         lists = {number: results + [each[number] for each in states] for number, results in self.after(2).items()}
-        return {n: {row["quantity"] for rows in lists[n] for row in rows if "quantity" in row} for n in lists}
+        found = {n: {row["quantity"] for rows in lists[n] for row in rows if "quantity" in row} for n in lists}
+        for pair in (each for each in self._pairs if operations.is_repeat(self._setting, each)):
+            number = pair.number
+            start, first, second = (sum(row.get("quantity", 0) for row in each[number]) for each in states)
+            found[number].add(first + second - start)
+            if "recreate" in pair:
+                found[number].add(first + second)
+        return found
 
     def edits(self):
         """Return by pair the (column, value)s that the two sites have written to the texts of its old row."""

@@ -49,13 +49,6 @@ def in_lost_log(setting, pair):
 
 OF_TWO_SITES = [
     Fault(
-        "stock-take-twice",
-        "A counter that both sites set, by inserting its row again, moves by both differences.",
-        "unseen-12 reinsert/reinsert",
-        lambda setting, pair: setting.overlaps and {*pair} <= REINSERTIONS,
-        {law: {"items.quantity"} for law in (3, 4, 5, 6)},
-    ),
-    Fault(
         "same-unique-value",
         "Two new rows with different keys and one unique value stay apart, as dead letters.",
         "local-unique,unseen-12 insert/insert",

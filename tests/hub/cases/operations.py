@@ -54,6 +54,14 @@ class Application:
     def add(self):
         self._site.update(self._where, self._addition())
 
+    def cancel(self):
+        """Both sites write the same note, and add the same amount."""
+        self._site.update(self._where, {"note": f"p{self._number} cancelled", "quantity": Addition(1)})
+
+    def count(self):
+        """Both sites enter the same stock-take."""
+        self._site.update(self._where, {"quantity": tables.QUANTITY - 10})
+
     def leave(self):
         self._site.update(self._where, {"region": OTHER_REGION})
 
@@ -151,6 +159,16 @@ OPERATIONS = (
     "nothing", "edit", "note", "null", "add", "insert", "upsert", "child", "delete", "rekey", "reinsert", "recreate",
     "leave",
 )  # fmt: skip
+# Both sites report one event.  Run these by themselves, since SQLite's log does not tell the transactions of one moment
+# apart, and the hub would take the other pairs' new rows for receipts.
+REPEATS = [Pair(len(OPERATIONS) ** 2 + number, name, name) for number, name in enumerate(("cancel", "count"), 1)]
+
+
+def is_repeat(setting, pair):
+    """Return whether the hub should ask if both sites' changes of the pair's counter are to count."""
+    return (
+        setting.extra == "counter" and setting.overlaps and (pair in REPEATS or {*pair[1:]} <= {"reinsert", "recreate"})
+    )
 
 
 def pairs_of(setting):

@@ -5,7 +5,7 @@ from typing import NamedTuple
 from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from tests.hub.cases import tables
+from tests.hub.cases import operations, tables
 from tests.hub.cases.dimensions import RECOVERIES
 
 
@@ -52,7 +52,7 @@ class Operator:
         listed = sorted(views.conflict_log(store, status="open"), key=lambda each: not each["key"])
         self.answered += len(listed)
         for question in [views.conflict(store, each["id"]) for each in listed]:
-            answer = self._about_incident(question, truth) if question.get("incident") else self._ordinary(question)
+            answer = self._answer_to(question, truth)
             self._run.trace(f"{question}\n  is answered with {answer}")
             try:
                 actions.resolve(store, question["id"], by="test", reason="It is so.", wait=0, **answer)
@@ -78,6 +78,21 @@ class Operator:
         name = self._run.setting.first if pair.first == "child" else self._run.setting.second
         self._run.note_write()
         self._run.sites[name].run(f"DELETE FROM parts WHERE pair = {pair.number} AND label = '{name}'")
+
+    def _answer_to(self, question, truth):
+        if question.get("incident"):
+            return self._about_incident(question, truth)
+        pair = next((each for each in self._run.pairs if each.number == self.pair_about(question)), None)
+        if question["kind"] == "repeat" and pair and operations.is_repeat(self._run.setting, pair):
+            return self._about_repeat(question, truth)
+        return self._ordinary(question)
+
+    def _about_repeat(self, question, truth):
+        """If no side is right, the first leaves the counter wrong, and that breaks a law."""
+        sides = question["sides"]
+        best = next((side for side in sides if self._is_true(side["results"][0], truth)), sides[0])
+        self.promises += [Promise(each["record"], each["field"], each["value"]) for each in best["results"]]
+        return {"side": best["system"]}
 
     def _ordinary(self, question):
         sides = [side["system"] for side in question["sides"]]

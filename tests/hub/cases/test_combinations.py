@@ -5,7 +5,7 @@ import pytest
 from tests.hub.cases.covering import covering
 from tests.hub.cases.dimensions import Setting
 from tests.hub.cases.known_faults import FAULTS, INVISIBLE
-from tests.hub.cases.operations import pairs_of
+from tests.hub.cases.operations import REPEATS, pairs_of
 from tests.hub.cases.reports import check
 from tests.hub.cases.run import run_on_sqlite
 from tests.hub.cases.witnesses import expected_to_fail, try_witness
@@ -17,6 +17,14 @@ pytestmark = pytest.mark.long
 @pytest.mark.parametrize("setting", covering(3 if LONG_PERCENT == 100 else 2), ids=str)
 def test_every_combination_keeps_the_laws(setting):
     check(run_on_sqlite(setting, pairs_of(setting)))
+
+
+@pytest.mark.parametrize("pair", REPEATS, ids=str)
+@pytest.mark.parametrize(
+    "text", ["unseen-12", "local-counter,unseen-21,sites", "unseen-12,kill,after,sites", "unseen-21,kill,between,three"]
+)
+def test_a_change_that_both_sites_have_made_counts_once(text, pair):
+    check(run_on_sqlite(Setting.parse(text), [pair]))
 
 
 def test_a_row_that_a_person_keeps_against_a_deletion_keeps_its_counter():

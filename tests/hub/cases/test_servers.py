@@ -5,8 +5,8 @@ from itertools import combinations
 import pytest
 
 from tests.hub.cases.covering import covering
-from tests.hub.cases.dimensions import CHOICES
-from tests.hub.cases.operations import pairs_of
+from tests.hub.cases.dimensions import CHOICES, Setting
+from tests.hub.cases.operations import REPEATS, is_repeat, pairs_of
 from tests.hub.cases.reports import check
 from tests.hub.cases.server_faults import SERVER_FAULTS
 from tests.hub.cases.servers import Servers
@@ -44,6 +44,14 @@ def test_the_share_has_every_choice():
 @pytest.mark.parametrize("setting", CAMPAIGN if LONG_PERCENT == 100 else list(share()), ids=str)
 def test_the_servers_keep_the_laws(setting, servers):
     check(servers.run(setting, pairs_of(setting)))
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("engine", ["postgres", "mariadb"])
+@pytest.mark.parametrize("text", ["unseen-12,kill,after", "local-counter,unseen-21,sites"])
+def test_a_change_that_both_sites_have_made_counts_once(text, engine, servers):
+    setting = Setting.parse(f"{text},{engine}")
+    check(servers.run(setting, [*REPEATS, *(pair for pair in pairs_of(setting) if is_repeat(setting, pair))]))
 
 
 @pytest.mark.timeout(1800)

@@ -111,6 +111,10 @@ def show(store: State, output: str, id: str, partition: int | None) -> None:
         say(f"To settle it: crdtsync hub conflicts resolve {id} {choice} --reason TEXT")
         if row["kind"] == "start":
             say("With --all, that side is chosen in every row in which this counter differed.")
+        if row["kind"] == "repeat":
+            say("With --all, that side is chosen in all such conflicts about this column. A --value is the true total.")
+            if row["always"]:
+                say(f"With --side both --always: {row['always']}")
         if row["kind"] == "unexplained":
             say("A --value is a count made now: the level becomes exactly that, and only later movements change it.")
 
@@ -155,7 +159,7 @@ def _flow_conflict_lines(row: Row) -> Iterator[str]:
 @click.option("--value", metavar="VALUE", help="Take this value. For a ledger it is a count.")
 @json_option
 @click.option("--always", is_flag=True, help="Give this answer in later cases too, if `show` offers that.")
-@click.option("--all", "for_all", is_flag=True, help="Choose this side in all rows whose counter differed at first.")
+@click.option("--all", "for_all", is_flag=True, help="Choose this side in all such conflicts about this counter.")
 @click.option("--reason", required=True, metavar="TEXT", help="Why; it goes into the conflict log.")
 @click.option("--by", metavar="NAME", help="Who decided.  [default: your user name]")
 @click.option(

@@ -11,6 +11,9 @@
 | `intake`      | runs a page through the stages                                      |
 | `express`     | a compiled shortcut through them, for a database's rows and changes |
 | `own_effects` | recognises the unmarked changes that the hub itself has caused      |
+| `counter_recorder` | logs the transactions that may move a counter twice                 |
+| `counter_evidence` | says which of their changes can identify one                        |
+| `row_steps`   | finds those changes in single events                                |
 | `lost_deliveries` | tells a lost log from a restore that has removed deliveries     |
 | `log_waits`   | lets a task wait until other databases' logs have been read         |
 | `restarts`    | knows of a restart of the server that the stream has yet to meet    |

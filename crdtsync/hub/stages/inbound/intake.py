@@ -23,6 +23,7 @@ from crdtsync.hub.stages.edits.cascades import ChangedKeys
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.edits.stage import find_edits, reader_for
 from crdtsync.hub.stages.inbound.arrivals import arrivals_of, date_lost_changes
+from crdtsync.hub.stages.inbound.counter_recorder import CounterRecorder
 from crdtsync.hub.stages.inbound.express import Express, Taken
 from crdtsync.hub.stages.inbound.other_writers import OtherWriters
 from crdtsync.hub.stages.inbound.own_effects import AddedNulls, MoveEffects
@@ -77,6 +78,7 @@ class Intake:
             AddedNulls(config, self.routes, pipeline.routes),
         )
         self._changed_keys = ChangedKeys(self.routes)
+        self._counter_recorder = CounterRecorder(config, system, self.routes)
         self._is_quick: dict[str, bool] = {}  # by the kind of origin; see `is_quick`
 
     def is_quick(self, kind: str) -> bool:
@@ -98,11 +100,12 @@ class Intake:
         size, staged = self._page_reader.page_size(events, usual), 0
         for start in range(0, max(len(events), 1), size):
             page = events[start : start + size]
-            last_rows = rows if start + size >= len(events) else None
+            is_last = start + size >= len(events)
+            last_rows = rows if is_last else None
             try:
-                staged += self._apply_page(page, origin, last_rows)
+                staged += self._apply_page(page, origin if is_last else replace(origin, is_unfinished=True), last_rows)
             except (*REFUSED, *EXTREME):
-                self._apply_one_by_one(page, origin)
+                self._apply_one_by_one(page, replace(origin, is_unfinished=True))
                 self._apply_page([], origin, last_rows)
                 staged += len(page)
         if events:
@@ -127,6 +130,8 @@ class Intake:
                 has_moves = origin.kind == "stream" and self._move_effects.look_at(events)
                 has_cascades = origin.kind == "stream" and self._changed_keys.look_at(events)
                 is_resuming = self.resumption.is_under_way
+                if not is_resuming:
+                    self._counter_recorder.take(work, events, origin)
                 readers = self._recovering.for_page(work)
                 express = None if has_moves or has_cascades or is_resuming else self._express
                 taken = express.take(work, events, origin, page_id, readers) if express else Taken(range(len(events)))

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.lock import AtomicLock
@@ -48,7 +50,7 @@ class WholeTransactions:
                 if self._has_reached_its_end() and not (ends and _is_one_batch(events)):
                     self._span = self._boundaries.keep_open(self._system, self._reached)
             try:
-                self._intake.apply(events, origin, rows)
+                self._intake.apply(events, replace(origin, is_unfinished=not ends), rows)
             finally:
                 if self._span is None:
                     self._end()

@@ -15,6 +15,8 @@ One node at a time merges, so nodes never fight over a field.
 | `lost_updates`      | counts concurrent edits, and keeps the amounts that a number lost   |
 | `counter_questions` | asks whether such a number is a counter                             |
 | `oversold`          | conflicts about a counter's total that a database refuses           |
+| `twins`             | finds the moves of a counter that two systems have both made        |
+| `repeats`           | conflicts about those                                               |
 | `switches`          | converts a field that becomes a counter, or stops being one         |
 | `service_edits`     | finds the edits that services have made through the store's API     |
 | `remote_edits`      | finds the edits that other nodes have read                          |

@@ -3,6 +3,7 @@
 | module         | holds                                                                 |
 |----------------|-----------------------------------------------------------------------|
 | `change_log`   | every change of a record, with old and new values                     |
+| `counter_log`  | the recent transactions that another site may have made too           |
 | `copies`       | in a cluster, the records' rows of the last seconds, for a failover   |
 | `cursors`      | how far each one-way flow has delivered the change log                |
 | `delivery_numbers` | the last numbers that two-way flows have committed in a database  |
