@@ -94,9 +94,9 @@ def _highest_id(connector: Connector, flow: Flow, table: TableDefinition) -> dic
 
 def has_series(connector: Connector) -> bool:
     """Return whether the database is on a MySQL server that leaves ids for other databases.  Raises Unavailable."""
-    catalogue = connector.catalogue()
-    server = catalogue.sequences() if isinstance(catalogue, HasSequences) else None
-    return isinstance(server, ServerSeries) and server.series().leaves_room
+    if not isinstance(catalogue := connector.catalogue(), HasSequences):
+        return False
+    return isinstance(server := catalogue.sequences(), ServerSeries) and server.series().leaves_room
 
 
 def _with_tables(flows: Sequence[Flow], namings: Sequence[Naming], present: Container[str]) -> Iterator[Flow]:
