@@ -126,6 +126,7 @@ nav:
           - reference/hub/schemas.md
           - reference/hub/values.md
           - reference/hub/ids.md
+          - reference/hub/duplicates.md
           - reference/hub/triggers.md
           - reference/hub/transactions.md
           - reference/hub/applications.md

@@ -409,7 +409,7 @@ class Entity(Table):
     # `ranges`, `interleaved`: shared keys, which each database takes from a range or a series of its own.
     # `local`: each has its own for a record
     ids: Ids = "shared"
-    match: str | list[str] = ""  # with local ids: the fields by which existing rows are paired
+    match: str | list[str] = ""  # the fields that identify a row whose id differs between databases
     resource: str = ""  # for those of its flows that name none
     key: str | list[str] = ""  # likewise.  With `sql`, also the columns of the result that identify a record
     sql: str = ""  # the entity is derived: its records are the result of this query

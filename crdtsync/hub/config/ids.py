@@ -278,7 +278,7 @@ def _match(config: HubConfig, entity: Entity) -> Findings:
     keys, names = ("entities", entity.name, "match"), field_names(config, entity)
     if not entity.match:
         return
-    if entity.ids != "local":
+    if entity.ids == "shared":
         yield keys, '`match` pairs rows that have different ids. Add ids = "local", or remove `match`.'
         return
     flows = [flow for flow in config.flows_about(entity.name) if holds_rows(config, flow)]

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition, partitions_with
 from crdtsync.hub.operations.reading import Row, instant
+from crdtsync.hub.records import duplicates
 from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.merge import repeats
 from crdtsync.hub.store.logs.counter_log import ACCEPTED
 from crdtsync.hub.store.state import State
 
+DUPLICATES = {duplicates.SAME: "merged", duplicates.DIFFERENT: "kept apart"}
+
 
 def remembered_answers(store: State) -> list[Row]:
     """Return a row for each flow and kind of event.  One that a partition remembers has that `partition`.
 
-    An answer about a counter's repeats has the column in place of a flow.
+    An answer about a counter's repeats has the column in place of a flow, and one about duplicates the entity.
     """
     hub = describe(store)
     # An answer about dropped data has the name of the copy's system.
@@ -32,6 +36,15 @@ def remembered_answers(store: State) -> list[Row]:
         {"flow": column, "kind": repeats.KIND, "effect": repeats.ALWAYS} | answer | {"time": instant(answer["time"])}
         for column, answer in store.rows.items(ACCEPTED)
     ]
+    rows += [
+        {
+            "flow": each.entity, "kind": duplicates.KIND, "by": each.by, "time": instant(each.time), "conflict": id,
+            "effect": f"Two new rows with one {listed(each.fields)} are {DUPLICATES[each.side]}.",
+            "reason": each.reason,
+        }
+        for id, each in duplicates.all_answers(store).items()
+        if each.side and each.is_about_table
+    ]  # fmt: skip
     for number in partitions_with(hub, ""):
         rows += [row | {"partition": number} for row in in_partition(store, number, remembered_answers)]
     return rows
@@ -47,6 +60,7 @@ def withdraw(store: State, flow: str, kind: str = "") -> list[Row]:
     allowances.withdraw(store, flow, [row["kind"] for row in found])
     if any(row["kind"] == repeats.KIND for row in found):
         store.rows.delete(ACCEPTED + flow)
+    store.rows.delete_all([duplicates.ANSWERS + row["conflict"] for row in found if row["kind"] == duplicates.KIND])
     store.node.sync()
     for number in {row["partition"] for row in found if "partition" in row}:
         in_partition(store, number, withdraw, flow, kind)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Set
+from operator import itemgetter
 
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations import incidents
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.letter_causes import shown_key
 from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.records import duplicates
 from crdtsync.hub.recovery.undated import UNDATED
 from crdtsync.hub.stages.merge import creations, level_conflicts, starts
 from crdtsync.hub.tasks.lifecycle import alerts
@@ -34,10 +36,15 @@ class Undecided:
         self._hub = hub
         self._records: dict[str, dict[str, str]] = defaultdict(dict)  # by subject and conflict
         self._incidents: dict[str, str] = {}  # for each part of one, the id that covers it
+        self._duplicates: dict[str, list[Row]] = defaultdict(list)  # by entity, the questions about its unique values
         self.disputed: set[tuple[str, str]] = set()  # the entity and key of the records whose rows wait
 
     def add(self, conflict: Row, *, is_overdue: bool) -> None:
         entity, key, subject = conflict["entity"], conflict.get("key"), _subject_of(conflict, is_overdue=is_overdue)
+        if conflict["kind"] == duplicates.KIND:
+            self._duplicates[entity].append(conflict)
+            self.disputed.update((entity, each) for each in conflict["keys"])
+            return
         if incidents.KIND in conflict:
             self._incidents[conflict["id"]] = incidents.id_of(conflict)
         if subject:
@@ -59,6 +66,11 @@ class Undecided:
                 outward = f"{text} They are about {listed(list(dict.fromkeys(records)), 3)}."
                 text += f" {effect} until a person decides. See: crdtsync hub conflicts list"
                 yield alerts.QUESTION.alert(text, subject=subject, outward=outward)
+        for entity, rows in self._duplicates.items():
+            first = min(rows, key=itemgetter("time", "id"))
+            further = f" Further conflicts of this kind: {len(rows) - 1:,}." if len(rows) > 1 else ""
+            text = f"{first['cause']}{further} See: crdtsync hub conflicts show {first['id']}"
+            yield alerts.QUESTION.alert(text, subject=f"{duplicates.KIND}/{entity}")
         if self.covered:
             text = (
                 f"A lost log or a restore has left {len(self.covered):,} conflicts, whose rows stay as they are. One "

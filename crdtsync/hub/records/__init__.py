@@ -22,6 +22,7 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `key_requests`   | the new keys that a site has asked the office for                            |
 | `spellings`      | a system's own spellings of keys                                             |
 | `departures`     | where the records went that have left a key, for late movements              |
+| `duplicates`     | where a merged duplicate's late edits go, and the answers about such records |
 | `joining`        | what counters had at the start, while a database is read for the first time  |
 | `returning`      | the counters of the deleted rows that an undo is putting back                |
 | `generated_keys` | which tables generate their keys                                             |

@@ -13,6 +13,7 @@
 | `rename`     | a name has gone, and a similar one has appeared    | it was renamed       | it was dropped        |
 | `dropped`    | a copy has what its model has dropped              | drop it too          | keep it               |
 | `lossy`      | a copy would lose values by another type or key    | follow               | save them, and follow |
+| `duplicates` | two sites' new rows have one unique value          | see `duplicates.py`  |                       |
 
 The node that runs the system opens one, and carries out the decision.  The node that merges closes it.
 """
@@ -36,7 +37,7 @@ log = logging.getLogger("crdtsync.hub")
 
 Kind = Literal[
     "deletions", "restore", "gap", "existing", "removals", "changed", "identity", "pairing", "rename",
-    "dropped", "lossy", "counter",
+    "dropped", "lossy", "counter", "duplicates",
 ]  # fmt: skip
 DROPPED: Kind = "dropped"  # nothing waits for its answer.  Its `flow` is the copy's system, and its entity may be gone
 LOSSY: Kind = "lossy"

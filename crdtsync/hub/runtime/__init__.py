@@ -27,6 +27,7 @@
 | folder      | job                                                           |
 |-------------|---------------------------------------------------------------|
 | `reloading` | gives the running hub a changed file                          |
+| `duplicates` | merges the records that two sites have created with one unique value |
 | `upkeep`    | the periodic work: metrics, retention, escalation and replays |
 | `alerts`    | the last week's history, early warnings and notifications     |
 | `plan`      | `hub plan`: a start that changes nothing                      |

@@ -8,7 +8,7 @@ from contextlib import closing
 from functools import cache
 
 from tests.hub.cases import migrations, operations, tables
-from tests.hub.cases.dimensions import BRANCH, Setting
+from tests.hub.cases.dimensions import BRANCH, RECOVERIES, Setting
 from tests.hub.cases.sites import RENAMED_COLUMN, Site, in_order
 
 FIRST, SECOND = 0, 1  # a step of a script is one of these, and an operation
@@ -29,6 +29,9 @@ def scripts_of(setting, pair):
     # Two new rows under one key: the operator chooses the later one.
     if first == second == "insert" and setting.key == "natural":
         return [[(SECOND, second)]]
+    # Two new rows with one unique value: the older one stays.  After an incident the hub may not know which that is.
+    if first == second == "insert" and setting.extra == "unique" and setting.incident in RECOVERIES:
+        return [in_turn, in_turn[::-1]]
     # The rule of the foreign key decides about a child that the deleting site has not seen.
     if (first, second) == ("delete", "child"):
         return [in_turn[::-1]]

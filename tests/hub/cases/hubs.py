@@ -77,6 +77,10 @@ class Hubs:
         self._text, self._names = hub_file(setting, folder, sites), nodes_of(setting)
         self._hubs, self._held, self._cleanup = {}, Counter(), ExitStack()
 
+    def change_file(self, change):
+        """The hubs that start from now on have the text that `change` makes of the present one."""
+        self._text = change(self._text)
+
     def __enter__(self):
         committing = _Writer.committing
 

@@ -49,14 +49,6 @@ def in_lost_log(setting, pair):
 
 OF_TWO_SITES = [
     Fault(
-        "same-unique-value",
-        "Two new rows with different keys and one unique value stay apart, as dead letters.",
-        "local-unique,unseen-12 insert/insert",
-        lambda setting, pair: setting.key != "keyless" and has_one_unique_value_twice(setting, pair),
-        {1: {"unique letter", "items missing", "items surplus"}}
-        | {law: {"items missing", "items surplus"} for law in (2, 3, 4)},
-    ),
-    Fault(
         "same-unique-value-without-key",
         "Without a key, two sites' new rows or versions of a row with one unique value stay apart, as dead letters.",
         "keyless-unique,childless,unseen-12 note/note",

@@ -7,6 +7,7 @@ from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from tests.hub.cases import operations, tables
 from tests.hub.cases.dimensions import RECOVERIES
+from tests.hub.cases.known_faults import has_one_unique_value_twice
 
 
 class Promise(NamedTuple):
@@ -94,7 +95,17 @@ class Operator:
         self.promises += [Promise(each["record"], each["field"], each["value"]) for each in best["results"]]
         return {"side": best["system"]}
 
+    def _about_duplicates(self, question):
+        """Each pair of operations has a unique value of its own, so two rows with that value are one thing."""
+        pairs = {pair.number: pair[1:] for pair in self._run.pairs}
+        found = (pairs.get(self.pair_of(f"{question['entity']}:{key}")) for key in question["keys"])
+        if not all(pair and has_one_unique_value_twice(self._run.setting, pair) for pair in found):
+            self.other_questions.append(question)
+        return {"side": "same"}
+
     def _ordinary(self, question):
+        if question["kind"] == "duplicates":
+            return self._about_duplicates(question)
         sides = [side["system"] for side in question["sides"]]
         pair = next((each for each in self._run.pairs if each.number == self.pair_about(question)), None)
         may_clash = pair is not None and (pair.first == "leave" or pair.first == pair.second == "insert")

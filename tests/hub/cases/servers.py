@@ -24,13 +24,14 @@ class Servers(ExitStack):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None)))
             sites = []
             for name in setting.sites:
-                sites.append(self._site(name, setting))
+                sites.append(self.site(name, setting))
                 stack.callback(sites[-1].drop)
             run = Run(setting, pairs, sites, trace)
             run.perform(lambda: ThreadedHubs(setting, folder, sites, run.on_delivery))
             return run
 
-    def _site(self, name, setting):
+    def site(self, name, setting):
+        """Return a site with an empty database, which the caller drops."""
         if setting.engine == "postgres":
             return PostgresSite(name, setting, self._server(PostgresServer))
         return MariaDBSite(name, setting, self._server(MariaDBServer, server_id=setting.sites.index(name) + 1))

@@ -5,26 +5,29 @@ from contextlib import closing, contextmanager
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.store.first_copies import COPIED
-from tests.hub.cases.dimensions import BRANCH, OFFICE, Setting
+from tests.hub.cases.dimensions import BRANCH, OFFICE
 from tests.hub.cases.hubs import VirtualHubs
 from tests.hub.cases.sites import Site
 from tests.hub.clock import clock
 
 
 class Business:
-    def __init__(self, layout, folder, stack):
-        self._setting, self._folder, self._stack = Setting("natural-plain", layout=layout), folder, stack
-        self.sites = {
-            name: stack.enter_context(closing(Site(name, self._setting, folder / f"{name}.db")))
-            for name in (OFFICE, BRANCH)
-        }
+    HUBS = VirtualHubs
 
-    def start(self, *statements):
+    def __init__(self, setting, folder, stack):
+        self._setting, self._folder, self._stack = setting, folder, stack
+        self.sites = {name: self._site(name) for name in setting.sites}
+
+    def _site(self, name):
+        return self._stack.enter_context(closing(Site(name, self._setting, self._folder / f"{name}.db")))
+
+    def start(self, *statements, change_file=lambda text: text):
         """The statements fill the office's database.  If it has `items.quantity`, that is a counter."""
         self.run(OFFICE, *statements)
         has_counter = "quantity" in self.sites[OFFICE].column_names("items")
-        setting = self._setting._replace(table="natural-counter") if has_counter else self._setting
-        self.hubs = VirtualHubs(setting, self._folder, list(self.sites.values()), lambda system: None)
+        setting = self._setting._replace(table=f"{self._setting.key}-counter") if has_counter else self._setting
+        self.hubs = self.HUBS(setting, self._folder, list(self.sites.values()), lambda system: None)
+        self.hubs.change_file(change_file)
         self._stack.enter_context(self.hubs).start()
         self.until(self._is_copied)
 
@@ -58,6 +61,11 @@ class Business:
 
     def answer(self, record, side):
         actions.resolve(self.hubs.store, self.conflicts()[record]["id"], side=side, by="test", reason="Seen.", wait=0)
+
+    def answer_questions(self, side):
+        """Give this answer to all open conflicts."""
+        for each in views.conflict_log(self.hubs.store, status="open"):
+            actions.resolve(self.hubs.store, each["id"], side=side, by="test", reason="Seen.", wait=0)
 
     def letters(self):
         return list(views.dead_letters(self.hubs.store))

@@ -2,6 +2,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.hub.cases.dimensions import Setting
 from tests.hub.clock import clock
 from tests.hub.created_twice.business import Business
 
@@ -10,4 +11,4 @@ from tests.hub.created_twice.business import Business
 def business(request, tmp_path):
     with ExitStack() as stack:
         stack.enter_context(clock.made_virtual(seed=0))
-        yield Business(request.param, tmp_path, stack)
+        yield Business(Setting("natural-plain", layout=request.param), tmp_path, stack)

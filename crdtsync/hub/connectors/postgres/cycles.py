@@ -1,4 +1,4 @@
-"""Inserts or deletes rows that need each other, although their foreign keys are not DEFERRABLE.
+"""Writes rows that need each other, although their foreign keys are not DEFERRABLE.
 
 The server checks such a key at the end of each statement.  So within `CanTransact.deferring`, a row that is refused
 because of another is held back, and counts as written.  All held rows are then written by one statement, as soon as

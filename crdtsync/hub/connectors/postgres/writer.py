@@ -262,13 +262,19 @@ class Writer:
             yield f"DELETE FROM {self.table.rows} t {where}"
 
     def unsent_statements(self, batch: list[int]) -> tuple[list[int], list[str]]:
-        """Return those of the writes that delete or insert a row, and the statements that would do so."""
+        """Return those of the writes that can be left to a later statement, and those statements.
+
+        An update that adds to a counter cannot, since its result has to name its place in the log.
+        """
         deleted = [index for index in batch if self.writes[index].deleted]
         with Transaction(self.db) as transaction:
             new = self._absent(transaction, [index for index in batch if not self.writes[index].deleted])
+            others = sorted(set(batch).difference(deleted, new))
+            changed = [index for index in others if not (self.writes[index].increments or self.writes[index].only_new)]
+            changes = list(self._updates(transaction, changed, {})) if changed else []
         sets = self._row_sets(new, [self.writes[index].data for index in new])
         insertions = [self._insertion(rows.columns, rows.relation) for rows in sets]
-        return deleted + new, [*self._deletions(deleted), *insertions]
+        return deleted + new + changed, [*self._deletions(deleted), *insertions, *changes]
 
     def _upsert(self, transaction: Transaction, batch: list[int]) -> Results:
         with self._marked(transaction, batch):
@@ -369,6 +375,17 @@ class Writer:
             return set()
         present: set[int] = set()
         returns_rows = self.reads_back and self.simple
+        for update in self._updates(transaction, batch, left_alone):
+            if returns_rows:
+                stored |= self._returned_by(transaction, update, with_places=len(batch) <= PLACED_ROWS_MAX)
+                present.update(stored)
+            elif self.table.has_rules:  # the insert that follows passes over the rows that are present
+                transaction.add(update)
+            else:
+                present.update([index for (index,) in transaction.query(f"{update} RETURNING v.n")])
+        return present
+
+    def _updates(self, transaction: Transaction, batch: list[int], left_alone: LeftAlone) -> Iterator[str]:
         changes = [updates.row_of(self.writes[index], left_alone.get(index)) for index in batch]
         for rows in row_sets(self.db, updates.widened(self.table), self.keys, self.writes, batch, changes):
             names = [name for name in rows.columns if name in self.table.columns]
@@ -378,15 +395,7 @@ class Writer:
             if not assignments:
                 continue
             update = f"UPDATE {self.table.rows} t SET {', '.join(assignments)} FROM {rows.relation}"
-            update += f" WHERE {' AND '.join([self._joined(rows), *updates.guards(rows)])}"
-            if returns_rows:
-                stored |= self._returned_by(transaction, update, with_places=len(batch) <= PLACED_ROWS_MAX)
-                present.update(stored)
-            elif self.table.has_rules:  # the insert that follows passes over the rows that are present
-                transaction.add(update)
-            else:
-                present.update([index for (index,) in transaction.query(f"{update} RETURNING v.n")])
-        return present
+            yield f"{update} WHERE {' AND '.join([self._joined(rows), *updates.guards(rows)])}"
 
     def _returned_by(self, transaction: Transaction, update: str, *, with_places: bool) -> Stored:
         returning = f"{update} RETURNING v.n, {self.all_columns}"

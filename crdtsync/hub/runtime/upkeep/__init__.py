@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from crdtsync.hub.runtime.duplicates.task import Duplicates, is_needed
 from crdtsync.hub.runtime.upkeep.escalation import Escalator
 from crdtsync.hub.runtime.upkeep.pieces import remove_unused
 from crdtsync.hub.runtime.upkeep.references import has_references, replay_unblocked
@@ -31,6 +32,8 @@ class Upkeep:
         jobs: dict[str, Job] = {"retention": Retainer(pipeline).run, "large values": partial(remove_unused, pipeline)}
         if has_references(config):
             jobs["references"] = partial(replay_unblocked, config, pipeline.state, pipeline.lock)
+        if is_needed(pipeline):
+            jobs["duplicates"] = Duplicates(pipeline).run
         workers = [Worker(context, name, job, lane="upkeep") for name, job in jobs.items()]
         if config.hub.escalation:
             workers.append(Worker(context, "escalation", Escalator(config, pipeline.state, pipeline.lock).run))

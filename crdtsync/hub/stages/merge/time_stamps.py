@@ -25,11 +25,12 @@ _EVENT_ALONE = re.compile(f"(last)?{_EVENT}")  # a number with such a name, as i
 
 def ignorable_stamps(config: HubConfig, flow: Flow, key: str, rows: Sequence[Mapping[str, Any]]) -> set[str]:
     """Return the fields of these rows that only say when a row was created or changed."""
-    stamps = {name for row in rows for name, value in row.items() if _is_stamp(name, value)}
+    stamps = {name for row in rows for name, value in row.items() if is_stamp(name, value)}
     return stamps if stamps and (not _may_be_serial(flow, key) or _keeps_totals(config, flow)) else set()
 
 
-def _is_stamp(name: str, value: Any) -> bool:
+def is_stamp(name: str, value: Any) -> bool:
+    """Return whether a field with such a value only says when its row was created or changed."""
     letters = name.lower().replace("_", "")
     is_time = seconds_of(value) is not None or not _EVENT_ALONE.fullmatch(letters)
     return bool(_STAMP.fullmatch(letters)) and is_time

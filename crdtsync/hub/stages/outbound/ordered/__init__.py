@@ -24,6 +24,7 @@
 | `moving_turns`     | whether a turn changes keys, or writes its records                    |
 | `detours`          | the preliminary writes that break a cycle                             |
 | `cycles`           | the rows that need each other, and are written together               |
+| `duplicates`       | the writes that replace a merged duplicate's row with the kept one    |
 | `joint`            | one transaction for all partitions, in the main hub                   |
 | `rounds`           | a partition's side of that                                            |
 

@@ -17,6 +17,8 @@ from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.mapping.pages import Invalid, Item
+from crdtsync.hub.records.duplicates import forward_of, has_forwards
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
@@ -65,7 +67,7 @@ class Cascades:
             if unwritten := [key for key in waiting if key not in going]:
                 held |= self._referred_to(flow, deletions, child, reference, unwritten)
         if deletions:
-            held |= self._in_doubt(flow, deletions, parts)
+            held |= self._in_doubt(flow, deletions, parts) | self._of_duplicates(flow, deletions)
         newly_held = list(held)
         while newly_held:  # in a table that refers to itself, they keep their own parents
             deletions, found = [write for write in deletions if write.key not in held], dict[str, Result]()
@@ -96,6 +98,16 @@ class Cascades:
             ]
         rows = zip(deletions, _look_up(parent, deletions), strict=False)
         return {write.key: _refusal(reached) for write, row in rows if row is not None and any(row.cascade.values())}
+
+    def _of_duplicates(self, flow: str, deletions: list[Write]) -> dict[str, Result]:
+        """Nobody has deleted a merged duplicate, so a child that the hub has yet to read must follow the kept row."""
+        parent, work = self._deliveries[flow], Work(self._pipeline.state)
+        if not has_forwards(work.state, parent.flow.entity):
+            return {}
+        deletions = [write for write in deletions if forward_of(work, parent.flow.entity, write.key)]
+        rows = zip(deletions, _look_up(parent, deletions), strict=False)
+        refusal = _refusal("rows that have yet to follow the row with which this one was merged")
+        return {write.key: refusal for write, row in rows if row is not None and any(row.cascade.values())}
 
     def _reached(self, flow: str) -> list[Delivery]:
         """By the cascades of its deletions, at any depth."""

@@ -8,7 +8,8 @@ An ordinary batch is one request; see `at_once.py`.  Any other takes these steps
 2. Rows are deleted, children first, unless their cascade would reach too far; see `cascades.py`.
 3. What was refused is repeated for as long as that helps.
 4. Rows that are still in each other's way take a detour; see `detours.py`.  If the real write of one fails after all,
-   the transaction starts again without that detour.
+   the transaction starts again without that detour.  The row of a merged duplicate is replaced in this step too; see
+   `duplicates.py`.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.giving_way import forbid_waits, send_or_queue
-from crdtsync.hub.stages.outbound.ordered import cycles, detours
+from crdtsync.hub.stages.outbound.ordered import cycles, detours, duplicates
 from crdtsync.hub.stages.outbound.ordered.at_once import AtOnce
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
 from crdtsync.hub.stages.outbound.ordered.disputed_parents import DisputedParents
@@ -118,18 +119,31 @@ class Transaction(Batch):
         while any(children.values()) and room > 0 and self._clock.monotonic() < deadline:
             parents = {}
             for flow, keys in self._parent_keys(children, is_wanted).items():
-                part = self.parts[flow]
-                rewinder = part.due.rewinder if part.delivery.first_copy.is_done else None
-                rows = rewinder.rows_of_parents if rewinder else None
-                part.repeated.update(keys)
-                with self.planning_late(part, list(keys), force=part.delivery.route.two_way) as unchanged:
-                    parents[flow] = part.plan(unchanged, rows, force=part.delivery.route.two_way)
+                parents[flow] = self._plan_again(self.parts[flow], list(keys))
                 added[flow] += parents[flow]
                 room -= len(keys)
             children = parents
         for flow, items in self._add_elements(added).items():
             added[flow] += items
         return added
+
+    def _plan_again(self, part: Part, keys: list[str]) -> list[Item]:
+        """Plan records that are not due, and return their items."""
+        rewinder = part.due.rewinder if part.delivery.first_copy.is_done else None
+        rows = rewinder.rows_of_parents if rewinder else None
+        part.repeated.update(keys)
+        with self.planning_late(part, keys, force=part.delivery.route.two_way) as unchanged:
+            return part.plan(unchanged, rows, force=part.delivery.route.two_way)
+
+    def _add_waiting(self, refused: Items) -> None:
+        """Plan the dead letters that wait for a merged duplicate.  Raises _DeadEnd, so that their rows get locked."""
+        added = []
+        for flow, keys in duplicates.waiting_keys(self.parts, self._tables, refused).items():
+            self.parts[flow].keys.difference_update(keys)  # a plan that is not forced gives a refused write no item
+            added += self._plan_again(self.parts[flow], keys)
+        if added:
+            self._require_replicated()
+            raise _DeadEnd
 
     def _add_elements(self, wholes: Items) -> Items:
         """Plan the lines of the orders that these may create.  Returns the new items."""
@@ -253,7 +267,9 @@ class Transaction(Batch):
         self._delete_rows(self._items())
         self._repeat()
         if takes_detours:
+            self._add_waiting(self._refused())
             self._take_detours()
+            self._replace_duplicates()
         self._delete_cycles()
         self._check_removals()
         self._check_detours()
@@ -364,6 +380,14 @@ class Transaction(Batch):
                 groups[cycle[0]] += [(flow, item) for item in items if item.write.deleted]
         written = self._written
         cycles.write_groups([group for group in groups.values() if len(group) > 1], self._write_together)
+        if self._written > written:
+            self._repeat()
+
+    def _replace_duplicates(self) -> None:
+        """A unique key that consists only of references has no spare value for a detour."""
+        written = self._written
+        for group in duplicates.replacements(self.parts, self._tables, self._refused()):
+            self._write_together(group)
         if self._written > written:
             self._repeat()
 

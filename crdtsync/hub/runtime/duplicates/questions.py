@@ -1,0 +1,176 @@
+"""Decides whether the two records of a pair are one thing, and asks a person where the data cannot tell.
+
+The first question is about a unique key of the table, and its answer holds for later pairs too.  If that answer is
+that such rows are different, each pair gets a conflict that says how to part them.  It lapses once that is done.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Container, Sequence
+from typing import Any
+
+import msgspec
+
+from crdtsync.hub.config.ids import match_fields
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.effects import VALUE_LENGTH_MAX, Effect
+from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.kit.spelling import key_text
+from crdtsync.hub.mapping.sameness import same, seconds_of
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.duplicates import (
+    ANSWERS,
+    DIFFERENT,
+    KIND,
+    SAME,
+    Answer,
+    all_answers,
+    decode_answer,
+    question_id,
+)
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.privacy.joins import texts
+from crdtsync.hub.runtime.duplicates.pairs import Pair, Pairs
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.merge.time_stamps import is_stamp
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import number_in
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+SINGLE_QUESTIONS_MAX = 50  # that are open at once for a unique key.  Further pairs wait for their turn
+KEYS_MAX = 1000  # that a question lists for the status
+MERGER = "The older row stays, the counters add up, and the rows that refer to the newer one follow."
+TABLE_ANSWERS = {
+    SAME: f"Make one row of each such pair, now and from now on. {MERGER}",
+    DIFFERENT: "Keep both rows of each such pair, and report it until one of them gets another value.",
+}
+PAIR_ANSWERS = {SAME: f"Make one row of only these two. {MERGER}"}
+
+Row = dict[str, Any]
+
+
+class Questions:
+    """Serves the pairs of one entity."""
+
+    def __init__(self, pipeline: Pipeline, pairs: Pairs, *, has_children: bool) -> None:
+        self._store, self._pairs, self._entity, self._has_children = pipeline.state, pairs, pairs.entity, has_children
+        self._fields = pipeline.mergers[pairs.entity].fields
+
+    def reason_to_merge(self, work: Work, pair: Pair) -> str:
+        """Return why a pair is one thing, or an empty text if that is for a person to say."""
+        one, other = (self._fields.unseal(work.record(self._entity, key).merged.values) for key in pair[1:])
+        match = match_fields(self._fields.entity)
+        if match and (set(match) == set(pair.fields) or texts(one, match) == (texts(other, match) or ())):
+            return "`match` says that they are one thing"
+        answer = self._answer(pair.fields, pair[1:]) or self._answer(pair.fields)
+        if answer:
+            return f"{answer.by} has said that they are one thing" if answer.side == SAME else ""
+        return "they differ only in their ids and time stamps" if self._are_equal(one, other, pair.fields) else ""
+
+    def _answer(self, fields: Sequence[str], keys: Sequence[str] = ()) -> Answer | None:
+        answer = self._store.rows.load(ANSWERS + question_id(self._entity, fields, keys), decode_answer)
+        return answer if answer is not None and answer.side else None
+
+    def _are_equal(self, one: Row, other: Row, fields: Sequence[str]) -> bool:
+        """Return whether nothing can tell two rows apart.
+
+        Two documents can be equal but for their lines, if each site has given its own the next number or the same
+        slot.  So a number never identifies a row here, and a row with children needs a name.  Two amounts can be
+        equal by chance, and may have to add up.
+        """
+        entity = self._fields.entity
+        values = [key_text(one[name]) for name in fields if name not in entity.foreign_keys]
+        names = [value for value in values if seconds_of(value) is None]
+        if any(re.search(r"\d", name) for name in names) or (self._has_children and not names):
+            return False
+        own = (value for name, value in one.items() if name not in entity.foreign_keys and not is_stamp(name, value))
+        if any(field.merge == "sum" for field in entity.fields.values()) or any(map(number_in, own)):
+            return False
+        compared = (name for name in one | other if not is_stamp(name, one.get(name) or other.get(name)))
+        return all(same(one.get(name), other.get(name)) for name in compared)
+
+    def ask(self, work: Work, pairs: Sequence[Pair]) -> list[str]:
+        """Open or update the questions about undecided pairs, and return their ids.  Hold the pipeline's lock."""
+        ids = []
+        for fields, some in grouped(pairs, lambda pair: pair.fields).items():
+            answer = Answer(self._entity, list(fields), is_about_table=self._answer(fields) is None)
+            singles = (self._about_pair(work, pair) for pair in some[:SINGLE_QUESTIONS_MAX])
+            for row in [self._about_table(work, some)] if answer.is_about_table else singles:
+                self._open(row, answer)
+                ids.append(row["id"])
+        return ids
+
+    def _open(self, row: Row, answer: Answer) -> None:
+        if (known := self._store.rows.get(key := state.OPEN_CONFLICTS + row["id"])) is None:
+            log.warning("%s Decide with: crdtsync hub conflicts show %s", row["cause"], row["id"])
+        else:
+            row = known | {name: row[name] for name in ("cause", "reason", "effects", "keys")}
+        if row != known:
+            with self._store.bucket.batch():
+                self._store.rows.put(key, row)
+                self._store.rows.put(ANSWERS + row["id"], answer)
+
+    def _about_table(self, work: Work, pairs: Sequence[Pair]) -> Row:
+        first = pairs[0]
+        cause = (
+            f"Are two rows of {self._entity} with the same {listed(first.fields)} one thing? {self._told(work, first)} "
+            f"Pairs that wait, with the rows that refer to them: {len(pairs):,}."
+        )
+        row = self._row(work, pairs, cause, TABLE_ANSWERS)
+        return row | {"id": question_id(self._entity, first.fields)}
+
+    def _about_pair(self, work: Work, pair: Pair) -> Row:
+        cause = (
+            f"Two different rows have the same {listed(pair.fields)}. {self._told(work, pair)} Change that value in "
+            "one of them, or delete one. The hub then delivers the rest by itself."
+        )
+        row = self._row(work, [pair], cause, PAIR_ANSWERS)
+        return row | {"id": question_id(self._entity, pair.fields, pair[1:])}
+
+    def _told(self, work: Work, pair: Pair) -> str:
+        records = work.records(self._entity, list(pair[1:]))
+        one, other = (f"{each.name} is in {listed(self._pairs.systems_with(work, each))}" for each in records)
+        return f"{one}, {other}, and a database cannot have both."
+
+    def _row(self, work: Work, pairs: Sequence[Pair], cause: str, answers: dict[str, str]) -> Row:
+        row = flow_conflicts.new_row(self._store, self._pairs.flows[0], KIND, cause, answers)
+        effects = {flow.system: Effect(flow.system, flow.resource, "delete") for flow in self._pairs.flows}
+        for pair in pairs:
+            duplicate = work.record(self._entity, pair.duplicate)
+            values = ", ".join(self._shown(name, duplicate.merged.values[name]) for name in pair.fields)
+            for system in self._pairs.systems_with(work, duplicate):
+                effects[system].add(f"{pair.duplicate}: it becomes one row with {pair.kept}, which also has {values}")
+        return row | {
+            "effects": msgspec.to_builtins([each for each in effects.values() if each.rows]),
+            "keys": [key for pair in pairs for key in pair[1:]][:KEYS_MAX],
+        }
+
+    def _shown(self, name: str, value: Any) -> str:
+        return f"its {name}" if name in self._fields.personal else f"{name} {key_text(value)[:VALUE_LENGTH_MAX]!r}"
+
+
+def take_answers(store: State) -> None:
+    """Remember what persons have answered since the last call.  Hold the pipeline's lock."""
+    for id, answer in all_answers(store).items():
+        if not answer.side and store.rows.get(state.OPEN_CONFLICTS + id) is None:
+            if side := flow_conflicts.winner_of(store, id):
+                row = store.rows.get(state.CLOSED_CONFLICTS + id)
+                given = {"side": side, "by": row["by"], "reason": row["reason"], "time": row["closed"]}
+                store.rows.put(ANSWERS + id, msgspec.structs.replace(answer, **given))
+            else:
+                store.rows.delete(ANSWERS + id)
+
+
+def end_others(store: State, asked: Container[str], untouched: Container[str]) -> None:
+    """End the questions that were not `asked` again, and the answers about single pairs, which have been carried out.
+
+    Those of the `untouched` entities stay.  Hold the pipeline's lock.
+    """
+    for id, answer in all_answers(store).items():
+        if id not in asked and answer.entity not in untouched and not (answer.side and answer.is_about_table):
+            flow_conflicts.lapse(store, id, "The two rows are no longer in each other's way.")
+            store.rows.delete(ANSWERS + id)

@@ -1,0 +1,200 @@
+"""Two sites create rows with one unique value under different ids."""
+
+from contextlib import ExitStack
+
+import pytest
+
+from crdtsync.hub.operations import actions, remembered, views
+from crdtsync.hub.operations.status import status
+from crdtsync.hub.records.duplicates import FORWARDS, LAST_EDITS
+from tests.hub.cases.dimensions import BRANCH, OFFICE, THIRD, Setting
+from tests.hub.clock import clock
+from tests.hub.created_twice import duplicate_rows as rows
+from tests.hub.created_twice.business import Business
+
+long = pytest.mark.long
+
+
+def question(business):
+    business.until(business.conflicts)
+    (found,) = views.conflict_log(business.hubs.store, status="open")
+    return found
+
+
+def answer(business, side):
+    actions.resolve(business.hubs.store, question(business)["id"], side=side, by="Ada", reason="Seen.", wait=5)
+
+
+def ends_with(business, query, expected):
+    everywhere = [expected] * len(business.sites)
+    business.until(lambda: business.rows(query) == everywhere and not (business.conflicts() or business.letters()))
+
+
+def at_both_sites(business, statements_of, heard_first=OFFICE):
+    with business.outage(heard_first):
+        for site in OFFICE, BRANCH:
+            business.run(site, *statements_of(site))
+            business.hubs.work(0.5)
+
+
+@pytest.mark.parametrize(
+    "junction", [pytest.param(each, marks=() if each == "keyed" else long) for each in rows.JUNCTIONS]
+)
+def test_a_tag_that_both_sites_create_becomes_one_without_a_question(business, junction):
+    business.start(*rows.tag_tables(junction))
+    at_both_sites(business, rows.tag_products)
+    ends_with(business, rows.TAGGED, rows.tagged(junction))
+    assert business.rows("SELECT name FROM tags") == [[("sale",)]] * 2
+    logged = views.conflict_log(business.hubs.store, status="merged")
+    assert any("was merged into tags:1, since they differ only in their ids" in each["reason"] for each in logged)
+
+
+@pytest.mark.parametrize("on_delete", ["CASCADE", pytest.param("RESTRICT", marks=long)])
+def test_one_answer_adds_up_the_totals_of_this_day_and_of_later_ones(business, on_delete):
+    business.start(*rows.total_tables(on_delete))
+    at_both_sites(business, lambda site: rows.sell(site, "2027-01-04", 3 if site == OFFICE else 4))
+    assert "Are two rows of items with the same day one thing?" in question(business)["cause"]
+    (warning,) = status(business.hubs.store)["warnings"]
+    assert warning.endswith(f"crdtsync hub conflicts show {question(business)['id']}")
+    answer(business, "same")
+    ends_with(business, rows.TOTALS, [("2027-01-04", 7, 7)])
+    at_both_sites(business, lambda site: rows.sell(site, "2027-01-05", 2), heard_first=BRANCH)
+    ends_with(business, rows.TOTALS, [("2027-01-04", 7, 7), ("2027-01-05", 4, 4)])
+
+
+@long
+@pytest.mark.parametrize("on_delete", ["CASCADE", "SET NULL", "RESTRICT"])
+def test_what_a_site_does_to_its_duplicate_after_the_answer_is_not_lost(business, on_delete):
+    business.start(*rows.total_tables(on_delete))
+    at_both_sites(business, lambda site: rows.sell(site, "2027-01-04", 2))
+    with business.hubs.not_hearing(BRANCH):
+        business.run(BRANCH, *rows.sell(BRANCH, "2027-01-04", 1), "UPDATE items SET note = 'rain'")
+        answer(business, "same")
+        for _ in range(2):
+            business.hubs.work(2)
+            business.run(BRANCH, *rows.sell(BRANCH, "2027-01-04", 1))
+    ends_with(business, rows.TOTALS, [("2027-01-04", 7, 7)])
+    assert business.rows("SELECT note FROM items") == [[("rain",)]] * 2
+
+
+@long
+def test_a_counter_that_never_rests_is_merged_and_loses_no_count(business):
+    business.start(*rows.total_tables("CASCADE"))
+    count = rows.sell(BRANCH, "2027-01-04", 1)[:2]
+    at_both_sites(business, lambda site: count)
+    actions.resolve(business.hubs.store, question(business)["id"], side="same", by="Ada", reason="Seen.", wait=0)
+    for _ in range(100):
+        business.run(BRANCH, *count)
+        business.hubs.work(0.2)
+    assert not business.letters()
+    ends_with(business, "SELECT quantity FROM items", [(102,)])
+    business.hubs.work(70)
+    assert not [key for prefix in (FORWARDS, LAST_EDITS) for key in business.hubs.store.bucket.keys(prefix)]
+
+
+@long
+@pytest.mark.parametrize("seconds", [0, 0.6, 1.2])
+def test_a_merger_survives_a_kill(business, seconds):
+    business.start(*rows.total_tables("CASCADE"))
+    at_both_sites(business, lambda site: rows.sell(site, "2027-01-04", 3))
+    answer(business, "same")
+    business.hubs.work(seconds)
+    business.hubs.kill(OFFICE)
+    business.run(BRANCH, *rows.sell(BRANCH, "2027-01-04", 1))
+    business.hubs.start()
+    ends_with(business, rows.TOTALS, [("2027-01-04", 7, 7)])
+
+
+@long
+def test_a_duplicate_with_more_children_than_one_retry_takes_is_replaced(business):
+    business.start(*rows.total_tables("RESTRICT"))
+    at_both_sites(business, lambda site: rows.sell(site, "2027-01-04", 900 if site == BRANCH else 1))
+    answer(business, "same")
+    ends_with(business, rows.TOTALS, [("2027-01-04", 901, 901)])
+
+
+@long
+@pytest.mark.parametrize("on_delete", ["RESTRICT", "NO ACTION"])
+def test_a_unique_key_of_references_alone_is_merged_with_its_children(business, on_delete):
+    business.start(*rows.cart_tables(on_delete))
+    at_both_sites(business, rows.fill_cart)
+    answer(business, "same")
+    ends_with(business, rows.CARTS, rows.FILLED_CART)
+
+
+@long
+def test_rows_stay_apart_if_a_cascade_would_take_the_children_of_one(business):
+    business.start(*rows.cart_tables("CASCADE"))
+    at_both_sites(business, rows.fill_cart)
+    business.hubs.work(5)
+    assert business.rows(rows.CARTS) == [[(1, OFFICE)], [(1, BRANCH)]]
+    assert business.letters()
+    assert not business.conflicts()
+
+
+@long
+def test_the_rows_of_three_sites_become_one(tmp_path):
+    with clock.made_virtual(seed=0), ExitStack() as stack:
+        business = Business(Setting("natural-plain", layout="three"), tmp_path, stack)
+        business.start(*rows.total_tables("CASCADE"))
+        with business.outage(), business.hubs.not_hearing(THIRD):
+            for count, site in enumerate([THIRD, BRANCH, OFFICE], 1):
+                business.run(site, *rows.sell(site, "2027-01-04", count))
+        answer(business, "same")
+        ends_with(business, rows.TOTALS, [("2027-01-04", 6, 6)])
+
+
+CUSTOMERS = "CREATE TABLE customers (id INTEGER PRIMARY KEY, email text NOT NULL UNIQUE, name text, phone text)"
+NAMES = {OFFICE: "'Ada', NULL", BRANCH: "'Ben', '555'"}
+
+
+def sign_up(email):
+    return lambda site: [f"INSERT INTO customers (email, name, phone) VALUES ('{email}', {NAMES[site]})"]
+
+
+@long
+def test_rows_that_are_different_get_a_conflict_each_which_says_how_to_part_them(business):
+    business.start(CUSTOMERS)
+    at_both_sites(business, sign_up("a@example.com"))
+    answer(business, "different")
+    assert "Change that value in one of them, or delete one." in question(business)["cause"]
+    assert len(status(business.hubs.store)["warnings"]) == 1
+    business.run(BRANCH, "UPDATE customers SET email = 'b@example.com'")
+    both = [("a@example.com", "Ada", None), ("b@example.com", "Ben", "555")]
+    ends_with(business, "SELECT email, name, phone FROM customers", both)
+
+    at_both_sites(business, sign_up("c@example.com"))
+    answer(business, "same")
+    ends_with(business, "SELECT email, name, phone FROM customers", [*both, ("c@example.com", "Ada", "555")])
+    logged = views.conflict_log(business.hubs.store, status="merged")
+    assert [[side["value"] for side in each["sides"]] for each in logged if each["field"] == "name"] == [["Ada", "Ben"]]
+
+    at_both_sites(business, sign_up("d@example.com"))
+    assert "Two different rows" in question(business)["cause"]
+    remembered.withdraw(business.hubs.store, "customers", "duplicates")
+    business.until(lambda: "one thing?" in question(business)["cause"])
+
+
+@long
+def test_match_answers_the_question(business):
+    business.start(CUSTOMERS, change_file=lambda text: text.replace('ids = "local"', 'ids = "local"\nmatch = "email"'))
+    at_both_sites(business, sign_up("a@example.com"))
+    ends_with(business, "SELECT name, phone FROM customers", [("Ada", "555")])
+
+
+@long
+def test_two_equal_documents_with_one_number_are_not_merged_on_a_guess(business):
+    business.start("CREATE TABLE invoices (id INTEGER PRIMARY KEY, number text UNIQUE)")
+    at_both_sites(business, lambda site: ["INSERT INTO invoices (number) VALUES ('R-17')"])
+    assert question(business)["kind"] == "duplicates"
+
+
+@long
+def test_old_rows_that_get_one_value_are_never_merged(business):
+    business.start(CUSTOMERS, "INSERT INTO customers (email) VALUES ('a'), ('b')")
+    at_both_sites(business, sign_up("c"))
+    answer(business, "same")
+    at_both_sites(business, lambda site: [f"UPDATE customers SET email = 'd' WHERE id = {1 + (site == BRANCH)}"])
+    business.hubs.work(15)
+    assert business.rows("SELECT count(*) FROM customers") == [[(3,)]] * 2
+    assert len(business.letters()) == 2
