@@ -54,7 +54,8 @@ def _text_of(blob: bytes) -> str:
     """Spell JSONB as `json()` does.  It may nest deeper than Python can recurse.  Raises ValueError."""
     if _element_at(blob, 0, len(blob))[2] != len(blob):
         raise ValueError("bytes follow the document")
-    parts, path, at = [], [_Container(ARRAY, len(blob))], 0
+    parts: list[str] = []
+    path, at = [_Container(ARRAY, len(blob))], 0
     while at < len(blob):
         parent = path[-1]
         kind, start, end = _element_at(blob, at, parent.end)
