@@ -41,7 +41,8 @@ class ComputedColumns:
         recent = (each for each in notes if each.field == field and each.time > self._gap.since - PATIENCE_SECONDS)
         if (note := next(recent, None)) is None:
             model = model_in(store.rows.load, flow.system, flow.resource)
-            if (column := model and model.table.column(flow.column_for(field))) is None or column.labels:
+            column = model.table.column(flow.column_for(field)) if model else None
+            if column is None or column.labels:
                 return  # a value of an enum that was renamed leaves the others as they are
             note = ColumnNote(store.clock.unique_id(), "converted", flow.entity, field, store.clock.time(), column)
         note.unlogged_share = max(note.unlogged_share, share)

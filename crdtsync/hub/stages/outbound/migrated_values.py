@@ -72,7 +72,7 @@ def may_be_part_of(note: ColumnNote, time: Time) -> bool:
 
 def _first_values(links: Sequence[Link], note: ColumnNote) -> tuple[list[Any], list[Any]]:
     """Return the values that the earlier rows have got with the column itself, and those from a later UPDATE."""
-    unlogged, logged = [], []
+    unlogged, logged = list[Any](), list[Any]()
     for link in (each for each in links if each.created_at < note.time and note.field not in each.written):
         edit = link.edits.get(note.field)
         if edit is None or (edit.value is None and edit.old is None):
