@@ -100,6 +100,10 @@ class Numbering(ABC):
         `rows` have the values of some new rows, for a database that draws ids only as it inserts.
         """
 
+    def stores_next_id(self, flow: Flow) -> bool:
+        """Return whether the table has a counter for its ids.  Otherwise the next id follows from its rows."""
+        return True
+
     def obstacle_to_table(self) -> str:
         """Why the hub could not create its table of pairs, with the remedy.  Empty if nothing is known against it."""
         return ""

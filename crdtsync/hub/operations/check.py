@@ -115,7 +115,7 @@ def _interleaving(config: HubConfig) -> Iterator[Row]:
         found = list(
             remarks(config, None, lambda name: stack.enter_context(closing(connector_with_state(config, name, None))))
         )
-    yield from (finding(level, config.where("systems", name), name, text) for name, level, text in found)
+    yield from (finding(level, config.where("systems", name), name, text) for name, level, text, _ in found)
 
 
 def _ranges(config: HubConfig) -> Iterator[Row]:

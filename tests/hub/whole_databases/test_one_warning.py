@@ -107,7 +107,7 @@ def test_the_stalled_flows_of_a_system_share_a_warning(database, connect):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", ["mariadb"])
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
 def test_a_database_whose_clock_is_wrong_is_named_until_it_is_right(database, connect, monkeypatch, kind):
     office = database(kind)
     office.run("CREATE TABLE item (n int PRIMARY KEY)")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,9 +17,9 @@ from crdtsync.cli.options import FilePath, Remote, connection_options, output_op
 from crdtsync.cli.stopped_nodes import opened_copies
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import Unreachable
+from crdtsync.hub.kit.batching import grouped
 
 INCOMPLETE, WAITS = 1, 3  # exit codes
-OBJECTS_NAMED = 10  # of a schema.  More are counted by their kinds
 
 
 @click.command("plan")
@@ -75,11 +74,13 @@ def _lines(found: Row) -> Iterator[str]:
 
 
 def detail_lines(found: Row) -> Iterator[str]:
-    """Yield the tables, effects, questions and notes of a plan."""
+    """Yield the tables, objects, effects, questions and notes of a plan."""
     if any(system["tables"] for system in found["systems"]):
         yield ""
     for system in found["systems"]:
         yield from map(safe, _table_lines(system))
+    for system in found["systems"]:
+        yield from map(safe, _object_lines(system))
     if found["effects"]:
         yield ""
         waits = [row | {"waits": row["question"] and f"({row['question']})"} for row in found["effects"]]
@@ -120,16 +121,23 @@ def _table_lines(system: Row) -> Iterator[str]:
         if table["action"] == "change":
             yield f"Columns to add to {table['table']} in {system['name']}: {', '.join(table['columns'])}."
     for action, verb in (("copy", "create"), ("replace", "change")):
-        objects = [table for table in system["tables"] if table["action"] == action]
-        kinds = (f"{kind} ({count})" for kind, count in Counter(each["kind"] for each in objects).items())
-        if objects:
-            listed = (each["object"] for each in objects) if len(objects) <= OBJECTS_NAMED else kinds
-            yield f"Objects to {verb} in {system['name']}: {', '.join(listed)}."
+        if objects := [table["object"] for table in system["tables"] if table["action"] == action]:
+            yield f"Objects to {verb} in {system['name']}: {', '.join(objects)}."
     for table in system["tables"]:
         if table["action"] == "omit":
             yield f"Not copied to {system['name']}: the {table['object']}, since {table['reason']}."
         elif table["action"] == "differ":
             yield f"Differs in {system['name']}: in {table['table']}, {table['reason']}."
+
+
+def _object_lines(system: Row) -> Iterator[str]:
+    """Yield a line for each kind of object that the hub would create, alter or drop for its own needs."""
+    for action in ("create", "alter", "drop"):
+        if objects := [each for each in system["objects"] if each["action"] == action]:
+            yield from ("", f"The hub would {'also ' * bool(system['tables'])}{action} in {system['name']}:")
+        for kind, alike in grouped(objects, lambda each: each["kind"]).items():
+            names = (each["name"] + (f" ({each['detail']})" if each["detail"] else "") for each in alike)
+            yield f"  {kind}: {', '.join(names)}"
 
 
 def _summary(found: Row) -> str:

@@ -138,7 +138,7 @@ def _one_for_each_error(rows: list[Row]) -> list[Row]:
     """An outage fails all flows and tasks of its system.  Return the alerts with one for those, and its next step."""
     from crdtsync.hub.tasks.lifecycle.alerts import FAILING, SEE_STATUS, Failure
 
-    failing, joined = [row for row in rows if row["condition"] == FAILING.name], []
+    failing, joined = [row for row in rows if row["condition"] == FAILING.name], list[Row]()
     for (_, error), alike in grouped(failing, lambda row: (row["system"], Failure.of(row["text"]).error)).items():
         names = listed([Failure.of(row["text"]).name for row in alike], NAMES_SHOWN)
         text = f"{names}: {error.removesuffix('.')}. {alike[0]['remedy'].removesuffix(SEE_STATUS).strip()}"

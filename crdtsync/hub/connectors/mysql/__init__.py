@@ -59,7 +59,17 @@ from crdtsync.hub.capabilities import (
     CanWrite,
 )
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
-from crdtsync.hub.connectors.mysql import capacity, horizon, identity, lineage, locks, marks, removal, replicas
+from crdtsync.hub.connectors.mysql import (
+    capacity,
+    horizon,
+    identity,
+    lineage,
+    locks,
+    marks,
+    planning,
+    removal,
+    replicas,
+)
 from crdtsync.hub.connectors.mysql.at_once.drawing import draw_ahead
 from crdtsync.hub.connectors.mysql.at_once.requests import SingleRequests
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
@@ -93,6 +103,7 @@ from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumbers
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
+from crdtsync.hub.kit.prospects import Change, Prospect
 from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.triggers import KEPT_COLUMNS
@@ -189,6 +200,10 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         self.stored_inventory.note(*needed_tables(self.system.name, self.flows, self.term, *further))
         with unavailable_on_error():
             return identity.leave_mark(self._db, mark)
+
+    def planned_changes(self, prospect: Prospect) -> list[Change]:
+        with unavailable_on_error():
+            return list(planning.changes(self._schema, self.system.name, prospect))
 
     def hub_objects(self, use: Use) -> list[HubObject]:
         with unavailable_on_error():

@@ -82,7 +82,7 @@ from crdtsync.hub.capabilities import (
 )
 from crdtsync.hub.connector import BrokenReference, Event, Page, Problem, Range, Result, TransactionRefused, Write
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
-from crdtsync.hub.connectors.postgres import capacity, checks, fence, identity, locks, removal
+from crdtsync.hub.connectors.postgres import capacity, checks, fence, identity, locks, planning, removal
 from crdtsync.hub.connectors.postgres.at_once.drawing import draw_ahead
 from crdtsync.hub.connectors.postgres.at_once.requests import SingleRequests
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
@@ -116,6 +116,7 @@ from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.packed import first_of_new_rows
+from crdtsync.hub.kit.prospects import Change, Prospect
 from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.spec import Flow, System
@@ -171,6 +172,10 @@ class Postgres(
         with unavailable_on_error(), closing(Replication(self.db, self.publication, position, notes)) as replication:
             yield from self._counted(replication.follow(Acknowledgements(self.replicated_until)), self._await_commits)
 
+    def server_time(self) -> float:
+        with unavailable_on_error():
+            return float(self.db.one("SELECT date_part('epoch', clock_timestamp())"))
+
     def retained_log(self) -> Gauge | None:
         with unavailable_on_error():
             return retained_log(self.db, self.system.name, self.publication.slot)
@@ -214,6 +219,10 @@ class Postgres(
         self.stored_inventory.note(*needed_tables(self.system.name, self.flows, self.term))
         with unavailable_on_error():
             return identity.leave_mark(self.db, mark)
+
+    def planned_changes(self, prospect: Prospect) -> list[Change]:
+        with unavailable_on_error(), self.db.catalog.one_look():
+            return list(planning.changes(self.db, self.publication, self.flows, prospect))
 
     def hub_objects(self, use: Use) -> list[HubObject]:
         with unavailable_on_error(), self.db.catalog.one_look():

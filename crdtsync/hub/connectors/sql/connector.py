@@ -18,6 +18,7 @@ from crdtsync.hub.connectors.sql.dialect import Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.multisets import Multiset
 from crdtsync.hub.connectors.sql.put_back import Content, PutBack
 from crdtsync.hub.connectors.sql.tables import NoTable, Table
+from crdtsync.hub.kit.prospects import Change, Prospect
 from crdtsync.hub.kit.waiting import looks
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
@@ -44,6 +45,10 @@ class SqlConnector(Connector, CanLookUp):
 
     def whole_rows(self) -> SqlRows[Any]:
         raise NotImplementedError
+
+    def planned_changes(self, prospect: Prospect) -> list[Change]:
+        """Return what a start would create or alter for the connector's own needs.  It changes nothing."""
+        return []
 
     def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
         with self._reading(flow) as (db, table):

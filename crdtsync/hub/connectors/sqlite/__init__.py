@@ -52,7 +52,7 @@ from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.refusals import Refused, Results, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sql.table_sources import columns_with_json_null
-from crdtsync.hub.connectors.sqlite import checks, removal
+from crdtsync.hub.connectors.sqlite import checks, planning, removal
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
@@ -73,6 +73,7 @@ from crdtsync.hub.kit.delivery_numbers import DeliveryNumbers
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.json_null import EXACT_FORMS, JSON_NULL, parsed
+from crdtsync.hub.kit.prospects import Change, Prospect
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Flow, System, Table
 
@@ -171,6 +172,9 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
 
     def postpones_mark(self, *, is_stopping: bool) -> bool:
         return self._housekeeping.marking.must_wait(is_last_chance=is_stopping)
+
+    def planned_changes(self, prospect: Prospect) -> list[Change]:
+        return list(planning.changes(self._database, self.system.name, self.flows, prospect))
 
     def hub_objects(self, use: Use) -> list[HubObject]:
         if not self._database.path.exists() and not use.read:  # the hub has not come to create it

@@ -62,6 +62,10 @@ class SQLiteNumbering(Numbering):
         first = max(above, counted, self.highest_freed(flow)) + 1
         return list(range(first, first + count))
 
+    def stores_next_id(self, flow: Flow) -> bool:
+        with self._database.reading() as db:
+            return _counted(db, flow.resource) is not None
+
     def highest_freed(self, flow: Flow) -> int:
         query = f"SELECT highest FROM {quote(self._freed)} WHERE resource = ?"
         with self._database.reading() as db:
@@ -78,20 +82,23 @@ class SQLiteNumbering(Numbering):
         self._database.writing_if_needed(lambda db: self._install(db, flow))
 
     def _install(self, db: Transaction, flow: Flow) -> None:
-        if not db.has(flow.resource) or _counted(db, flow.resource) is not None:
+        if not (triggers := self.needed_triggers(db, flow)):
             return
         db.execute(f"CREATE TABLE IF NOT EXISTS {quote(self._freed)} (resource PRIMARY KEY, highest, version)")
         columns = "resource, id, since"
         db.execute(f"CREATE TABLE IF NOT EXISTS {quote(self._reused)} ({columns}, PRIMARY KEY ({columns}))")
         if not db.rows(f"SELECT 1 FROM {quote(self._freed)} WHERE resource = ?", flow.first_resource):
             db.execute(f"INSERT INTO {quote(self._freed)} VALUES (?, 0, 0)", (flow.first_resource,))
-        for name, statement in self._triggers(flow, ChangeTable(db, self._system)).items():
+        for name, statement in triggers.items():
             if db.one("SELECT sql FROM sqlite_master WHERE name = ?", name) != statement:
                 db.execute(f"DROP TRIGGER IF EXISTS {quote(name)}")
                 db.execute(statement)
 
-    def _triggers(self, flow: Flow, changes: ChangeTable) -> dict[str, str]:
-        """CREATE TRIGGER, by the trigger's name."""
+    def needed_triggers(self, db: Transaction, flow: Flow) -> dict[str, str]:
+        """Return CREATE TRIGGER by the trigger's name.  A table with AUTOINCREMENT needs none."""
+        if not db.has(flow.resource) or _counted(db, flow.resource) is not None:
+            return {}
+        changes = ChangeTable(db, self._system)
         table, id, freed = quote(flow.resource), quote(sql.key_columns(flow)[0]), quote(self._freed)
         is_ours = f"resource = {literal(flow.first_resource)}"
         counted = f"coalesce((SELECT seq FROM sqlite_sequence WHERE name = {literal(changes.name)}), 0)"

@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing
+from typing import NamedTuple
 
 from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.kit.prospects import Change
 from crdtsync.hub.kit.triggers import FlowChecks, RunningCheck
 from crdtsync.hub.rules.triggers.checks import checked_counters
 from crdtsync.hub.rules.triggers.survey import Survey, copied_tables, is_written_database
@@ -78,27 +80,39 @@ def _way_to_skip(config: HubConfig, flow: Flow, verdict: Verdict) -> str:
     )
 
 
-def foresee(config: HubConfig, store: State | None, connector: Connector) -> tuple[list[str], list[str]]:
-    """What a start would do with a system's triggers, and what it would warn of.  Without a `store`, a first start."""
+class Foreseen(NamedTuple):
+    """What a start would do with a system's triggers."""
+
+    notes: list[str]
+    warnings: list[str]
+    guards: list[Change]  # those that the hub would put in or take out
+
+
+def foresee(config: HubConfig, store: State | None, connector: Connector) -> Foreseen:
+    """Without a `store`, it foresees a first start."""
     system = connector.system
     if not is_written_database(config, system.name):
-        return [], []
+        return Foreseen([], [], [])
     with closing(Survey(config, store, system.name)) as survey:
         survey.refresh(connector)
         try:
             verdicts = survey.verdicts(connector, after_copies=True)
         except Unavailable as error:
-            return [], [undecided(system, error)]
+            return Foreseen([], [undecided(system, error)], [])
         changes, found = [], list(warnings(system, verdicts, survey.reading.lacking_privilege))
         found += _about_copied_triggers(config, connector, survey)
+    guards = []
     for each, is_wanted in wanted_guards(system, verdicts):
         outcome = f"gets a guard, so that it does not run for the hub's writes: {each.reason}"
         changes.append(f"{subject(system, each)} {outcome if is_wanted else 'loses its guard'}.")
         if obstacle := connector.triggers().obstacle(each.trigger):
             found.append(refused(system, each, obstacle, is_wanted=is_wanted))
+        else:
+            detail = f"on {each.trigger.table}, {'gets a' if is_wanted else 'loses its'} guard"
+            guards.append(Change("alter", each.trigger.kind, each.trigger.name, detail))
     running = (each for each in verdicts if each.reason and not each.needs_guard and each.trigger.kind != "column")
     changes += [f"{subject(system, each)} runs for the hub's writes: {each.reason}." for each in running]
-    return changes, found
+    return Foreseen(changes, found, guards)
 
 
 def _about_copied_triggers(config: HubConfig, connector: Connector, survey: Survey) -> Iterator[str]:

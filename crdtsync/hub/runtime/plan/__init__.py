@@ -9,6 +9,7 @@ are compared with it.  The gate's policy says what would wait.  Neither a system
 | module      | job                                                                    |
 |-------------|------------------------------------------------------------------------|
 | `planner`   | runs the steps, and reports a system that fails                        |
+| `objects`   | finds the hub's own objects, and the settings that it would alter      |
 | `sources`   | reads the systems, and the edits of services, into the copy            |
 | `arrival`   | compares the rows of a joining database with the earlier records       |
 | `subsets`   | computes which rows a system with a subset gets                        |

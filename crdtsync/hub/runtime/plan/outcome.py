@@ -11,6 +11,7 @@ import msgspec
 
 from crdtsync.hub.commerce.shops import is_shop
 from crdtsync.hub.kit.effects import Action, Effect
+from crdtsync.hub.kit.prospects import Change
 from crdtsync.hub.operations.comparison import KeySet
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.records.flow_conflicts import Kind
@@ -36,6 +37,7 @@ class SystemOutcome:
     type: str
     errors: list[str] = field(default_factory=list)  # why its part of the plan is incomplete
     tables: list[Row] = field(default_factory=list)  # that would be created, or get columns
+    objects: list[Row] = field(default_factory=list)  # all else that would change in its catalogue; see `Change`
     notes: list[str] = field(default_factory=list)
 
 
@@ -71,6 +73,12 @@ class Outcome:
     def note(self, system: str, text: str) -> None:
         if (text := self._config.redact(text)) not in self.systems[system].notes:
             self.systems[system].notes.append(text)
+
+    def change(self, system: str, changes: Iterable[Change]) -> None:
+        """Add changes of a database's catalogue.  Several flows may lead to the same one."""
+        objects = self.systems[system].objects
+        listed = {(each["action"], each["kind"], each["name"], each["detail"]) for each in objects}
+        objects += [each._asdict() for each in dict.fromkeys(changes) if each not in listed]
 
     def ask(self, question: Question) -> Question:
         self._questions.append(question)

@@ -14,6 +14,7 @@ from crdtsync.hub.commerce import shops
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.reach import elsewhere, reaches
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.sides import Target, sides_of
 from crdtsync.hub.records import flow_conflicts
@@ -29,6 +30,7 @@ from crdtsync.hub.runtime.inventories import take_inventory
 from crdtsync.hub.runtime.plan.actions import Actions, prepare_actions
 from crdtsync.hub.runtime.plan.arrival import Arrival
 from crdtsync.hub.runtime.plan.new_tables import with_new_tables
+from crdtsync.hub.runtime.plan.objects import advanced_numbers, own_objects
 from crdtsync.hub.runtime.plan.outcome import Outcome, Question
 from crdtsync.hub.runtime.plan.sources import Progress, Source, SourceReading, compute_derived, merge_service_edits
 from crdtsync.hub.runtime.plan.subsets import select
@@ -111,6 +113,7 @@ class Planner:
             if route.flow.outbound and not route.flow.dry_run and self._is_planned(route):
                 with self._reporting(route.flow.system, route.flow.name):
                     self._write(route)
+        self._note_advanced_numbers()
         self._note_dead_letters()
         self._ask_about_fields(conflicts_before)
         return self._outcome
@@ -152,18 +155,27 @@ class Planner:
             self._outcome.systems[name].tables += self._systems.plan_tables(name)
             if any(each.sql for each in self._config.entities.values()) and (flows := model_flows(self._config, name)):
                 describe_tables(self._config, self._store, connector.catalogue(), flows)
-            changes, warnings = foresee(self._config, self._store, connector)
-            for text in changes + warnings:
+            triggers = foresee(self._config, self._store, connector)
+            for text in triggers.notes + triggers.warnings:
                 self._outcome.note(name, text)
+            self._outcome.change(name, own_objects(self._config, self._systems, name, triggers.guards))
 
     def _note_ranges(self) -> None:
         preview = Preview(self._config, self._store, lambda name: self._systems[name].inner.catalogue())
         for name in self._config.systems.keys() - self._left_out:
             for text in (*preview.notes[name], *preview.warnings[name]):
                 self._outcome.note(name, text)
+            self._outcome.change(name, preview.changes[name])
         for remark in remarks(self._config, self._store, lambda name: self._systems[name].inner):
             if remark.system not in self._left_out:
                 self._outcome.note(remark.system, remark.text)
+                self._outcome.change(remark.system, remark.changes)
+
+    def _note_advanced_numbers(self) -> None:
+        inserting = (each.flow for each in self._outcome.effects if each.of("create").rows)
+        for name, flows in grouped(inserting, lambda flow: flow.system).items():
+            with self._reporting(name, name):
+                self._outcome.change(name, advanced_numbers(self._config, self._systems, flows))
 
     def _pair_existing_rows(self, name: str) -> None:
         if (tables := self._systems[name].tables) is None:

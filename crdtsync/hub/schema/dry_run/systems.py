@@ -15,7 +15,9 @@ from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Event, Page, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import one_look
+from crdtsync.hub.kit.prospects import ComingTable
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.ids import apis
@@ -24,6 +26,7 @@ from crdtsync.hub.schema.dry_run import kinds
 from crdtsync.hub.schema.dry_run.local_ids import PlannedTables
 from crdtsync.hub.schema.tables import declared
 from crdtsync.hub.schema.tables.choice import Scope
+from crdtsync.hub.schema.tables.closest import detailed, lacking_rules
 from crdtsync.hub.schema.tables.copier import Copier
 from crdtsync.hub.schema.tables.differences import Differences
 from crdtsync.hub.schema.tables.known import Known
@@ -86,6 +89,9 @@ class Systems:
         self._config, self._store, self._routes = config, store, routes
         self._connectors: dict[str, ReadOnly] = {}
         self._new_tables: dict[str, set[str]] = {name: set() for name in config.systems}
+        # `plan_tables` fills these two.
+        self.coming_tables: dict[str, dict[str, ComingTable]] = defaultdict(dict)  # by system and resource
+        self.with_copied_triggers: set[str] = set()  # systems
 
     def __getitem__(self, name: str) -> ReadOnly:
         if name not in self._connectors:
@@ -130,6 +136,7 @@ class Systems:
         if declared.declaring_flows(self._config, name):
             for new in declared.missing_tables(self._config, self._store, name, connector.inner.catalogue()):
                 self._new_tables[name].add(new.name)
+                self.coming_tables[name][new.name] = ComingTable(new, is_new=True)
                 yield {"table": new.name, "action": "create", "columns": [column.name for column in new.columns]}
         for flow in flows if connector.inner.can("catalogue") else ():
             if not (flow.table_like or flow.all_columns):
@@ -153,6 +160,19 @@ class Systems:
             yield from kinds.differences(
                 connector.inner.catalogue(), self._description(model), scope, self._new_tables[name]
             )
+            self._plan_closest(name, model, scope)
+
+    def _plan_closest(self, name: str, model: str, scope: Scope) -> None:
+        """Note the tables that are no exact copies, with the rules that they would get."""
+        catalogue, description = self[name].inner.catalogue(), self._description(model)
+        others = {*scope.exact, *scope.foreign}
+        for likeness in (each for table, each in scope.likenesses.items() if table not in others):
+            flow, present = likeness.flow, catalogue.table(likeness.flow.resource)
+            fitted = likeness if present else dataclasses.replace(likeness, model=description.fitted(likeness.model))
+            whole = detailed(fitted, description, is_fitted=not present).table()
+            table = present or whole
+            rules = lacking_rules(catalogue, whole, table, Known.load(self._store, flow))
+            self.coming_tables[name][flow.resource] = ComingTable(table, present is None, rules=rules)
 
     def _plan_objects(self, name: str, model: str, scope: Scope) -> Iterator[dict[str, Any]]:
         """What an exact copy gets besides tables and columns, and what it has to do without."""
@@ -160,7 +180,13 @@ class Systems:
         copier.refresh(self[name].inner.catalogue(), self._description(model))
         new = [table for table in scope.exact if scope.likenesses[table].flow.resource in self._new_tables[name]]
         scope.exact -= copier.with_broken_references(new, scope, self._description(model))
+        parts = grouped(copier.listings()[0].values(), lambda each: each.id.table)
+        for table in scope.exact.intersection(new):
+            likeness = scope.likenesses[table]
+            self.coming_tables[name][likeness.flow.resource] = ComingTable(likeness.table(), True, parts.get(table, []))
         for action, id, reason in copier.plan(scope):
+            if id.kind == "trigger" and id.table and action != "omit":
+                self.with_copied_triggers.add(name)
             if id.kind not in ("table", "column"):
                 yield {"table": id.table, "action": action, "kind": id.kind, "object": str(id), "reason": reason}
 

@@ -172,6 +172,12 @@ class Rules:
         return True
 
 
+def lacking_rules(catalogue: Catalogue, whole: TableDefinition, table: TableDefinition, known: Known) -> list[Rule]:
+    """Return the rules of the `detailed` table `whole` that the hub has yet to add to its copy, for a plan."""
+    wanted = catalogue.closest(replace(whole, foreign_keys=table.foreign_keys)).rules if not known.is_exact else []
+    return [rule for rule in wanted if name_of(rule, table) not in known.rules and not _is_there(rule, table)]
+
+
 def _is_awaited(rule: Rule, flow: Flow, known: Known) -> bool:
     """Whether it is a unique key that `awaited_keys` is yet to add."""
     return rule.kind == "unique index" and key_id(flow, rule.plain_columns) in known.awaited_unique_keys

@@ -11,6 +11,8 @@ from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.sequences import Busy
 from crdtsync.hub.connectors.series import Series
+from crdtsync.hub.kit.hub_objects import SEQUENCE
+from crdtsync.hub.kit.prospects import Change
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.rules.ids.interleaving import stepper, stored
 from crdtsync.hub.rules.ids.interleaving.allotment import fits
@@ -24,6 +26,7 @@ class Remark(NamedTuple):
     system: str
     level: Literal["ok", "warning", "error"]
     text: str
+    changes: tuple[Change, ...] = ()  # of the sequences that a start would put into the series
 
 
 def remarks(config: HubConfig, store: State | None, connector_of: Callable[[str], Connector]) -> Iterator[Remark]:
@@ -51,13 +54,15 @@ def _about_sequences(config: HubConfig, store: State | None, connector: Connecto
     system = connector.system.name
     flows = [flow for flow in config.flows_of(system) if interleaves(config, flow)]
     recorded, altered = stepper.recorded_names(store, system) if store else set(), []
+    changes = []
     for counter, position in Survey(config, flows, connector.catalogue(), of_interleaved=True).look(is_thorough=True):
         sequence = counter.sequence
         if stepper.is_in_series(sequence, position, series):
             continue
         if text := stepper.obstacle(system, counter, position, series, is_recorded=sequence.name in recorded):
             yield Remark(system, "warning", text)
-        elif sequence.step != series.step:
-            altered.append(sequence.name)
+            continue
+        altered += [sequence.name] if sequence.step != series.step else []
+        changes.append(Change("alter", SEQUENCE, sequence.name, f"counts {series}"))
     change = f" The hub sets the increment of these sequences to {series.step}: {listed(altered)}." if altered else ""
-    yield Remark(system, "ok", f"The ids of new rows are {series}.{change}")
+    yield Remark(system, "ok", f"The ids of new rows are {series}.{change}", tuple(changes))

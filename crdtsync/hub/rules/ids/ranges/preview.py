@@ -10,6 +10,8 @@ from dataclasses import replace
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sequences import Busy, HasSequences, Position
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.hub_objects import SEQUENCE
+from crdtsync.hub.kit.prospects import Change
 from crdtsync.hub.rules.ids.ranges.claims import Claims
 from crdtsync.hub.rules.ids.ranges.counters import Counter
 from crdtsync.hub.rules.ids.ranges.setter import Setter, ranged_flows, shown, source_of
@@ -37,6 +39,7 @@ class Preview:
         # Only now, since a range ends where a later one begins.
         self.notes: dict[str, list[str]] = defaultdict(list)  # by system
         self.warnings: dict[str, list[str]] = defaultdict(list)
+        self.changes: dict[str, list[Change]] = defaultdict(list)
         for system in self._found:
             with suppress(Unavailable, Busy):
                 self._describe(system)
@@ -62,6 +65,9 @@ class Preview:
         for (counter, _), setting in zip(found, setter.settings(found), strict=True):
             if setting.span is not None:
                 names[shown(counter, setting.span)].append(counter.sequence.name)
+            if setting.span is not None and setting.last is not None:
+                detail = f"gets the range {shown(counter, setting.span)}"
+                self.changes[system].append(Change("alter", SEQUENCE, counter.sequence.name, detail))
             if setting.warning:
                 self.warnings[system].append(setting.warning)
         for span, some in names.items():
