@@ -2,7 +2,7 @@
 
 Environment variables:
 
-- CRDTSYNC_PURE=1 builds without a compiler; crdtsync.kernels.pure is used instead.
+- CRDTSYNC_PURE=1 builds without a compiler; crdtsync.kernels.pure is used instead.  Windows always builds so.
 - CRDTSYNC_DEBUG=1 compiles with C asserts, source line numbers and no optimisation.
 - CRDTSYNC_SANITIZE=1 compiles with AddressSanitizer and UBSan, for `make test-sanitized`.
 - CRDTSYNC_ANNOTATE=1 writes Cython's annotated source to native/*.html.
@@ -11,6 +11,10 @@ Environment variables:
 from __future__ import annotations
 
 import os
+import shutil
+import sys
+import sysconfig
+from pathlib import Path
 
 from setuptools import Extension, setup
 
@@ -27,10 +31,30 @@ def is_enabled(name: str) -> bool:
     return os.environ.get(name, "") not in ("", "0")
 
 
+def require_compiler() -> None:
+    """End the build with advice if it would fail minutes later for lack of a compiler or of Python's headers."""
+    compiler = (os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc").split()[0]
+    if shutil.which(compiler) is None:
+        missing = f"a C compiler, and {compiler} was not found"
+    elif not Path(sysconfig.get_paths()["include"], "Python.h").exists():
+        missing = "the header Python.h, which was not found"
+    else:
+        return
+    sys.exit(
+        f"The kernels of crdtsync need {missing}.\n"
+        "On Debian or Ubuntu, install build-essential and python3-dev. On macOS, run `xcode-select --install`.\n"
+        "Or set CRDTSYNC_PURE=1, which installs the slower kernels in pure Python."
+    )
+
+
 def extensions() -> list[Extension]:
     """Return the cythonized extensions, or none for a pure build."""
     if is_enabled("CRDTSYNC_PURE"):
         return []
+    if sys.platform == "win32":
+        print("The kernels of crdtsync do not compile on Windows, so the slower ones in pure Python are installed.")
+        return []
+    require_compiler()
     from Cython.Build import cythonize
 
     debug, sanitize = is_enabled("CRDTSYNC_DEBUG"), is_enabled("CRDTSYNC_SANITIZE")

@@ -21,7 +21,7 @@ from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc, qsort, strtoll
 from libc.string cimport memchr, memcmp, memcpy, memmove, memset, strcmp, strlen
 from posix.time cimport CLOCK_REALTIME, clock_gettime, timespec
-from posix.unistd cimport fdatasync, pwrite
+from posix.unistd cimport pwrite
 
 from buffer cimport (
     Buffer, PyMem_RawFree, PyMem_RawMalloc, PyMem_RawRealloc, VARINT_MAX, close_buffer, open_buffer, out_of_memory, put,
@@ -53,6 +53,15 @@ cdef extern from "Python.h":
     int PyErr_CheckSignals() except -1
 
 cdef extern from *:
+    """
+    #ifdef __APPLE__
+    #include <fcntl.h>
+    #define sync_data(file) fcntl(file, F_FULLFSYNC)
+    #else
+    #define sync_data fdatasync
+    #endif
+    """
+    int sync_data(int file) nogil
     ctypedef long long int128 "__int128"
     int trailing_zeros "__builtin_ctzll"(uint64_t value) nogil
 

@@ -582,7 +582,7 @@ cdef class Writer:
             self.lock.leave()
         began = _monotonic()
         with nogil:
-            if fdatasync(file):
+            if sync_data(file):
                 failure = errno
         while failure:
             try:

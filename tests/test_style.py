@@ -36,7 +36,7 @@ ARROWS = {
     "listener": {"errors", "config", "support.extras"},
     "encryption": {"errors", "support.extras"},
     "_native": set(),
-    "kernels": {"_native"},
+    "kernels": {"_native", "support.portable"},
     "clocks": KERNELS,
     "membership": CLOCKS,
     "rows": CLOCKS,

@@ -241,7 +241,7 @@ def address_of(node: str) -> str:
     if node.startswith("unix:"):
         return node
     if not Path(node).is_dir():
-        if "/" in node or ":" not in node:
+        if os.path.dirname(node) or ":" not in node:
             setting = "CRDTSYNC_NODE" if node == os.environ.get("CRDTSYNC_NODE") else "--node"
             where = "" if Path(node).is_absolute() else f" in {Path.cwd()}"
             raise click.UsageError(

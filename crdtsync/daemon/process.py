@@ -11,7 +11,6 @@ import contextlib
 import logging
 import os
 import signal
-import socket
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -19,18 +18,19 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from crdtsync.config import make_serve_config
+from crdtsync.config import ServeConfig, make_serve_config
 from crdtsync.daemon.settings.sources import Effective
 from crdtsync.daemon.shared.claim import claim
 from crdtsync.daemon.signals import Deadline, Signals, Stopped
 from crdtsync.daemon.tuning import tune_interpreter
-from crdtsync.errors import BucketLoading, StartingOver
+from crdtsync.errors import BucketLoading, ConfigError, StartingOver
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 from crdtsync.node.node import Node
 from crdtsync.node.resources import load_tls, named
 from crdtsync.sharing.sockets import ADMIN_SOCKET
 from crdtsync.storage.directory import check_path, make_directory
 from crdtsync.support.memory import allow_memory
+from crdtsync.support.portable.local_sockets import HAS_UNIX_SOCKETS, send_datagram
 from crdtsync.transport.descriptors import raise_limit
 
 if TYPE_CHECKING:
@@ -71,7 +71,9 @@ def run(
     """
     from crdtsync.service.listener import UNIX, socket_path
 
-    serve, admin = settings.service.serve, settings.service.admin or f"unix:{directory / ADMIN_SOCKET}"
+    # Without gRPC's socket, operators use the one on which the directory takes calls.
+    default_admin = f"unix:{directory / ADMIN_SOCKET}" if HAS_UNIX_SOCKETS else ""
+    serve, admin = settings.service.serve, settings.service.admin or default_admin
     for what, address in (("serve", serve), ("admin", admin)):
         if address.startswith(UNIX):
             socket_path(what, address)  # validate before creating anything on disk
@@ -100,6 +102,11 @@ def _workers_of(settings: Effective, directory: Path, hub: HubConfig | None) -> 
     is_asked_for = settings.service.workers > 1 or settings.service.partitions
     if not (is_partitioned or is_asked_for or (directory / WORKERS_FOLDER).is_dir()):
         return None
+    if not HAS_UNIX_SOCKETS:
+        raise ConfigError(
+            "Workers and partitions do not work on Windows.",
+            hint="Leave out `--workers`, `--partitions` and the entities' `partitions`, or run this node on Linux.",
+        )
     from crdtsync.daemon.workers.setup import Setup
 
     return Setup(settings, directory, hub)
@@ -124,6 +131,8 @@ def _open(
     def serve_admin(node: Node) -> contextlib.AbstractContextManager[object]:
         """Answer `crdtsync status` and `crdtsync stop` while the node waits for `bootstrap_expect` nodes."""
         only_admin = {**settings.server, "serve": "", "admin": admin}
+        if not admin:
+            return contextlib.nullcontext()
         return serve(node, on_stop=lambda: signal.raise_signal(signal.SIGTERM), **only_admin)
 
     make_directory(check_path(directory))
@@ -131,7 +140,8 @@ def _open(
     stack.enter_context(claim(directory, lambda running: running.is_background, CLAIM_TIMEOUT))
     node = stack.enter_context(Node(directory, settings.config, on_open=begin, while_waiting=serve_admin))
     _set_ranges(node, hub)
-    config = make_serve_config({**settings.server, "admin": admin})
+    has_address = admin or settings.service.serve  # else only the directory's socket takes calls
+    config = make_serve_config({**settings.server, "admin": admin}) if has_address else ServeConfig(serve="")
     server = stack.enter_context(Server(node, config, signals.stop, LocalListener(node, str(directory.absolute()))))
     server.start()
     addresses = Addresses(node.address, server.address, server.admin_address, metrics, server.admin_address, http=url)
@@ -143,7 +153,7 @@ def _open(
     if settings.service.redis:  # after the hub has said which keys are its records
         from crdtsync.redis import serve_redis
         from crdtsync.redis.compiled import use_huge_pages
-        from crdtsync.support.allocators import tune_malloc
+        from crdtsync.support.portable.allocators import tune_malloc
 
         if hub is None:
             tune_interpreter()
@@ -242,8 +252,7 @@ def notify(state: str) -> None:
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address.startswith(("/", "@")):
         return
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as channel:
-        try:
-            channel.sendto(state.encode(), "\0" + address[1:] if address[0] == "@" else address)
-        except OSError as error:
-            log.warning("cannot notify systemd of %s: %s", state, error)
+    try:
+        send_datagram("\0" + address[1:] if address[0] == "@" else address, state.encode())
+    except OSError as error:
+        log.warning("cannot notify systemd of %s: %s", state, error)

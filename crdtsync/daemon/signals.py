@@ -6,17 +6,20 @@ import contextlib
 import logging
 import os
 import signal
+import socket
 import sys
 import threading
 import time
 from types import FrameType
 from typing import Any
 
+from crdtsync.support.portable.processes import HANGUP
+
 log = logging.getLogger("crdtsync.process")
 # Signals within this many seconds count as one: `timeout` signals both the process and its group, and launchers forward
 # signals that the terminal already sent to every process.
 DUPLICATE_SIGNAL_WINDOW = 0.2
-SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+SIGNALS = (signal.SIGTERM, signal.SIGINT, HANGUP)
 
 
 class Stopped(BaseException):
@@ -26,8 +29,8 @@ class Stopped(BaseException):
 class Signals:
     """A context manager that installs the signal handlers and restores the previous ones on exit.
 
-    `wait` reads from a pipe instead of waiting on a lock. A signal may be delivered to any thread, or to the main
-    thread just before it blocks. A lock wait would then never run the handler, whereas the pipe already holds the
+    `wait` reads from a socket instead of waiting on a lock. A signal may be delivered to any thread, or to the main
+    thread just before it blocks. A lock wait would then never run the handler, whereas the socket already holds the
     wakeup byte.
     """
 
@@ -38,11 +41,11 @@ class Signals:
         self._before: dict[int, Any] = {}
 
     def __enter__(self) -> Signals:
-        self._reading, self._writing = os.pipe()
-        os.set_blocking(self._writing, False)
-        self._wakeup_before = signal.set_wakeup_fd(self._writing, warn_on_full_buffer=False)
-        ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN  # under nohup, keep running without the terminal
-        handled = [number for number in SIGNALS if number != signal.SIGHUP or not ignored]
+        self._reading, self._writing = socket.socketpair()
+        self._writing.setblocking(False)
+        self._wakeup_before = signal.set_wakeup_fd(self._writing.fileno(), warn_on_full_buffer=False)
+        ignored = signal.getsignal(HANGUP) == signal.SIG_IGN  # under nohup, keep running without the terminal
+        handled = [number for number in SIGNALS if number != HANGUP or not ignored]
         self._before = {number: signal.signal(number, self._handle) for number in handled}
         return self
 
@@ -50,8 +53,8 @@ class Signals:
         for number, handler in self._before.items():
             signal.signal(number, handler)
         signal.set_wakeup_fd(self._wakeup_before)
-        os.close(self._reading)
-        os.close(self._writing)
+        self._reading.close()
+        self._writing.close()
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
         now = time.monotonic()
@@ -67,8 +70,8 @@ class Signals:
     def stop(self, reason: str = "an operator's request") -> None:
         """Request shutdown. Safe to call from any thread and from a signal handler."""
         self._reason, self._stop_requested = reason, True
-        with contextlib.suppress(BlockingIOError):  # the pipe is already full of wakeups
-            os.write(self._writing, b"\0")
+        with contextlib.suppress(BlockingIOError):  # the socket is already full of wakeups
+            self._writing.send(b"\0")
 
     def ready(self) -> None:
         """Mark the node as open: from now on a signal ends `wait` instead of raising Stopped."""
@@ -77,7 +80,7 @@ class Signals:
     def wait(self) -> None:
         """Block until a signal or an operator requests shutdown."""
         while not self._stop_requested:
-            os.read(self._reading, 1)
+            self._reading.recv(1)
         log.info("stopping on %s", self.name)
 
     @property

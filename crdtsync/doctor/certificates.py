@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import ssl
-import stat
 import time
 from collections.abc import Iterator
 
@@ -16,6 +14,7 @@ from crdtsync.security.expiry import DAY, WARN_DAYS
 from crdtsync.security.identity import EDGE, NODE
 from crdtsync.security.keypair import Material, Paths, load
 from crdtsync.security.validity import not_after
+from crdtsync.support.portable.files import is_world_readable
 
 CHECK = "certificate"
 RENEW = "Renew it with `crdtsync tls renew FILE --ca DIR`, or replace the files. A node reloads them by itself."
@@ -36,7 +35,7 @@ def check_files(config: Config, for_node: bool) -> tuple[Material | None, list[F
         wanted = f"{role} {config.name!r}" if config.name else "an edge node" if config.is_edge else "a node"
         message = f"tls_cert: {config.tls_cert!r} is for {identity}, not for {wanted}."
         findings.append(Finding(ERROR, CHECK, message, f"Use this node's files from `crdtsync tls {role} NAME`."))
-    if os.stat(config.tls_key).st_mode & stat.S_IROTH:
+    if is_world_readable(config.tls_key):
         message = f"Every user of this machine can read the private key {config.tls_key}."
         findings.append(Finding(WARNING, "permissions", message, "Restrict it with chmod 600."))
     return material, findings

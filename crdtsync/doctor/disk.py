@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shlex
 import time
@@ -14,7 +13,9 @@ from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
 from crdtsync.errors import CrdtsyncError
 from crdtsync.storage.directory import JOURNAL, LOCK, MARKER, TABLE, check_marker
 from crdtsync.storage.table.lmdb_kv import ROOM_FOR_ERRORS
-from crdtsync.support.portable import file_system
+from crdtsync.support.portable import file_system, locks
+from crdtsync.support.portable.files import free_bytes, free_inodes, is_mounted_read_only
+from crdtsync.support.portable.host import is_paused, user
 
 LOW_SPACE = 1024 * MIB
 LOW_INODES = 100
@@ -36,13 +37,9 @@ def has_store(directory: Path) -> bool:
 def is_locked(directory: Path) -> bool:
     """Return whether a process has the store open. Raises OSError."""
     try:
-        with open(directory / LOCK, "rb") as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
+        return locks.is_locked(directory / LOCK)
     except (FileNotFoundError, NotADirectoryError):
-        pass
-    return False
+        return False
 
 
 def explain_silence(directory: Path, reason: str) -> Finding | None:
@@ -53,18 +50,11 @@ def explain_silence(directory: Path, reason: str) -> Finding | None:
         pid = int((directory / LOCK).read_bytes())
     except (OSError, ValueError):
         return None
-    if _is_paused(pid):
+    if is_paused(pid):
         message = f"The node in {directory} is paused: its process (pid {pid}) was stopped by a signal or a debugger."
         return Finding(ERROR, "node", message, f"Resume it with `kill -CONT {pid}`.")
     message = f"A process (pid {pid}) has {directory} open but does not answer. {reason}"
     return Finding(ERROR, "node", message, "Check its log, its disk and the machine's load. If it hangs, restart it.")
-
-
-def _is_paused(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2][:1] in (b"T", b"t")
-    except OSError:
-        return False
 
 
 def check_directory(directory: Path, config: Config) -> Iterator[Finding]:
@@ -78,14 +68,14 @@ def check_directory(directory: Path, config: Config) -> Iterator[Finding]:
         yield from _permissions(existing, directory)
         yield from _clock(directory)
         yield _file_system(existing)
-        usage = os.statvfs(existing)
+        free, inodes = free_bytes(existing), free_inodes(existing)
     except (CrdtsyncError, OSError) as error:
         yield from_error("directory", error, ACCESS_FIX if isinstance(error, OSError) else "Use an empty directory.")
         return
-    if usage.f_files and usage.f_favail < LOW_INODES:
-        message = f"The file system of {directory} has only {usage.f_favail} free inodes."
+    if inodes is not None and inodes < LOW_INODES:
+        message = f"The file system of {directory} has only {inodes} free inodes."
         yield Finding(ERROR, "disk-space", message, "Delete files on it; `df -i` shows the count.")
-    yield check_space(str(directory), usage.f_bavail * usage.f_frsize, config)
+    yield check_space(str(directory), free, config)
 
 
 def check_space(where: str, free: int, config: Config) -> Finding:
@@ -108,7 +98,7 @@ def _content(directory: Path) -> Finding:
 
 
 def _permissions(existing: Path, directory: Path) -> Iterator[Finding]:
-    if os.statvfs(existing).f_flag & os.ST_RDONLY:
+    if is_mounted_read_only(existing):
         yield Finding(ERROR, "permissions", f"{existing} is on a read-only file system.", "Mount it read-write.")
         return
     journal = directory / JOURNAL
@@ -118,11 +108,9 @@ def _permissions(existing: Path, directory: Path) -> Iterator[Finding]:
         needed = os.W_OK | (os.X_OK if place.is_dir() else 0) | (os.R_OK if place.is_relative_to(directory) else 0)
         if not os.access(place, needed) and place.exists():
             owner = f"uid {place.stat().st_uid}, mode {place.stat().st_mode & 0o777:03o}"
-            yield Finding(
-                ERROR, "permissions", f"This user (uid {os.getuid()}) cannot use {place} ({owner}).", ACCESS_FIX
-            )
+            yield Finding(ERROR, "permissions", f"This user ({user()}) cannot use {place} ({owner}).", ACCESS_FIX)
             return
-    yield Finding(OK, "permissions", f"This user (uid {os.getuid()}) can write to {existing}.")
+    yield Finding(OK, "permissions", f"This user ({user()}) can write to {existing}.")
 
 
 def _clock(directory: Path) -> Iterator[Finding]:

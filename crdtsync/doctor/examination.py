@@ -104,7 +104,7 @@ class Examination:
             yield Finding(WARNING, "node", message, fix)
 
     def _node(self, address: str, local: bool) -> Iterator[Finding]:
-        is_socket = address.startswith(("unix:", "/"))  # a directory stands for its socket
+        is_socket = address.startswith("unix:") or Path(address).is_absolute()  # a directory stands for its socket
         if not self._can_dial and not is_socket:
             yield Finding(WARNING, "node", f"{address} was not checked.", "Fix the TLS files first.")
             return
@@ -125,7 +125,7 @@ class Examination:
         cause, path = None, Path(address.removeprefix("unix:"))
         if isinstance(error, Unreachable) and address.startswith("unix:") and path.name == SOCKET:
             cause = disk.explain_silence(path.parent, error.message)
-        elif not isinstance(error, ConfigError | Denied) and not address.startswith("/"):
+        elif not isinstance(error, ConfigError | Denied) and not Path(address).is_absolute():
             cause = ports.explain_peer_port(address, self._config, self._material)
         return cause or from_error("node", error, ports.UNREACHABLE_FIX)
 

@@ -37,6 +37,8 @@ def _check_kernels() -> Finding:
     installed = f"crdtsync {__version__} on Python {platform.python_version()}"
     if kernels.IMPLEMENTATION != "native":
         fix = "Unset CRDTSYNC_KERNELS, or install a C compiler and Python's headers and reinstall crdtsync."
+        if platform.system() == "Windows":
+            fix = "Windows has no compiled kernels. Run nodes that need the speed on Linux."
         return Finding(WARNING, "kernels", f"{installed} uses the pure Python kernels, which are much slower.", fix)
     if missing := _missing(OTHER_EXTENSIONS):
         message = f"{installed} lacks the compiled {' and '.join(missing)}, and uses much slower Python code instead."

@@ -16,6 +16,7 @@ import sys
 from collections.abc import Callable
 
 from crdtsync.support.clock import SYSTEM_CLOCK
+from crdtsync.support.portable.processes import after_fork_in_child
 
 Sender = Callable[[float], None]  # is given the monotonic time at which the exit began, and does not raise
 LAST = -1000  # the priority of a finalizer that runs after those of the application
@@ -60,4 +61,4 @@ def _send_all(**_: object) -> None:
         sender(began)
 
 
-os.register_at_fork(after_in_child=_senders.clear)  # the nodes belong to the parent
+after_fork_in_child(_senders.clear)  # the nodes belong to the parent

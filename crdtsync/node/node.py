@@ -46,6 +46,7 @@ from crdtsync.query.request import Parameters, Request
 from crdtsync.query.results import Rows
 from crdtsync.rows import keys
 from crdtsync.settings.keywords import OpenSettings
+from crdtsync.support.portable.processes import after_fork_in_child
 
 if TYPE_CHECKING:
     from crdtsync.backup.content import Summary
@@ -748,4 +749,4 @@ def _mark_forked() -> None:
         node._store.replace_lock(node._closing)
 
 
-os.register_at_fork(after_in_child=_mark_forked)
+after_fork_in_child(_mark_forked)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import ctypes
-import os
 import secrets
 import sqlite3
 import weakref
 from pathlib import Path
-from urllib.parse import quote
 
 from crdtsync.errors import ExtraMissing
+from crdtsync.support.portable.files import sqlite_uri_for_one_process
+from crdtsync.support.portable.processes import after_fork_in_child
 
 FORMAT = 1  # of the tables, the cells and `saved.State`. An index in another format is deleted and built again.
 SQLITE_MIN = (3, 38)  # the first with `->>`, and with JSON in every build
@@ -37,7 +37,7 @@ class Database:
             self._uri = f"file:crdtsync-{secrets.token_hex(8)}?mode=memory&cache=shared"
         else:
             file.touch(0o600)
-            self._uri = f"file:{quote(os.fsencode(file))}?vfs=unix-excl"  # one process, so no file locks for each query
+            self._uri = sqlite_uri_for_one_process(file)
         self.writer = self.connect()
         _OPEN.add(self)
         try:
@@ -73,7 +73,7 @@ def _keep_open_in_child() -> None:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(database.writer))
 
 
-os.register_at_fork(after_in_child=_keep_open_in_child)
+after_fork_in_child(_keep_open_in_child)
 
 
 def delete_files(file: Path) -> None:

@@ -10,7 +10,7 @@ from functools import partial
 
 from crdtsync.listener.sockets import join_address
 from crdtsync.redis.poller import Poller
-from crdtsync.support.epoll import READABLE
+from crdtsync.support.portable.epoll import READABLE
 
 log = logging.getLogger("crdtsync.redis")
 

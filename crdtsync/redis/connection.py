@@ -25,7 +25,7 @@ from crdtsync.redis.session import Session, Shared
 from crdtsync.redis.tls import Tls
 from crdtsync.security.identity import client_in
 from crdtsync.security.revocations import NodeCertificate
-from crdtsync.support.epoll import READABLE, WRITABLE
+from crdtsync.support.portable.epoll import READABLE, WRITABLE
 
 log = logging.getLogger("crdtsync.redis")
 LINGER_SECONDS = 2.0  # for which a client may go on sending after its last reply

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from socket import socket
 from typing import Protocol
 
-from crdtsync.support.epoll import READABLE, open_epoll
+from crdtsync.support.portable.epoll import READABLE, open_epoll
 
 log = logging.getLogger("crdtsync.redis")
 

@@ -12,7 +12,6 @@ import datetime as dt
 import logging
 import math
 import os
-import stat
 import threading
 import time
 from collections import Counter
@@ -27,6 +26,7 @@ from crdtsync.security.identity import EDGE, Identity
 from crdtsync.security.keypair import Material, Paths, load
 from crdtsync.security.rejections import Rejections
 from crdtsync.security.revocations import NodeCertificate, Revocations
+from crdtsync.support.portable.files import is_world_readable
 
 log = logging.getLogger("crdtsync.security")
 LOG_AFTER_FAILURES = 2  # consecutive polls that must find invalid files before an error is logged
@@ -183,7 +183,7 @@ class TlsFiles:
     def _check_key_mode(self) -> None:
         """Warn if the key is world-readable. This is not an error, because some secret stores mount keys that way."""
         try:
-            readable = os.stat(self.paths.tls_key).st_mode & stat.S_IROTH
+            readable = is_world_readable(self.paths.tls_key)
         except OSError:
             return
         if readable:

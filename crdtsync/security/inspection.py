@@ -15,6 +15,7 @@ from crdtsync.security import algorithms
 from crdtsync.security.identity import ANY_NODE, NODE, Identity, identity_of, server_name
 from crdtsync.security.issue import is_authority, read_certificates, read_key
 from crdtsync.security.x509 import ExtendedKeyUsageOID, InvalidSignature, serialization, x509
+from crdtsync.support.portable.files import is_world_readable
 
 DAY = dt.timedelta(days=1)
 EXPIRY_NOTE_DAYS = 30  # a certificate that expires within this many days gets a note
@@ -135,7 +136,7 @@ def _key(path: Path, key: Any, certificates: list[tuple[Path, x509.Certificate]]
     finding = Finding(file=str(path), kind=KEY, name=_owner(owners[0][1]).name if owners else "", problems=[], notes=[])
     if certificates and not owners:
         finding.problems.append("matches none of the certificates")
-    if path.stat().st_mode & 0o004:
+    if is_world_readable(path):
         finding.notes.append("every user of this machine can read it")
     return finding
 

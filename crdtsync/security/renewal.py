@@ -11,7 +11,6 @@ import os
 import re
 import shlex
 import tempfile
-from contextlib import suppress
 from pathlib import Path
 
 from crdtsync.errors import CertificateError
@@ -20,6 +19,7 @@ from crdtsync.security.identity import SITE, parse_uri
 from crdtsync.security.issue import Pair, is_authority, read_certificates, read_pair
 from crdtsync.security.x509 import InvalidSignature, UnsupportedAlgorithm, hashes, serialization, x509
 from crdtsync.support.portable import sync_directory, sync_file
+from crdtsync.support.portable.files import copy_owner_and_mode
 
 PEM_BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 
@@ -87,13 +87,10 @@ def _signed_again(old: x509.Certificate, authority: Pair, end: dt.datetime) -> x
 
 def _replace(path: Path, text: bytes) -> None:
     """Replace a file atomically and durably, and keep its permissions."""
-    before = path.stat()
     descriptor, fresh = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     try:
         with open(descriptor, "wb") as file:
-            with suppress(PermissionError):  # only root can give a file away
-                os.fchown(descriptor, before.st_uid, before.st_gid)
-            os.fchmod(descriptor, before.st_mode & 0o777)
+            copy_owner_and_mode(path, fresh)
             file.write(text)
             file.flush()
             sync_file(descriptor)

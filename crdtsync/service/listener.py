@@ -10,14 +10,15 @@ import contextlib
 import logging
 import os
 import shutil
-import socket
 import stat
 import tempfile
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 from crdtsync.config import is_loopback, is_socket, split_address
 from crdtsync.errors import ConfigError, ListenFailed
+from crdtsync.support.portable.local_sockets import dial
 from crdtsync.transport.addresses import resolve_listen_address
 
 log = logging.getLogger("crdtsync.service")
@@ -104,11 +105,10 @@ def _check_free(path: str) -> None:
         raise ListenFailed(f"Nothing can listen at unix:{path}: {error.strerror}.") from error
     if not stat.S_ISSOCK(kind):
         raise ListenFailed(f"Nothing can listen at unix:{path}: the path exists and is not a socket.")
-    with socket.socket(socket.AF_UNIX) as probe:
-        try:
-            probe.connect(path)
-        except ConnectionRefusedError:
-            return  # left behind by a process that has exited
-        except OSError as error:
-            raise ListenFailed(f"Nothing can listen at unix:{path}: {error.strerror}.") from error
+    try:
+        dial(Path(path), None).close()
+    except ConnectionRefusedError:
+        return  # left behind by a process that has exited
+    except OSError as error:
+        raise ListenFailed(f"Nothing can listen at unix:{path}: {error.strerror}.") from error
     raise ListenFailed(f"Nothing can listen at unix:{path}: the socket is already in use.")

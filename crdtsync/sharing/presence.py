@@ -6,10 +6,12 @@ last process that has it ends. So a web server's idle master keeps the node aliv
 
 from __future__ import annotations
 
-import fcntl
 import os
 import weakref
 from contextlib import suppress
+
+from crdtsync.support.portable import locks
+from crdtsync.support.portable.files import open_file
 
 CALLERS_FILE = "callers"
 
@@ -21,8 +23,8 @@ class Presence:
         self._opened: list[int] = []
         weakref.finalize(self, _close, self._opened).atexit = False
         with suppress(OSError):
-            self._opened.append(os.open(os.path.join(directory, CALLERS_FILE), os.O_RDONLY))
-            fcntl.flock(self._opened[0], fcntl.LOCK_SH)
+            self._opened.append(open_file(os.path.join(directory, CALLERS_FILE), os.O_RDONLY))
+            locks.lock(self._opened[0], is_shared=True, waits=True)
 
     def close(self) -> None:
         """Give up this process's share of the lock. A parent or a child keeps its own."""
@@ -37,8 +39,6 @@ def _close(opened: list[int]) -> None:
 def is_anyone_present(directory: str) -> bool:
     """Return whether a caller holds the lock."""
     try:
-        with open(os.path.join(directory, CALLERS_FILE), "rb") as file:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
-    return False
+        return locks.is_locked(os.path.join(directory, CALLERS_FILE), or_shared=True)
+    except OSError:
+        return False

@@ -29,12 +29,12 @@ from crdtsync.storage.table.checkpoint_encode import (
 from crdtsync.storage.table.encoding import ACTORS, META, OLD_REQUESTS, REQUESTS, encode_meta, number_of
 from crdtsync.storage.table.kv import Changes, Pairs
 from crdtsync.storage.util.assign import set_all
-from crdtsync.storage.util.malloc import malloc_trim
 from crdtsync.storage.util.timing import Timing
 from crdtsync.storage.wal.disk import Segment
 from crdtsync.storage.wal.framing import Position
 from crdtsync.storage.wal.record_types import members_flat
 from crdtsync.support.memory import is_within_allowance
+from crdtsync.support.portable.allocators import malloc_trim
 
 IDENTITY, POSITION, MEMBERS = b"identity", b"position", b"members"
 LARGE_SHARE = 0.25  # share of dirty_bytes_max from which a checkpoint may take turns with the writers

@@ -25,6 +25,7 @@ from crdtsync.storage.table.lmdb_file import unreadable
 from crdtsync.storage.table.lmdb_kv import MAP_BYTES_MIN, ROOM_FOR_ERRORS, LmdbMap
 from crdtsync.storage.wal.disk import NO_ROOM
 from crdtsync.support.clock import monotonic
+from crdtsync.support.portable import files
 
 FREE_MIN = 32 * MIB  # less is not worth an automatic compaction
 STEADY = 0.1  # share by which the data may change between two checks for the table to count as steady
@@ -91,6 +92,9 @@ class Compactor:
         core = self._core
         if self._table is None:
             return Compacted(0, 0, 0.0)
+        if not files.CAN_REPLACE_MAPPED_FILE:
+            hint = "Stop the node, and run `crdtsync compact DIR`."
+            raise TableFailed("On Windows, a store cannot be compacted while it is open.", changed=INTACT, hint=hint)
         with self._lock:
             if self._stopping.is_set():
                 raise Closed("The store is closed.")
@@ -134,7 +138,7 @@ class Compactor:
             return
         try:
             self._close_unread()
-            wanted = self._core.config.auto_compact and not self._stopping.is_set()
+            wanted = self._core.config.auto_compact and files.CAN_REPLACE_MAPPED_FILE and not self._stopping.is_set()
             due = wanted and self._schedule.is_due(monotonic(), self._table.used(), self.free_bytes())
         finally:
             self._lock.release()
@@ -209,8 +213,7 @@ def _run(table: LmdbMap, copy: TableCopy, config: Config, stopping: threading.Ev
 
 
 def _disk_free(table: LmdbMap) -> int:
-    usage = os.statvfs(os.path.dirname(table.path))
-    return usage.f_bavail * usage.f_frsize
+    return files.free_bytes(os.path.dirname(table.path))
 
 
 def _no_room(table: LmdbMap, needed: int) -> DiskFull:

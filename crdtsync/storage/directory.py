@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import os
 import threading
 from pathlib import Path
 
 from crdtsync.errors import ConfigError, ForeignDirectory, StoreDamaged, StoreInUse, StoreUnavailable, UnsupportedFormat
 from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk
-from crdtsync.support.portable import sync_directory, sync_file, sync_name
+from crdtsync.support.portable import locks, sync_directory, sync_file, sync_name
+from crdtsync.support.portable.files import open_file, read_at, write_at
+from crdtsync.support.portable.processes import after_fork_in_child
 
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
 # Entries that a file system puts into the root of an empty volume: ext4; NetApp and others; ZFS; Snapper on btrfs.
@@ -71,7 +72,7 @@ class Directory:
         with _guard:
             if _open.get(self._identity) is self:
                 del _open[self._identity]
-                fcntl.flock(self._fd, fcntl.LOCK_UN)  # closing is not enough while a child is between fork and exec
+                locks.unlock(self._fd)
                 os.close(self._fd)
 
 
@@ -85,7 +86,7 @@ def _close_locks_in_child() -> None:
     _open.clear()
 
 
-os.register_at_fork(after_in_child=_close_locks_in_child)
+after_fork_in_child(_close_locks_in_child)
 
 
 def check_path(path: str | os.PathLike[str]) -> Path:
@@ -156,7 +157,7 @@ def marker_major(path: Path) -> int:
 def write_marker(path: Path) -> None:
     """Write the marker file atomically, so that a crash leaves the directory either empty or marked."""
     temporary = path / f"{MARKER}.new"
-    with full_disk(MARKER), open(temporary, "w", encoding="ascii") as file:
+    with full_disk(MARKER), open(temporary, "w", encoding="ascii", newline="\n") as file:
         file.write(TEXT.format(MAJOR, MINOR))
         file.flush()
         sync_file(file.fileno())
@@ -172,20 +173,20 @@ def lock_file(path: Path) -> int:
         raise ForeignDirectory(f"{path} is a directory: {path.parent} is not a crdtsync store.")
     fresh = not path.exists()
     with full_disk(LOCK):
-        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        fd = open_file(path, os.O_RDWR | os.O_CREAT)
     if fresh:
         chown_to_parent(path)
     try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        locks.lock(fd)
     except OSError as error:
         if error.errno not in (errno.EWOULDBLOCK, errno.EACCES):  # SMB reports a held lock as EACCES
             os.close(fd)
             hint = "Use a local file system, or one with working file locks."
             raise StoreUnavailable(f"{path} cannot be locked: {error.strerror}.", hint=hint) from error
-        holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip() or "unknown"
+        holder = read_at(fd, 32, 0).decode("ascii", "replace").strip() or "unknown"
         os.close(fd)
         raise StoreInUse(f"{path.parent} is open in another process (pid {holder}).") from None
     with contextlib.suppress(OSError):  # the disk may be full, and the pid is only informational
         os.ftruncate(fd, 0)
-        os.pwrite(fd, b"%d\n" % os.getpid(), 0)
+        write_at(fd, b"%d\n" % os.getpid(), 0)
     return fd

@@ -45,13 +45,13 @@ from crdtsync.storage.table.kv import MemoryMap, OrderedMap
 from crdtsync.storage.table.lmdb_copy import clean_up
 from crdtsync.storage.table.lmdb_kv import LmdbMap
 from crdtsync.storage.txn import Txn
-from crdtsync.storage.util.malloc import malloc_trim
 from crdtsync.storage.util.sidefile import SideFile
 from crdtsync.storage.wal.disk import Disk, MemoryDisk
 from crdtsync.storage.wal.journal import Journal, remove_empty
 from crdtsync.storage.wal.mmap_disk import open_disk
 from crdtsync.storage.wal.replay import ReplayResult
 from crdtsync.storage.writes import LocalWrites
+from crdtsync.support.portable.allocators import malloc_trim
 
 Path = str | os.PathLike[str]
 T = TypeVar("T")

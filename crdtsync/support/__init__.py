@@ -1,1 +1,1 @@
-"""Small modules for any layer: the clock, system calls, thread pools, SQL placeholders, extras and moved modules."""
+"""Small modules for any layer, such as the clock and thread pools.  `portable/` knows the operating systems."""

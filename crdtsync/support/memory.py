@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import mmap
-from pathlib import Path
+from crdtsync.support.portable.host import own_memory
 
 _allowance = 0
 
@@ -16,10 +15,4 @@ def allow_memory(size: int) -> None:
 
 def is_within_allowance() -> bool:
     """Return whether the process's own memory, without mapped files, is below what `allow_memory` has set."""
-    if not _allowance:
-        return False
-    try:
-        resident, shared = map(int, Path("/proc/self/statm").read_text().split()[1:3])
-    except OSError:
-        return False
-    return (resident - shared) * mmap.PAGESIZE < _allowance
+    return _allowance > 0 and (size := own_memory()) is not None and size < _allowance

@@ -172,6 +172,7 @@ PACKAGES_MOVED_SINCE = {
 }
 # What has moved since 0.6.0, whose paths the last two tables give.
 MOVED_LAST = {
+    "hub.connectors.sqlite.folder_events": "support.portable.folder_events",
     "hub.rules.ids.restores": "hub.recovery.reused_ids",
     "hub.rules.migrations.refills": "hub.recovery.refills",
     "hub.safety.verification.forgotten_rows": "hub.recovery.forgotten_rows",
@@ -187,6 +188,9 @@ MOVED_LAST = {
     "hub.stages.merge.counter_totals": "hub.recovery.counter_totals",
     "hub.stages.merge.doubted_counts": "hub.recovery.doubted_counts",
     "hub.stages.merge.undated": "hub.recovery.undated",
+    "storage.util.malloc": "support.portable.allocators",
+    "support.allocators": "support.portable.allocators",
+    "support.epoll": "support.portable.epoll",
 }
 
 

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import os
 import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
 from typing import Any, ParamSpec, TypeVar
+
+from crdtsync.support.portable.processes import after_fork_in_child
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -114,4 +115,4 @@ def _replace_shared_pool() -> None:
 
 
 _shared = ThreadPool(SHARED_THREADS, "crdtsync-worker")
-os.register_at_fork(after_in_child=_replace_shared_pool)
+after_fork_in_child(_replace_shared_pool)

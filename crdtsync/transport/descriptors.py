@@ -7,7 +7,8 @@ it. gRPC closes connections over the limit as they arrive.
 from __future__ import annotations
 
 import logging
-import resource
+
+from crdtsync.support.portable.host import open_files_limit, raise_open_files_limit
 
 log = logging.getLogger("crdtsync.transport")
 RESERVED = 256  # descriptors kept for the store, the application and outgoing connections
@@ -17,8 +18,7 @@ CONNECTIONS_MIN = 16  # per listener, however low the descriptor limit is
 
 def connection_limit(what: str, configured: int) -> int:
     """Return a listener's connection limit: `configured`, or less if the open file limit requires it."""
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft == resource.RLIM_INFINITY:
+    if (soft := open_files_limit()) is None:
         return configured
     limit = max((soft - RESERVED) // LISTENERS, CONNECTIONS_MIN)
     if limit < configured:
@@ -30,9 +30,7 @@ def connection_limit(what: str, configured: int) -> int:
 
 def raise_limit() -> None:
     """Raise the soft open file limit to the hard limit. For standalone nodes, not applications that embed one."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        except (OSError, ValueError) as error:
-            log.warning("Cannot raise the open file limit above %d: %s", soft, error)
+    try:
+        raise_open_files_limit()
+    except (OSError, ValueError) as error:
+        log.warning("Cannot raise the open file limit above %s: %s", open_files_limit(), error)

@@ -10,7 +10,6 @@ import asyncio
 import atexit
 import itertools
 import logging
-import os
 import random
 import threading
 import weakref
@@ -31,6 +30,7 @@ from crdtsync.security.files import TlsFiles
 from crdtsync.security.hello import is_handshake_failure
 from crdtsync.security.identity import NAME_BYTES
 from crdtsync.security.revocations import REVOKED, NodeCertificate
+from crdtsync.support.portable.processes import after_fork_in_child
 from crdtsync.transport import compression
 from crdtsync.transport.addresses import CLIENT_PORT, dial_target, resolve_listen_address, server_options
 from crdtsync.transport.base import BaseTransport, Call, Reply, TransportEvents
@@ -54,7 +54,7 @@ DENIED = "PERMISSION_DENIED: "
 LOOP_TIMEOUT = 30.0  # seconds; opening a port takes milliseconds, and stopping at most twice link_drain_timeout
 
 _running: weakref.WeakSet[GrpcTransport] = weakref.WeakSet()
-os.register_at_fork(after_in_child=_running.clear)  # a child has no event loop to stop them on when it exits
+after_fork_in_child(_running.clear)  # a child has no event loop to stop them on when it exits
 
 
 class GrpcTransport(BaseTransport):

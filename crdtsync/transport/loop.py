@@ -7,7 +7,6 @@ wake them all. The thread is a daemon that lives as long as the process and cost
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import logging
 import os
 import selectors
@@ -19,6 +18,7 @@ from typing import Any
 from crdtsync.errors import ConfigError, Forked
 from crdtsync.support.clock import monotonic
 from crdtsync.support.portable import patched_by_gevent
+from crdtsync.support.portable.sockets import Wakeup
 
 log = logging.getLogger("crdtsync.transport")
 
@@ -58,13 +58,8 @@ class Mailbox:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop, self._thread = loop, 0
         self._calls: deque[Callable[[], None]] = deque()
-        self._reading, self._writing = os.pipe()
-        os.set_blocking(self._reading, False)
-        os.set_blocking(self._writing, False)  # a full pipe wakes the loop just as well
-        libc = ctypes.PyDLL(None)  # its functions do not release the GIL
-        self._read, self._write, self._buffer = libc.read, libc.write, ctypes.create_string_buffer(64)
-        self._read.argtypes = self._write.argtypes = (ctypes.c_int, ctypes.c_char_p, ctypes.c_size_t)
-        loop.add_reader(self._reading, self._deliver)
+        self._wakeup = Wakeup()
+        loop.add_reader(self._wakeup.readable, self._deliver)
 
     def call_soon(self, call: Callable[[], None]) -> None:
         """Run a call on the loop. Any thread may call this."""
@@ -72,7 +67,7 @@ class Mailbox:
             self.loop.call_soon(call)
         else:
             self._calls.append(call)
-            self._write(self._writing, b"\0", 1)
+            self._wakeup.wake()
 
     def run(self) -> None:
         """Run the loop on this thread, forever."""
@@ -81,8 +76,8 @@ class Mailbox:
         self.loop.run_forever()
 
     def _deliver(self) -> None:
-        self._read(self._reading, self._buffer, len(self._buffer))
-        for _ in range(len(self._calls)):  # later ones have a byte of their own in the pipe
+        self._wakeup.clear()
+        for _ in range(len(self._calls)):  # later ones wake the loop again
             try:
                 self._calls.popleft()()
             except Exception as error:

@@ -8,10 +8,10 @@ import pytest
 from crdtsync.hub.connectors.postgres import Postgres
 from crdtsync.hub.connectors.sqlite import SQLite, file_watch
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
-from crdtsync.hub.connectors.sqlite.folder_events import FolderEvents
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.safety.verification.passes import COMMIT_SLACK
 from crdtsync.support.clock import SYSTEM_CLOCK
+from crdtsync.support.portable.folder_events import FolderEvents
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import connect, database

@@ -41,6 +41,7 @@ AREAS = {
         ["tests/hub/applications"],
         servers="bugsink drf gitea mediawiki mlflow oscar pocketbase tryton wagtail wordpress",
     ),
+    "platforms": Area(["tests/platforms"], servers="platforms"),
     "cases": Area(["tests/hub/cases"]),
     "randomised": Area(["tests/hub/randomised"], servers="mysql"),
     "hub-simulator": Area(["tests/devtools/hub_sim"]),

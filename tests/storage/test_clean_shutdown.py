@@ -15,7 +15,7 @@ from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import ROWS, prefix
-from crdtsync.support import portable
+from crdtsync.support.portable import host
 from tests.storage.helpers import add, config, open_store, state_of
 from tests.storage.test_check import RAW, edit
 
@@ -106,7 +106,7 @@ def test_table_is_verified_after_a_machine_crash(
     where = tmp_path / "sys/kernel/random/boot_id"
     where.parent.mkdir(parents=True)
     where.write_text("one\n")
-    monkeypatch.setattr(portable, "PROC", tmp_path if boot else tmp_path / "nowhere")
+    monkeypatch.setattr(host, "PROC", tmp_path if boot else tmp_path / "nowhere")
     crash(tmp_path / "s")
     if boot:
         where.write_text(boot)

@@ -21,6 +21,7 @@ from crdtsync.storage.integrity.check import check
 from crdtsync.storage.table import lmdb_kv
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk, open_disk
 from crdtsync.support import portable
+from crdtsync.support.portable import host, syncs
 
 
 def count(path: Path, **settings: Any) -> int:
@@ -61,10 +62,10 @@ def test_every_new_directory_is_synced_into_its_parent(tmp_path: Path, monkeypat
 def test_a_parent_that_cannot_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Mode 0711, as seen by another user. It is simulated, because root and the owner could read it anyway."""
     (tmp_path / "data").mkdir()
-    real_open, real_sync, synced = os.open, portable._sync_file_system, []
+    real_open, real_sync, synced = os.open, syncs._sync_file_system, []
     denied = failing(errno.EACCES)
     monkeypatch.setattr(os, "open", lambda path, *more: (denied if Path(path) == tmp_path else real_open)(path, *more))
-    monkeypatch.setattr(portable, "_sync_file_system", lambda path: synced.append(path))
+    monkeypatch.setattr(syncs, "_sync_file_system", lambda path: synced.append(path))
     assert count(tmp_path / "data") == 1
     assert synced == [str(tmp_path / "data")]
     real_sync("/dev/shm")  # a file system with nothing to write
@@ -137,9 +138,10 @@ def test_a_system_like_macos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     full_syncs: list[int] = []
     for name in ("posix_fallocate", "fdatasync", "fsync"):
         monkeypatch.delattr(os, name)
-    monkeypatch.setattr(portable, "PROC", tmp_path / "missing")
-    monkeypatch.setattr(portable, "FDATASYNC_IS_DURABLE", False)
-    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(host, "PROC", tmp_path / "missing")
+    for module in portable, syncs:
+        monkeypatch.setattr(module, "FDATASYNC_IS_DURABLE", False)
+    monkeypatch.setattr(syncs, "FULL_SYNC", 51)
     monkeypatch.setattr(fcntl, "fcntl", lambda fd, command: full_syncs.append(command))
     with crdtsync.open(tmp_path / "data", durability="each") as node:
         for _ in range(5):  # the later writes take the compiled path
@@ -153,7 +155,7 @@ def test_a_system_like_macos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 def test_a_full_sync_falls_back_only_where_it_is_unsupported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced: list[int] = []
     monkeypatch.setattr(os, "fsync", synced.append)
-    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(syncs, "FULL_SYNC", 51)
     monkeypatch.setattr(fcntl, "fcntl", failing(errno.ENOTSUP))
     portable.sync_directory(tmp_path)
     monkeypatch.setattr(fcntl, "fcntl", failing(errno.EIO))
@@ -172,7 +174,7 @@ def test_only_known_file_systems_are_mapped(
 ) -> None:
     (tmp_path / "self").mkdir()
     (tmp_path / "self/mounts").write_text(f"a / ext4 rw 0 0\nb {tmp_path}/my\\040disk {kind} rw 0 0\n")
-    monkeypatch.setattr(portable, "PROC", tmp_path)
+    monkeypatch.setattr(host, "PROC", tmp_path)
     assert type(open_disk(tmp_path / "my disk", None)) is disk
 
 

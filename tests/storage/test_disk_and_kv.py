@@ -16,10 +16,10 @@ from crdtsync.devtools.bench.drivers.footprint import anonymous
 from crdtsync.errors import DiskFull, StoreDamaged
 from crdtsync.storage.table.kv import Changes, MemoryMap, OrderedMap, Snapshot
 from crdtsync.storage.table.lmdb_kv import LARGE_COMMIT, LmdbMap
-from crdtsync.storage.util.malloc import malloc_trim
 from crdtsync.storage.wal.disk import Disk, MemoryDisk
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk, open_disk
 from crdtsync.support.portable import file_system
+from crdtsync.support.portable.allocators import malloc_trim
 from tests.storage.helpers import open_store, rows_of, set_register
 from tests.storage.interrupting import Interrupted, interrupted
 

@@ -60,7 +60,7 @@ def test_a_commit_succeeds_without_it(tmp_path: Path, monkeypatch: pytest.Monkey
     with closing(LmdbMap(tmp_path / "m", 1 << 26)) as table:
         with monkeypatch.context() as patch:
             if missing == "call":
-                patch.setattr(portable, "_sync_file_range", None)
+                patch.setattr(portable.syncs, "_sync_file_range", None)
             elif missing == "thread":
                 patch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
             else:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import logging
 import shlex
-import socket
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,7 +17,8 @@ from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.output import say
 from crdtsync.cli.site_options import site_options, take_secret
 from crdtsync.errors import ConfigError, ListenFailed, StoreInUse
-from crdtsync.sharing.sockets import ADMIN_SOCKET
+from crdtsync.sharing.sockets import ADMIN_SOCKET, CALLS_SOCKET
+from crdtsync.support.portable.local_sockets import HAS_UNIX_SOCKETS, dial
 
 if TYPE_CHECKING:
     from crdtsync.daemon.process import Addresses
@@ -161,12 +161,10 @@ def load_settings(
 
 def is_running(directory: Path) -> bool:
     """Return whether a node listens on the directory's admin socket. A killed node leaves the file behind."""
-    with socket.socket(socket.AF_UNIX) as probe:
-        probe.settimeout(1)
-        try:
-            probe.connect(str(directory / ADMIN_SOCKET))
-        except OSError:
-            return False
+    try:
+        dial(directory / (ADMIN_SOCKET if HAS_UNIX_SOCKETS else CALLS_SOCKET), 1).close()
+    except OSError:
+        return False
     return True
 
 

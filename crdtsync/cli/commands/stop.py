@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import time
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import click
 from crdtsync.cli.options import Remote, operator_options, wait_option
 from crdtsync.cli.output import say
 from crdtsync.errors import WaitTimeout
+from crdtsync.support.portable.locks import is_locked
 
 POLL = 0.02  # seconds between attempts to take the store's lock
 
@@ -40,15 +40,10 @@ def wait_for_end(directory: Path, seconds: float) -> None:
     from crdtsync.storage.directory import LOCK
 
     deadline = time.monotonic() + seconds
-    with open(directory / LOCK, "rb") as file:
-        while True:
-            try:
-                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-                return
-            except BlockingIOError:
-                if time.monotonic() > deadline:
-                    raise WaitTimeout(
-                        f"The node is stopping, but still holds {directory} after {seconds:g} s.",
-                        hint="It will exit by itself, at the latest after its stop_timeout.",
-                    ) from None
-            time.sleep(POLL)
+    while is_locked(directory / LOCK):
+        if time.monotonic() > deadline:
+            raise WaitTimeout(
+                f"The node is stopping, but still holds {directory} after {seconds:g} s.",
+                hint="It will exit by itself, at the latest after its stop_timeout.",
+            )
+        time.sleep(POLL)

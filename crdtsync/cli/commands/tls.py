@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -20,6 +19,8 @@ from crdtsync.errors import FileThere
 from crdtsync.security.expiry import AUTHORITY_CERT, AUTHORITY_DAYS, AUTHORITY_KEY, LEAF_DAYS
 from crdtsync.storage.util.atomic_file import check_free, opened
 from crdtsync.storage.wal.mmap_disk import sync_directory
+from crdtsync.support.portable import locks
+from crdtsync.support.portable.files import open_file
 
 if TYPE_CHECKING:
     from crdtsync.security.issue import Pair
@@ -219,8 +220,8 @@ def _locked(folder: Path) -> Iterator[None]:
     """
     path = folder / ".crdtsync-tls.lock"
     while True:
-        with open(path, "wb") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)
+        with open(open_file(path, os.O_WRONLY | os.O_CREAT), "wb") as file:
+            locks.lock(file.fileno(), waits=True)
             if os.fstat(file.fileno()).st_nlink:  # else the run before has removed it, and another may have a new one
                 try:
                     yield

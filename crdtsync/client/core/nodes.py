@@ -92,7 +92,7 @@ def _has_host_name(address: str) -> bool:
 def _directory_in(addresses: Sequence[object]) -> str:
     """Return the absolute path of the data directory that is given instead of addresses, or ""."""
     for each in addresses:
-        is_path = isinstance(each, str) and not each.startswith(UNIX) and ("/" in each or ":" not in each)
+        is_path = isinstance(each, str) and not each.startswith(UNIX) and bool(os.path.dirname(each) or ":" not in each)
         if isinstance(each, os.PathLike) or (is_path and os.path.isdir(str(each))):
             if len(addresses) > 1:
                 raise ConfigError(f"The directory {str(each)!r} cannot be combined with other addresses.")

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import logging
 import shlex
-import signal
 import sys
 import threading
 from collections.abc import Callable, Sequence
@@ -25,6 +24,7 @@ from crdtsync.daemon.workers.holder import Holder
 from crdtsync.errors import Closed, CrdtsyncError, WaitTimeout
 from crdtsync.membership.records import LEFT, MEMBER
 from crdtsync.node.node import Node
+from crdtsync.support.portable.processes import terminate_self
 
 if TYPE_CHECKING:
     from crdtsync.hub import HubConfig
@@ -173,7 +173,7 @@ def _run(connection: Connection, launch: Launch, handshakes: GrpcLog | None) -> 
         def stop() -> None:
             deadline.start()
             if not signals.received:  # a signal, because only that interrupts the opening of the node
-                signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+                terminate_self()
 
         parent = Parent(connection, stop)
         try:

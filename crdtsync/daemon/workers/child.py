@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import logging
 import os
-import signal
 import subprocess
 import sys
 import time
@@ -18,6 +17,7 @@ from multiprocessing.connection import Connection, Pipe
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.daemon.grpclog import VERBOSE, VERBOSITY
+from crdtsync.support.portable.processes import resume
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -192,7 +192,7 @@ class Child:
         """Tell the process to stop gracefully."""
         if self._process is not None and self._connection is not None:
             self._connection.close()
-            self._process.send_signal(signal.SIGCONT)
+            resume(self._process)
 
     def finish_stop(self, deadline: float) -> None:
         """Wait for the process until a monotonic time, and then kill it."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +14,8 @@ from crdtsync.errors import FileInUse, InvalidValue
 from crdtsync.files.table import Mark
 from crdtsync.storage.util.atomic_file import check_folder
 from crdtsync.support import portable
+from crdtsync.support.portable import locks
+from crdtsync.support.portable.files import open_file
 
 P = TypeVar("P", bound=msgspec.Struct)
 
@@ -63,9 +64,9 @@ def exclusive_use(path: Path) -> Iterator[None]:
     """
     lock_path = path.with_name(f"{path.name}.lock")
     check_folder(lock_path)
-    with lock_path.open("ab") as lock:
+    with open(open_file(lock_path, os.O_WRONLY | os.O_CREAT, 0o666), "wb") as lock:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            locks.lock(lock.fileno())
             ours = os.path.samestat(os.fstat(lock.fileno()), lock_path.stat())
         except (BlockingIOError, FileNotFoundError):
             ours = False

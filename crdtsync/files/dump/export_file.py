@@ -12,6 +12,7 @@ from crdtsync.errors import FileThere, InvalidValue
 from crdtsync.files.dump.checkpoint import ExportPosition
 from crdtsync.storage.util.atomic_file import Write, opened, rename_into_place, write_atomically
 from crdtsync.storage.wal.mmap_disk import sync_directory
+from crdtsync.support.portable.files import set_mode
 
 MODE = 0o666  # the usual file mode, before the umask
 
@@ -72,7 +73,7 @@ def preserving_mode(target: Path, write: Write) -> Write:
 
     def write_with_mode(file: BinaryIO) -> object:
         if target.is_file():
-            os.fchmod(file.fileno(), target.stat().st_mode & 0o777)
+            set_mode(file.fileno(), target.stat().st_mode & 0o777)
         return write(file)
 
     return write_with_mode

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from crdtsync.hub.kit import compiled
-from crdtsync.support.allocators import tune_malloc
+from crdtsync.support.portable.allocators import tune_malloc
 
 
 def tune_allocators() -> None:

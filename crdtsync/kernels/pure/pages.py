@@ -10,9 +10,10 @@ All numbers are little-endian.
 
 from __future__ import annotations
 
-import os
 import struct
 from typing import Any
+
+from crdtsync.support.portable.files import read_at
 
 PAGE, NODE, OVERFLOW = struct.Struct("<QxxHHH"), struct.Struct("<IHH"), struct.Struct("<QxxHI")
 BRANCH_PAGE, LEAF_PAGE, OVERFLOW_PAGE = 1, 2, 4
@@ -47,7 +48,7 @@ class _Walk:
         return True
 
     def page(self, number: int, height: int) -> bool:
-        page = os.pread(self.file, self.size, number * self.size) if self.claim(number, 1) else b""
+        page = read_at(self.file, self.size, number * self.size) if self.claim(number, 1) else b""
         if len(page) < self.size:
             return False
         stored, kind, lower, upper = PAGE.unpack_from(page)
@@ -79,7 +80,7 @@ class _Walk:
             return False
         first, count = int.from_bytes(value[:8], "little"), (PAGE.size - 1 + size) // self.size + 1
         if flags == 1:
-            head = os.pread(self.file, PAGE.size, first * self.size) if self.claim(first, count) else b""
+            head = read_at(self.file, PAGE.size, first * self.size) if self.claim(first, count) else b""
             if len(head) < PAGE.size or OVERFLOW.unpack(head) != (first, OVERFLOW_PAGE, count):
                 return False
             self.overflows += count

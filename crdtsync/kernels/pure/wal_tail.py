@@ -8,10 +8,11 @@ last step, so if the disk loses that step, the following record is invalid too.
 
 from __future__ import annotations
 
-import os
 import struct
 import zlib
 from typing import Any
+
+from crdtsync.support.portable.files import write_at
 
 RECORD = struct.Struct("<IIQQ")  # length and flags, crc, number, synced number
 SEALED = struct.Struct("<IQQ")  # what a record's crc covers before its payload
@@ -29,7 +30,7 @@ def write_zeros(file: int, size: int) -> None:
     """
     zeros, offset = memoryview(bytes(ZEROS_SIZE)), 0
     while offset < size:
-        offset += os.pwrite(file, zeros[: size - offset], offset)
+        offset += write_at(file, zeros[: size - offset], offset)
 
 
 def encode_record(payload: bytes, flags: int, number: int, synced: int, seed: int) -> tuple[bytes, int]:

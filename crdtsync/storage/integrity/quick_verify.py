@@ -15,6 +15,7 @@ from typing import Any
 
 from crdtsync.kernels import tree_walk
 from crdtsync.storage.integrity.lmdb_pages import DATABASE, HEADER, MAGIC, META, META_PAGE, NO_PAGE, SUBTREE, VERSION
+from crdtsync.support.portable.files import read_at
 
 READ_AHEAD = 1 << 20  # bytes per read
 DUPLICATE_FLAGS = 0x74  # of a database; the free list's record also holds flags of the environment
@@ -39,7 +40,7 @@ class _Check:
         self._file, self._size, self._used = file, 0, bytearray()
 
     def run(self) -> bool:
-        self._size = DATABASE.unpack(META.unpack(os.pread(self._file, META.size, HEADER.size))[4])[0]
+        self._size = DATABASE.unpack(META.unpack(read_at(self._file, META.size, HEADER.size))[4])[0]
         metas = [meta for number in (0, 1) if (meta := self._meta(number))]
         if len(metas) < 2 or self._size.bit_count() != 1:
             return False
@@ -50,7 +51,7 @@ class _Check:
         return self._databases(main) and self._free_list(free, transaction) and 0 not in self._used
 
     def _meta(self, number: int) -> tuple[Any, ...] | None:
-        data = os.pread(self._file, HEADER.size + META.size, number * self._size)
+        data = read_at(self._file, HEADER.size + META.size, number * self._size)
         (stored, _, flags, _, _), meta = HEADER.unpack_from(data), META.unpack_from(data, HEADER.size)
         found = stored, flags, *meta[:2], DATABASE.unpack(meta[4])[0], meta[7] % 2
         return meta if found == (number, META_PAGE, MAGIC, VERSION, self._size, number) else None
@@ -73,7 +74,7 @@ class _Check:
         if DATABASE.unpack(record)[1] & DUPLICATE_FLAGS or not self._tree(record, nodes):
             return False
         for _, flags, value in nodes:
-            data = os.pread(self._file, value[1], value[0] * self._size + HEADER.size) if flags == 1 else value
+            data = read_at(self._file, value[1], value[0] * self._size + HEADER.size) if flags == 1 else value
             count, *pages = struct.unpack(f"<{len(data) // 8 or 1}Q", data)
             if flags > 1 or count != len(pages) or not _ascend(pages[::-1]):
                 return False

@@ -12,7 +12,6 @@ file without syncing the directory: a power cut could bring the old file back af
 from __future__ import annotations
 
 import os
-import stat
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -27,6 +26,7 @@ from crdtsync.storage.table.lmdb_file import DATABASES
 from crdtsync.storage.table.lmdb_kv import LmdbMap
 from crdtsync.support.clock import monotonic
 from crdtsync.support.portable import sync_directory
+from crdtsync.support.portable.files import copy_owner_and_mode
 
 STEP_SECONDS = 0.05  # a step makes commits wait this long, plus the time to copy the keys that they have touched
 BATCH_ENTRIES, BATCH_BYTES = 4_000, 1 << 20  # per transaction on the copy; py-lmdb holds the GIL for a batch
@@ -101,11 +101,7 @@ class TableCopy:
             self._path, subdir=False, map_size=MAP_BYTES, max_dbs=DATABASES, mode=0o600, sync=False, metasync=False,
             writemap=False, readahead=False, meminit=True, lib_version=0,
         )  # fmt: skip
-        original = os.stat(self._table.path)
-        with suppress(PermissionError):  # only root can give a file away, and some file systems have no modes
-            os.chown(self._path, original.st_uid, original.st_gid)
-        with suppress(PermissionError):
-            os.chmod(self._path, stat.S_IMODE(original.st_mode))
+        copy_owner_and_mode(self._table.path, self._path)
         self._table.on_write = self._before_write
         return self._env
 

@@ -104,7 +104,7 @@ def check_access(path: str) -> None:
     """Raise PermissionError if the table or lock file is not writable. LMDB's own error looks like corruption."""
     for file in (path, f"{path}-lock"):
         if os.path.exists(file):
-            os.close(os.open(file, os.O_RDWR | os.O_CLOEXEC))
+            os.close(os.open(file, os.O_RDWR))
 
 
 def _extend(path: str, size: int, needed: int) -> None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-import resource
 import threading
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -41,6 +40,8 @@ from crdtsync.storage.turns import Turns
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 from crdtsync.support.portable import sync_directory
+from crdtsync.support.portable.files import CAN_REPLACE_MAPPED_FILE, MAPPING_TAKES_DISK_SPACE, free_bytes
+from crdtsync.support.portable.host import address_space_limit
 
 Finder = Callable[[bytes], bytes | None]
 log = logging.getLogger("crdtsync.storage")
@@ -78,8 +79,9 @@ class LmdbMap:
         self._snapshot_closed = threading.Condition(self._env_lock)
         self._open_snapshots, self._map_full, self._excess_memory = 0, False, False
         self._failed = False  # a commit has failed, so LMDB may refuse everything until the file is reopened
-        limit, _ = resource.getrlimit(resource.RLIMIT_AS)
-        if limit != resource.RLIM_INFINITY:
+        if MAPPING_TAKES_DISK_SPACE:
+            map_bytes = min(map_bytes, MAP_BYTES_MIN)
+        if (limit := address_space_limit()) is not None:
             map_bytes = min(map_bytes, limit // ADDRESS_SPACE_SHARE)
         if not os.path.exists(self.path):
             self._create(map_bytes)
@@ -229,9 +231,13 @@ class LmdbMap:
     def replace_file(self, copy: str) -> None:
         """Rename an equal copy over the file, which is opened at its next use. Call within `physical(exclusive=True)`.
 
-        Open snapshots keep the old environment, which the caller closes after them. Raises OSError.
+        Open snapshots keep the old environment, which the caller closes after them. On Windows there may be none.
+        Raises OSError.
         """
         with self._env_lock:
+            if not CAN_REPLACE_MAPPED_FILE:
+                self._env.close()
+                self._opened = None
             Path(f"{self.path}-lock").unlink(missing_ok=True)  # two environments cannot share a reader table
             os.replace(copy, self.path)
             self._opened, self._excess_memory, self._failed = None, False, False
@@ -331,8 +337,8 @@ class LmdbMap:
 
     def _fault(self, error: lmdb.Error) -> DiskFull | TableFailed:
         with contextlib.suppress(OSError):
-            stat = os.statvfs(os.path.dirname(self.path) or ".")
-            if isinstance(error, lmdb.MapFullError) or stat.f_bavail * stat.f_frsize < ROOM_FOR_ERRORS:
+            free = free_bytes(os.path.dirname(self.path) or ".")
+            if isinstance(error, lmdb.MapFullError) or free < ROOM_FOR_ERRORS:
                 return DiskFull(f"There is no room for the row table {self.path} ({error}).")
         return TableFailed(f"The row table {self.path} cannot be used: {error}.")
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from crdtsync.support import portable
+from crdtsync.support.portable.files import open_file
 
 INTERVAL = 0.005  # seconds between two requests to the system
 
@@ -34,7 +35,7 @@ def early_writeback(path: str) -> Iterator[None]:
 def _write_back(path: str, done: threading.Event) -> None:
     with suppress(OSError):  # such as a lack of file descriptors; LMDB's sync reports the errors of the disk
         # Closing it drops no POSIX lock, because LMDB holds those on its lock file.
-        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        fd = open_file(path, os.O_RDONLY)
         try:
             while not done.wait(INTERVAL) and portable.start_writeback(fd):
                 pass

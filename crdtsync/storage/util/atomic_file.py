@@ -13,6 +13,7 @@ from typing import BinaryIO
 from crdtsync.errors import FileThere
 from crdtsync.storage.wal.mmap_disk import full_disk
 from crdtsync.support.portable import sync_directory, sync_file
+from crdtsync.support.portable.files import open_file
 
 Write = Callable[[BinaryIO], object]
 
@@ -42,7 +43,7 @@ def opened(partial: Path, target: Path, rights: int, flags: int = 0) -> Iterator
     """Open the temporary file for `target`, and fsync it when the block ends without an error."""
     check_folder(target)
     with full_disk(str(target)):
-        fd = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | flags, rights)
+        fd = open_file(partial, os.O_RDWR | os.O_CREAT | flags, rights, follows_links=False)
         with open(fd, "r+b") as file:
             yield file
             file.flush()

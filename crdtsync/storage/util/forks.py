@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import os
-
 from crdtsync.errors import Forked
+from crdtsync.support.portable.processes import after_fork_in_child
 
 
 class Forks:
@@ -18,7 +17,7 @@ class Forks:
         cls.generation += 1
 
 
-os.register_at_fork(after_in_child=Forks.count)
+after_fork_in_child(Forks.count)
 
 
 def check_fork(generation: int) -> None:

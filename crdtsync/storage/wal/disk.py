@@ -14,6 +14,7 @@ from types import FrameType
 from typing import Protocol
 
 from crdtsync.errors import DiskFull
+from crdtsync.support.portable.files import private_memory
 
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 MAPPED_BYTES_MIN = 1 << 22  # of an in-memory segment; smaller ones are quick to fill with zeros
@@ -96,7 +97,7 @@ class MemoryDisk:
     def create(self, name: str, size: int, head: bytes = b"") -> Segment:
         self._room(size)
         # Mapped memory costs nothing until it is written, while zeroing a segment would take most of an open.
-        content = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) if size >= MAPPED_BYTES_MIN else bytearray(size)
+        content = private_memory(size) if size >= MAPPED_BYTES_MIN else bytearray(size)
         content[: len(head)] = head
         self.files[name] = content
         return MemorySegment(name, content)

@@ -21,6 +21,8 @@ from crdtsync.kernels import write_zeros
 from crdtsync.storage.wal.disk import NO_ROOM, Segment, is_from_signal
 from crdtsync.support import portable
 from crdtsync.support.portable import sync_directory as sync_directory
+from crdtsync.support.portable.files import chown_to_parent as chown_to_parent
+from crdtsync.support.portable.files import free_bytes, open_file, write_at
 
 TEMP_SUFFIX = ".new"  # suffix of files that are still being written
 # File systems that overwrite an allocated block in place. On others, a mapped page can run out of space (copy-on-write)
@@ -38,9 +40,9 @@ class FileSegment:
 
     def write(self, offset: int, data: bytes) -> None:
         with full_disk(self.name):
-            done = os.pwrite(self._fd, data, offset)
+            done = write_at(self._fd, data, offset)
             while done < len(data):
-                done += os.pwrite(self._fd, memoryview(data)[done:], offset + done)
+                done += write_at(self._fd, memoryview(data)[done:], offset + done)
 
     def sync(self) -> None:
         portable.sync_data(self._fd)
@@ -56,7 +58,7 @@ class MappedSegment(FileSegment):
 
     def __init__(self, name: str, size: int, fd: int) -> None:
         super().__init__(name, size, fd)
-        self.memory = mmap.mmap(fd, size, mmap.MAP_SHARED, mmap.PROT_READ | mmap.PROT_WRITE)
+        self.memory = mmap.mmap(fd, size, access=mmap.ACCESS_WRITE)
 
     def write(self, offset: int, data: bytes) -> None:
         self.memory[offset : offset + len(data)] = data
@@ -84,7 +86,7 @@ class PlainDisk:
     def create(self, name: str, size: int, head: bytes = b"") -> Segment:
         temporary = self.path / f"{name}{TEMP_SUFFIX}"
         with full_disk(name):  # creating the file needs an inode, and on XFS and btrfs space for the name
-            fd = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+            fd = open_file(temporary, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
         try:
             chown_to_parent(temporary)
             with full_disk(name):
@@ -103,7 +105,7 @@ class PlainDisk:
     def write(self, name: str, data: bytes) -> None:
         temporary = self.path / f"{name}{TEMP_SUFFIX}"
         with full_disk(name):
-            fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+            fd = open_file(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
         try:
             with full_disk(name), os.fdopen(fd, "wb") as file:
                 chown_to_parent(temporary)
@@ -123,8 +125,7 @@ class PlainDisk:
         (self.path / name).unlink(missing_ok=True)
 
     def free(self) -> int:
-        stat = os.statvfs(self.path)
-        return stat.f_bavail * stat.f_frsize
+        return free_bytes(self.path)
 
 
 class MappedDisk(PlainDisk):
@@ -149,19 +150,6 @@ def open_disk(path: str | os.PathLike[str], mapped: bool | None, each: bool = Fa
     return disk
 
 
-def chown_to_parent(made: str | os.PathLike[str]) -> None:
-    """If running as root, give a newly created file to the owner of its parent directory.
-
-    Otherwise a backup or check run by root would leave files in a stopped store that the service's user cannot open.
-    """
-    if os.geteuid() != 0:
-        return
-    with contextlib.suppress(OSError):  # root may lack permission in a container; the next open reports the file
-        owner = os.stat(os.path.dirname(made) or ".")
-        if owner.st_uid != 0:
-            os.chown(made, owner.st_uid, owner.st_gid, follow_symlinks=False)
-
-
 @contextlib.contextmanager
 def full_disk(name: str) -> Iterator[None]:
     """Turn "no space left" and "quota exceeded" into DiskFull."""
@@ -177,5 +165,5 @@ def _preallocate(fd: int, size: int, head: bytes) -> None:
     """Allocate the file and write real zeros, so that no unwritten extents remain and fdatasync is enough."""
     portable.try_allocate(fd, size)
     write_zeros(fd, size)
-    os.pwrite(fd, head, 0)
+    write_at(fd, head, 0)
     portable.sync_file(fd)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import getpass
-import os
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -19,6 +18,7 @@ from crdtsync.cli.output import FORMS, Printer, as_json, cell, print_csv, say, t
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import Unreachable
 from crdtsync.hub.kit.units import Seconds
+from crdtsync.support.portable import host
 
 if TYPE_CHECKING:
     from crdtsync.hub.store.state import State
@@ -133,8 +133,8 @@ def given(filters: Row) -> Row:
 def user() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # as in a container whose user has no name
-        return f"uid {os.getuid()}"
+    except (ImportError, KeyError, OSError):  # as in a container whose user has no name
+        return host.user()
 
 
 def confirm(question: str) -> None:

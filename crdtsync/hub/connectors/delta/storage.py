@@ -15,7 +15,7 @@ from deltalake.exceptions import DeltaError
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.delta.settings import DeltaSettings
-from crdtsync.support import portable
+from crdtsync.support.portable.syncs import sync_path
 
 LOG = "_delta_log"
 REASON_LENGTH_MAX = 400
@@ -137,8 +137,4 @@ class Folder:
 
 def _sync(*paths: Path) -> None:
     for path in paths:
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            portable.sync_file(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_path(path)

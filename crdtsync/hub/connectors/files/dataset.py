@@ -10,11 +10,9 @@ names and types of columns, and the checksums of the files as they are stored.
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
-import os
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Annotated, Any, BinaryIO, Literal
 
@@ -28,7 +26,8 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files import calendars
 from crdtsync.hub.connectors.files.columns import arrow_schema
 from crdtsync.hub.kit.waiting import looks
-from crdtsync.support import portable
+from crdtsync.support.portable.locks import DirectoryLock
+from crdtsync.support.portable.syncs import sync_path
 
 MANIFEST, COMMIT = "_manifest.json", ".commit"
 BATCH = 20_000  # rows
@@ -66,27 +65,19 @@ class Dataset:
     @contextmanager
     def locked(self, *, recover: bool = True) -> Iterator[Manifest]:
         """Exclude other threads and processes, and give the current manifest.  Raises Unavailable or OSError."""
-        descriptor = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            self._lock(descriptor)
+        with closing(DirectoryLock(self.folder)) as lock:
+            if not any(lock.try_take() for _ in looks(LOCK_SECONDS, longest_pause=0.05)):
+                raise Unavailable(f"{self.folder} is locked by another writer or a reconciliation.")
             if recover:
                 self._finish()
             yield self._current()
-        finally:
-            os.close(descriptor)
-
-    def _lock(self, descriptor: int) -> None:
-        for _ in looks(LOCK_SECONDS, longest_pause=0.05):
-            with suppress(BlockingIOError):
-                return fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        raise Unavailable(f"{self.folder} is locked by another writer or a reconciliation.")
 
     def create(self) -> None:
         """Make the folder, durably."""
         for folder in reversed([self.folder, *self.folder.parents]):
             if not folder.is_dir():
                 folder.mkdir(exist_ok=True)
-                _sync(folder.parent)
+                sync_path(folder.parent)
 
     def _current(self) -> Manifest:
         manifest = self._read(COMMIT) or self._read(MANIFEST)
@@ -124,17 +115,17 @@ class Dataset:
             for batch in filter(len, batches):
                 writer.write_batch(batch)
                 rows += len(batch)
-        _sync(path)
+        sync_path(path)
         return File(name, _sha256(path), rows, schema)
 
     def commit(self, manifest: Manifest) -> None:
         """Publish the staged files, and remove the files that the manifest no longer lists."""
         path = self._staged(MANIFEST)
         path.write_bytes(msgspec.json.encode(manifest) + b"\n")
-        _sync(path)
-        _sync(self.folder)
+        sync_path(path)
+        sync_path(self.folder)
         path.replace(self.folder / COMMIT)
-        _sync(self.folder)
+        sync_path(self.folder)
         self._finish()
 
     def _finish(self) -> None:
@@ -149,9 +140,9 @@ class Dataset:
         for path in staged:
             path.unlink(missing_ok=True)
         if manifest:
-            _sync(self.folder)
+            sync_path(self.folder)
             (self.folder / COMMIT).replace(self.folder / MANIFEST)
-            _sync(self.folder)
+            sync_path(self.folder)
 
     def damage(self, file: File) -> str:
         """How a file differs from its entry, or an empty string."""
@@ -181,11 +172,3 @@ class Dataset:
 def _sha256(path: Path) -> str:
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        portable.sync_file(descriptor)
-    finally:
-        os.close(descriptor)

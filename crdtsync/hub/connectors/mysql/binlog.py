@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import secrets
-import select
 import socket
 import ssl
 import struct
@@ -21,6 +20,7 @@ from crdtsync.hub.connectors.mysql.database import Database, text_literal
 from crdtsync.hub.connectors.mysql.gtids import GtidSet, Intervals
 from crdtsync.hub.connectors.sql.borrower import silence_seconds
 from crdtsync.hub.kit import compiled
+from crdtsync.support.portable.sockets import is_readable
 
 HEADER = 19  # bytes of an event: its time, kind, server, size, end in the file and flags
 KIND_AT, SIZE_AT, FLAGS_AT = 4, 9, 17
@@ -113,8 +113,6 @@ class BinaryLog:
         except BaseException:
             self.close()
             raise
-        self._poll = select.poll()
-        self._poll.register(self._socket, select.POLLIN)
 
     def close(self) -> None:
         self._db.close_apart(self._session)
@@ -140,7 +138,7 @@ class BinaryLog:
     def receive(self, seconds: float) -> bool:
         """Wait so long at most for more of the log.  Returns whether any came."""
         is_decrypted = isinstance(self._socket, ssl.SSLSocket) and self._socket.pending()
-        if not (is_decrypted or self._poll.poll(max(seconds, 0) * 1000)):
+        if not (is_decrypted or is_readable(self._socket.fileno(), seconds)):
             if time.monotonic() - self._heard > self._timeout:
                 raise Unavailable(f"MySQL has sent neither its log nor a heartbeat for {self._timeout:g} s.")
             return False

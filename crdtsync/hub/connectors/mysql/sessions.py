@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import socket
 import ssl
 from contextlib import suppress
 from dataclasses import dataclass
@@ -18,6 +17,7 @@ from crdtsync.hub.connectors.mysql.guards import ANNOUNCEMENT
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
 from crdtsync.hub.connectors.sql import borrower
 from crdtsync.hub.connectors.sql.pool import Session
+from crdtsync.support.portable.sockets import probe_silent_line
 
 RECEIVE_BYTES = 256 << 10  # of the buffer of a connection
 SEND_BYTES = 128 << 10  # that have to be sent within the time limit
@@ -27,12 +27,6 @@ MARIADB_MIN, MYSQL_MIN = (10, 5), (8, 0)  # their logs name the columns
 # Strict, so that no value is cut off.  Zero dates and the id 0 are stored as they are, since a source may have them.
 SQL_MODE = "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION"
 DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
-TCP_OPTIONS = {
-    socket.TCP_KEEPIDLE: borrower.KEEPALIVE_IDLE,
-    socket.TCP_KEEPINTVL: borrower.KEEPALIVE_INTERVAL,
-    socket.TCP_KEEPCNT: borrower.KEEPALIVE_COUNT,
-    socket.TCP_USER_TIMEOUT: borrower.DEAD_LINE_SECONDS * 1000,
-}
 # Only MariaDB runs the comments with an M, and only MySQL those with a version.  MySQL has no limit for a silent
 # transaction other than `wait_timeout`, which is also the only one that ends LOCK TABLES.
 SET_UP = f"""
@@ -68,8 +62,13 @@ class _Client(pymysql.Connection):
         super().connect(sock)
         self._rfile.close()
         self._rfile = self._sock.makefile("rb", RECEIVE_BYTES)
-        for option, value in TCP_OPTIONS.items() if self._sock.family != socket.AF_UNIX else ():
-            self._sock.setsockopt(socket.IPPROTO_TCP, option, value)
+        probe_silent_line(
+            self._sock,
+            idle=borrower.KEEPALIVE_IDLE,
+            interval=borrower.KEEPALIVE_INTERVAL,
+            count=borrower.KEEPALIVE_COUNT,
+            dead_after=borrower.DEAD_LINE_SECONDS,
+        )
 
     def _write_bytes(self, data: bytes) -> None:
         """The socket's time limit is for a whole call, however much of a long request has crossed a slow line."""

@@ -6,7 +6,6 @@ stored, and that have reached its standbys, are confirmed.
 
 from __future__ import annotations
 
-import select
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -33,6 +32,7 @@ from crdtsync.hub.connectors.sql.log_progress import LogProgress
 from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.kit.page_sizes import events_at_once
 from crdtsync.hub.kit.waiting import takes_look
+from crdtsync.support.portable.sockets import is_readable
 
 PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one row
 PAGE_EVENTS = 1000
@@ -270,10 +270,8 @@ class Replication:
             self.decoder.lsn = max(self.decoder.lsn, self.cursor.wal_end)
 
     def _await_data(self, deadline: float) -> bool:
-        poll = select.poll()
-        poll.register(self.cursor, select.POLLIN)
         remaining = deadline - time.monotonic()
-        return remaining > 0 and bool(poll.poll(remaining * 1000))
+        return remaining > 0 and is_readable(self.cursor.fileno(), remaining)
 
     def _pages(self, *, acknowledges: bool = True) -> Iterator[Page]:
         """What has been decoded.  That is one page, unless large values had to be added."""

@@ -7,8 +7,6 @@ lock still ends after `timeout`, and TCP's own limits still end a session whose 
 
 from __future__ import annotations
 
-import socket
-import struct
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,12 +16,12 @@ from weakref import WeakKeyDictionary
 from crdtsync.hub.connectors.sql.borrower import silence_seconds
 from crdtsync.hub.connectors.sql.pool import Pool, Session
 from crdtsync.hub.kit.pace import TRANSFER_SECONDS
+from crdtsync.support.portable.sockets import bytes_received
 
 MOVING_RATE = 4000  # bytes a second.  A request below it has been waiting for something else than the line
 MOVING_BYTES = 64 << 10  # so has a smaller one
 MARGIN = 4  # a limit is so many times as long as the slow request
 KEPT_SECONDS = 600.0  # after the last slow request
-BYTES_RECEIVED = struct.Struct("128xQ")  # in Linux's `tcp_info`
 
 
 class TimeLimits:
@@ -76,13 +74,4 @@ def time_limits_of(pool: Pool[Any], timeout: float) -> TimeLimits:
 
 def _bytes_received(session: Session) -> int:
     """Return the kernel's count, since the client library has none.  It is 0 unless the session has a TCP socket."""
-    if (fileno := session.fileno()) is None:
-        return 0
-    borrowed = socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK, 0, fileno)
-    try:
-        (count,) = BYTES_RECEIVED.unpack(borrowed.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, BYTES_RECEIVED.size))
-        return int(count)
-    except (OSError, struct.error):
-        return 0
-    finally:
-        borrowed.detach()
+    return 0 if (fileno := session.fileno()) is None else bytes_received(fileno)

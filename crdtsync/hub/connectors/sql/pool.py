@@ -13,7 +13,6 @@ from __future__ import annotations
 import copy
 import math
 import os
-import select
 import socket
 import threading
 import time
@@ -27,6 +26,7 @@ from weakref import WeakSet
 from crdtsync.hub.kit.duties import Duty, current_duty
 from crdtsync.hub.kit.terms import Term
 from crdtsync.hub.kit.waiting import STOP_LOOK_SECONDS, is_stopping
+from crdtsync.support.portable.sockets import is_readable
 
 AGE_MAX = 1800.0  # s.  Only a new session gets the server's new defaults and privileges, or follows a changed address
 CLOSE_SECONDS = 1.0  # for the server to close its side
@@ -69,7 +69,7 @@ class Session:
 
     def has_ended(self) -> bool:
         """Tell without a request whether an idle session is over.  A server speaks unasked only to say so."""
-        return (descriptor := self.fileno()) is None or _is_readable(descriptor, 0)
+        return (descriptor := self.fileno()) is None or is_readable(descriptor, 0)
 
     def close_and_wait(self) -> None:
         if (descriptor := self.fileno()) is None:
@@ -77,13 +77,7 @@ class Session:
             return
         with socket.socket(fileno=os.dup(descriptor)) as remaining, suppress(OSError):
             self.close()
-            _is_readable(remaining.fileno(), CLOSE_SECONDS)
-
-
-def _is_readable(descriptor: int, seconds: float) -> bool:
-    poll = select.poll()
-    poll.register(descriptor, select.POLLIN)
-    return bool(poll.poll(seconds * 1000))
+            is_readable(remaining.fileno(), CLOSE_SECONDS)
 
 
 S = TypeVar("S", bound=Session)

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from crdtsync.hub.connectors.sqlite.folder_events import FolderEvents
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
+from crdtsync.support.portable.folder_events import FolderEvents
 
 READ_SECONDS_MAX = 5.0  # between two reads of a file that looks unchanged
 SETTLED_SECONDS = 2.0  # after a write, by which its commit is visible, and another write gets another time stamp

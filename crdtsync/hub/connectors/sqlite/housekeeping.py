@@ -17,6 +17,7 @@ from pathlib import Path
 
 from crdtsync.hub.connectors.sqlite.file_watch import file_state, names_of
 from crdtsync.support.clock import Clock
+from crdtsync.support.portable.host import locked_bytes
 
 QUIET_SECONDS = 10.0  # without a write by the application
 PAUSE_SECONDS = 60.0  # between two runs of a chore that is not urgent
@@ -36,11 +37,9 @@ def has_open_transaction(path: Path) -> bool:
     index = f"{os.path.realpath(path)}-shm"
     name, places = (index, INDEX_LOCKS) if os.path.exists(index) else (str(path), FILE_LOCKS)
     try:
-        inode, locks = os.stat(name).st_ino, Path("/proc/locks").read_text().splitlines()
+        return any(first in places for first in locked_bytes(os.stat(name).st_ino))
     except OSError:
         return False
-    ends = (line.split()[-3:] for line in locks)  # device:inode, and the first and the last byte
-    return any(file.endswith(f":{inode}") and int(first) in places for file, first, _ in ends)
 
 
 class Activity:

@@ -1,10 +1,13 @@
-"""Linux's `epoll`, and a slower replacement for the systems that lack it, such as macOS."""
+"""Linux's `epoll`, and a slower replacement for the systems that lack it, macOS and Windows."""
 
 from __future__ import annotations
 
+import errno
 import select
 import selectors
 from socket import socket
+
+from crdtsync.support.portable.sockets import Wakeup
 
 READABLE, WRITABLE = 1, 4  # EPOLLIN and EPOLLOUT, which other systems do not define
 
@@ -29,10 +32,14 @@ class SelectorEpoll:
 
     def __init__(self) -> None:
         self._selector = selectors.DefaultSelector()
+        self._changed, self._is_waiting = Wakeup(), False  # `select` does not notice another thread's new socket
+        self._selector.register(self._changed.readable, selectors.EVENT_READ)
 
     def register(self, watched: socket, events: int) -> None:
         if events:  # a selector refuses a socket without any
             self._selector.register(watched, _SELECTOR_EVENTS[events])
+            if self._is_waiting:
+                self._changed.wake()
 
     def modify(self, watched: socket, events: int) -> None:
         self.unregister(watched)
@@ -43,9 +50,24 @@ class SelectorEpoll:
             self._selector.unregister(watched)
 
     def poll(self, timeout: float) -> list[tuple[int, int]]:
-        """Return the ready file descriptors with their events. `timeout` is in seconds, or negative for none."""
-        ready = self._selector.select(None if timeout < 0 else timeout)
-        return [(key.fd, _EPOLL_EVENTS[events]) for key, events in ready if events]
+        """Return the ready file descriptors with their events, which may be none even before the time is over.
+
+        `timeout` is in seconds, or negative for no limit.
+        """
+        self._is_waiting = True
+        try:
+            ready = self._selector.select(None if timeout < 0 else timeout)
+        except OSError as error:
+            if error.errno not in (errno.EBADF, errno.ENOTSOCK):  # another thread has just closed its socket
+                raise
+            return []
+        finally:
+            self._is_waiting = False
+        found = {key.fd: _EPOLL_EVENTS[events] for key, events in ready if events}
+        if found.pop(self._changed.readable, None):
+            self._changed.clear()
+        return list(found.items())
 
     def close(self) -> None:
         self._selector.close()
+        self._changed.close()

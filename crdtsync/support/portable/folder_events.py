@@ -8,6 +8,8 @@ import select
 from collections.abc import Iterable
 from contextlib import suppress
 
+from crdtsync.support.portable.host import c_function
+
 IN_MODIFY, IN_MOVED_FROM, IN_MOVED_TO, IN_DELETE = 0x2, 0x40, 0x80, 0x200
 READ_BYTES = 1 << 16
 
@@ -17,15 +19,15 @@ class FolderEvents:
 
     def __init__(self, folders: Iterable[str]) -> None:
         """Raises OSError, as when the user's limit of instances is reached."""
-        libc = ctypes.CDLL(None, use_errno=True)
-        if not hasattr(libc, "inotify_init1"):
+        create, add_watch = c_function("inotify_init1"), c_function("inotify_add_watch")
+        if create is None:
             raise OSError("This system has no inotify.")
-        self._descriptor: int = libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._descriptor: int = create(os.O_NONBLOCK | os.O_CLOEXEC)
         if self._descriptor < 0:
             raise OSError(ctypes.get_errno(), "inotify cannot be used")
         mask = IN_MODIFY | IN_MOVED_FROM | IN_MOVED_TO | IN_DELETE
         for folder in folders:
-            if libc.inotify_add_watch(self._descriptor, os.fsencode(folder), mask) < 0:
+            if add_watch(self._descriptor, os.fsencode(folder), mask) < 0:
                 self.close()
                 raise OSError(ctypes.get_errno(), "inotify cannot watch it", folder)
         self._poll = select.poll()

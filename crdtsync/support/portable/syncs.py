@@ -1,27 +1,33 @@
-"""The system calls and files that differ between operating systems, each with its fallback.
+"""Makes files and their names durable.
 
-Linux with glibc has them all. musl cannot allocate on every file system. macOS has no `fdatasync`, `posix_fallocate` or
-/proc, and its `fsync` leaves the data in the drive's cache.
-
-The fallbacks are tested on Linux by removing each call, and have not been run on macOS or musl.
+macOS has no `fdatasync` or `posix_fallocate`, and its `fsync` leaves the data in the drive's cache.  musl cannot
+allocate on every file system.  On Windows, `os.fsync` flushes the drive's cache too.
 """
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import errno
-import fcntl
 import os
-import re
 import sys
-from pathlib import Path
 
-PROC = Path("/proc")
+from crdtsync.support.portable.files import open_file
+from crdtsync.support.portable.host import c_function
+
+if sys.platform == "win32":
+    from crdtsync.support.portable import windows
+
+try:
+    import fcntl
+
+    FULL_SYNC: int = getattr(fcntl, "F_FULLFSYNC", 0)  # the command by which macOS flushes the drive's cache
+except ImportError:
+    FULL_SYNC = 0
+
 UNSUPPORTED = frozenset((errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY))
-FDATASYNC_IS_DURABLE = hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC")
+FDATASYNC_IS_DURABLE = hasattr(os, "fdatasync") and not FULL_SYNC
 SYNC_FILE_RANGE_WRITE = 2
-_sync_file_range = getattr(ctypes.CDLL(None), "sync_file_range", None)  # only Linux has it
+_sync_file_range = c_function("sync_file_range")  # only Linux has it
 
 
 def sync_data(fd: int) -> None:
@@ -34,9 +40,9 @@ def sync_data(fd: int) -> None:
 
 def sync_file(fd: int) -> None:
     """Make a file's content and metadata durable. Raises OSError."""
-    if (full_sync := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
+    if FULL_SYNC:
         try:
-            fcntl.fcntl(fd, full_sync)
+            fcntl.fcntl(fd, FULL_SYNC)
             return
         except OSError as error:
             if error.errno not in UNSUPPORTED:  # after an I/O error, a second sync could succeed with the data lost
@@ -46,7 +52,21 @@ def sync_file(fd: int) -> None:
 
 def sync_directory(path: str | os.PathLike[str]) -> None:
     """Make the creations, renames and deletions in a directory durable. Raises OSError."""
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    if sys.platform == "win32":
+        windows.flush_directory(os.fspath(path))
+    else:
+        _sync_and_close(os.open(path, os.O_RDONLY | os.O_DIRECTORY))
+
+
+def sync_path(path: str | os.PathLike[str]) -> None:
+    """Make a directory, or a file that is not open, durable. Raises OSError."""
+    if os.path.isdir(path):
+        sync_directory(path)
+    else:  # Windows syncs only what is open for writing
+        _sync_and_close(open_file(path, os.O_RDWR if sys.platform == "win32" else os.O_RDONLY))
+
+
+def _sync_and_close(fd: int) -> None:
     try:
         sync_file(fd)
     finally:
@@ -65,11 +85,11 @@ def sync_name(directory: str | os.PathLike[str]) -> None:
 
 
 def _sync_file_system(directory: str) -> None:
-    syncfs = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None)
+    syncfs = c_function("syncfs")
     if syncfs is None:
         os.sync()
         return
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         if syncfs(fd):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), directory)
@@ -96,37 +116,3 @@ def try_allocate(fd: int, size: int) -> None:
         except OSError as error:
             if error.errno not in UNSUPPORTED:
                 raise
-
-
-def file_system(path: str | os.PathLike[str]) -> str:
-    """Return the type of the file system that holds `path`, such as "ext4", or "" if it is unknown."""
-    real, best, kind = os.fsencode(os.path.realpath(path)), b"", b""
-    for line in _read_proc("self/mounts").splitlines():
-        escaped, what = line.split(b" ", 3)[1:3]
-        point = re.sub(rb"\\([0-3][0-7]{2})", lambda octal: bytes([int(octal[1], 8)]), escaped)
-        inside = real == point or real.startswith(point.rstrip(b"/") + b"/")
-        if inside and len(point) >= len(best):
-            best, kind = point, what
-    return os.fsdecode(kind)
-
-
-def boot_id() -> str:
-    """Return an id that changes whenever the machine boots, or "" if there is none."""
-    return _read_proc("sys/kernel/random/boot_id").decode("ascii", "replace").strip()
-
-
-def command_line() -> list[bytes]:
-    """Return the interpreter's arguments. /proc is preferred, because `sys.orig_argv` can lose undecodable bytes."""
-    return _read_proc("self/cmdline").split(b"\0")[1:-1] or [os.fsencode(each) for each in sys.orig_argv[1:]]
-
-
-def patched_by_gevent(module: str) -> bool:
-    """Return whether gevent has monkey-patched a module of the standard library."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_module_patched(module))
-
-
-def _read_proc(name: str) -> bytes:
-    with contextlib.suppress(OSError):
-        return (PROC / name).read_bytes()
-    return b""

@@ -1,0 +1,123 @@
+"""Opens, reads, writes and maps files, and sets their owners.  All functions raise OSError."""
+
+from __future__ import annotations
+
+import contextlib
+import mmap
+import os
+import shutil
+import stat
+import sys
+from pathlib import Path
+
+if sys.platform == "win32":
+    from crdtsync.support.portable import windows
+
+# Windows makes a file as long as its mapping, so a table must not be mapped far beyond its content there.
+MAPPING_TAKES_DISK_SPACE = sys.platform == "win32"
+CAN_REPLACE_MAPPED_FILE = sys.platform != "win32"
+
+AnyPath = str | os.PathLike[str]
+
+
+def open_file(path: AnyPath, flags: int, rights: int = 0o600, *, follows_links: bool = True) -> int:
+    """Return a descriptor for binary data.  The file can be renamed and deleted while it is open.
+
+    On Windows a new file gets the permissions of its directory instead of `rights`.
+    """
+    if sys.platform == "win32":
+        return windows.open_file(os.fspath(path), flags, follows_links=follows_links)
+    return os.open(path, flags if follows_links else flags | os.O_NOFOLLOW, rights)
+
+
+def read_at(fd: int, size: int, offset: int) -> bytes:
+    """Read at most `size` bytes.  The descriptor's position is undefined afterwards."""
+    if sys.platform == "win32":
+        return windows.read_at(fd, size, offset)
+    return os.pread(fd, size, offset)
+
+
+def write_at(fd: int, data: bytes | memoryview, offset: int) -> int:
+    """Return how many of the bytes were written.  The descriptor's position is undefined afterwards."""
+    if sys.platform == "win32":
+        return windows.write_at(fd, bytes(data), offset)
+    return os.pwrite(fd, data, offset)
+
+
+def private_memory(size: int) -> mmap.mmap:
+    """Return zeroed memory that costs nothing until it is written, and that a forked child cannot change."""
+    if sys.platform == "win32":
+        return mmap.mmap(-1, size)
+    return mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
+
+
+def free_bytes(directory: AnyPath) -> int:
+    """Return how much this user can still write to a directory's file system."""
+    return shutil.disk_usage(directory).free
+
+
+def free_inodes(directory: AnyPath) -> int | None:
+    """Return how many files this user can still create, or None if the file system has no such limit."""
+    if sys.platform == "win32":
+        return None
+    usage = os.statvfs(directory)
+    return usage.f_favail if usage.f_files else None
+
+
+def is_mounted_read_only(path: AnyPath) -> bool:
+    """Return whether the file system is known to take no writes."""
+    if sys.platform == "win32":
+        return False
+    return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
+
+
+def is_world_readable(path: AnyPath) -> bool:
+    """Return whether every user is known to be able to read a file.  Windows has no mode that says so."""
+    return sys.platform != "win32" and bool(os.stat(path).st_mode & stat.S_IROTH)
+
+
+def copy_owner_and_mode(original: AnyPath, copy: AnyPath) -> None:
+    """Give a file the owner and the permissions of another, as far as this user and the file system can."""
+    found = os.stat(original)
+    if sys.platform != "win32":
+        with contextlib.suppress(PermissionError):  # only root can give a file away
+            os.chown(copy, found.st_uid, found.st_gid)
+    with contextlib.suppress(PermissionError):  # some file systems have no modes
+        os.chmod(copy, stat.S_IMODE(found.st_mode))
+
+
+def set_mode(fd: int, mode: int) -> None:
+    """Set the permissions of an open file.  On Windows it keeps those of its directory."""
+    if sys.platform != "win32":
+        os.fchmod(fd, mode)
+
+
+def chown_to_parent(made: AnyPath) -> None:
+    """If running as root, give a newly created file to the owner of its parent directory.
+
+    Otherwise a backup or check run by root would leave files in a stopped store that the service's user cannot open.
+    """
+    if sys.platform == "win32" or os.geteuid() != 0:
+        return
+    with contextlib.suppress(OSError):  # root may lack permission in a container; the next open reports the file
+        owner = os.stat(os.path.dirname(made) or ".")
+        if owner.st_uid != 0:
+            os.chown(made, owner.st_uid, owner.st_gid, follow_symlinks=False)
+
+
+def open_to_writers(path: Path, directory: AnyPath) -> None:
+    """Let exactly those users use a file who may write a directory.  On Windows it keeps that one's permissions."""
+    if sys.platform == "win32":
+        return
+    owner = os.stat(directory)
+    with contextlib.suppress(PermissionError):  # only root gives files away, and only a member gives them to a group
+        os.chown(path, owner.st_uid if os.geteuid() == 0 else -1, owner.st_gid, follow_symlinks=False)
+    found = path.lstat()
+    group = 0o060 if owner.st_mode & stat.S_IWGRP and found.st_gid == owner.st_gid else 0
+    if not stat.S_ISLNK(found.st_mode) and os.geteuid() in (0, found.st_uid):
+        path.chmod(0o600 | group | (0o006 if owner.st_mode & stat.S_IWOTH else 0))
+
+
+def sqlite_uri_for_one_process(file: Path) -> str:
+    """Return the URI of a database that no other process opens, so that Unix needs no file lock for each query."""
+    return file.absolute().as_uri() + ("" if sys.platform == "win32" else "?vfs=unix-excl")

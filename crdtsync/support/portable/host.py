@@ -1,0 +1,115 @@
+"""Tells what the system says about the machine, this process and its user.  Only Linux has /proc."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import getpass
+import mmap
+import os
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+PROC = Path("/proc")
+
+
+def c_function(name: str) -> Any:
+    """Return a function of the C library, which sets `ctypes.get_errno`, or None if this system lacks it."""
+    if sys.platform == "win32":
+        return None
+    return getattr(ctypes.CDLL(None, use_errno=True), name, None)
+
+
+def file_system(path: str | os.PathLike[str]) -> str:
+    """Return the type of the file system that holds `path`, such as "ext4", or "" if it is unknown."""
+    real, best, kind = os.fsencode(os.path.realpath(path)), b"", b""
+    for line in _read_proc("self/mounts").splitlines():
+        escaped, what = line.split(b" ", 3)[1:3]
+        point = re.sub(rb"\\([0-3][0-7]{2})", lambda octal: bytes([int(octal[1], 8)]), escaped)
+        inside = real == point or real.startswith(point.rstrip(b"/") + b"/")
+        if inside and len(point) >= len(best):
+            best, kind = point, what
+    return os.fsdecode(kind)
+
+
+def boot_id() -> str:
+    """Return an id that changes whenever the machine boots, or "" if there is none."""
+    return _read_proc("sys/kernel/random/boot_id").decode("ascii", "replace").strip()
+
+
+def command_line() -> list[bytes]:
+    """Return the interpreter's arguments. /proc is preferred, because `sys.orig_argv` can lose undecodable bytes."""
+    return _read_proc("self/cmdline").split(b"\0")[1:-1] or [os.fsencode(each) for each in sys.orig_argv[1:]]
+
+
+def patched_by_gevent(module: str) -> bool:
+    """Return whether gevent has monkey-patched a module of the standard library."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched(module))
+
+
+def user() -> str:
+    """Return how a message names the user of this process, such as "uid 1000"."""
+    if sys.platform == "win32":
+        with contextlib.suppress(ImportError, OSError):  # the environment has no name
+            return getpass.getuser()
+        return "unknown"
+    return f"uid {os.geteuid()}"
+
+
+def own_memory() -> int | None:
+    """Return the bytes that this process has in memory without its mapped files, or None if that is unknown."""
+    if not (counts := _read_proc("self/statm").split()):
+        return None
+    return (int(counts[1]) - int(counts[2])) * mmap.PAGESIZE
+
+
+def is_paused(pid: int) -> bool:
+    """Return whether a process is known to be stopped by a signal or a debugger."""
+    return _read_proc(f"{pid}/stat").rpartition(b") ")[2][:1] in (b"T", b"t")
+
+
+def locked_bytes(inode: int) -> list[int]:
+    """Return where the locks on a file begin.  Only Linux tells, and only of the processes that this one can see."""
+    ends = (line.split()[-3:] for line in _read_proc("locks").splitlines())  # device:inode, first byte, last byte
+    return [int(first) for file, first, _ in ends if file.endswith(b":%d" % inode)]
+
+
+def address_space_limit() -> int | None:
+    """Return how many bytes this process may map, or None if there is no limit."""
+    return _soft_limit("RLIMIT_AS")
+
+
+def open_files_limit() -> int | None:
+    """Return how many files and sockets this process may have open, or None if there is no limit."""
+    return _soft_limit("RLIMIT_NOFILE")
+
+
+def raise_open_files_limit() -> None:
+    """Raise the soft limit of open files as far as the system allows.  Raises OSError or ValueError."""
+    if sys.platform == "win32":
+        return
+    import resource
+
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    # macOS has no hard limit, and yet refuses a soft one above OPEN_MAX.
+    wanted = max(soft, 10240) if hard == resource.RLIM_INFINITY else hard
+    if soft not in (wanted, resource.RLIM_INFINITY):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+
+
+def _soft_limit(name: str) -> int | None:
+    if sys.platform == "win32":
+        return None
+    import resource
+
+    soft, _ = resource.getrlimit(getattr(resource, name))
+    return None if soft == resource.RLIM_INFINITY else soft
+
+
+def _read_proc(name: str) -> bytes:
+    with contextlib.suppress(OSError):
+        return (PROC / name).read_bytes()
+    return b""

@@ -1,0 +1,105 @@
+"""Handles forks, signals and background processes.  Windows has no fork, and hardly any signals."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Mapping, Sequence
+
+if sys.platform == "win32":
+    from pathlib import Path
+    from tempfile import TemporaryDirectory
+
+    from crdtsync.support.portable import local_sockets
+
+    HANGUP = signal.SIGBREAK
+else:
+    HANGUP = signal.SIGHUP  # the terminal has gone away
+CHANNEL_VARIABLE = "CRDTSYNC_CHANNEL"  # where a background process calls its starter back, on Windows
+
+
+def after_fork_in_child(call: Callable[[], object]) -> None:
+    """Have a function called in every forked child of this process."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=call)
+
+
+def terminate_self() -> None:
+    """Send SIGTERM to the main thread, so that its handler runs and its wait is interrupted."""
+    if sys.platform == "win32":
+        signal.raise_signal(signal.SIGTERM)
+    else:
+        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+
+
+def resume(process: subprocess.Popen[bytes]) -> None:
+    """Let a child run again if a signal has paused it."""
+    if sys.platform != "win32":
+        process.send_signal(signal.SIGCONT)
+
+
+def start_background(
+    command: Sequence[str], message: bytes, variables: Mapping[str, str], wait: float
+) -> socket.socket:
+    """Start a program that inherits no file or socket, and return a channel on which it has been sent a message.
+
+    The program has `wait` seconds to call `detach`.  It is then no child that this process would have to reap.
+    Raises OSError and subprocess.TimeoutExpired.
+    """
+    if sys.platform == "win32":
+        return _start_on_windows(command, message, variables, wait)
+    ours, theirs = socket.socketpair()
+    try:
+        with theirs:
+            ours.sendall(message)
+            subprocess.run(
+                command, stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=theirs.fileno(), cwd="/", env=variables,
+                start_new_session=True, timeout=wait, check=False,
+            )  # fmt: skip
+    except BaseException:
+        ours.close()
+        raise
+    return ours
+
+
+if sys.platform == "win32":
+
+    def _start_on_windows(
+        command: Sequence[str], message: bytes, variables: Mapping[str, str], wait: float
+    ) -> socket.socket:
+        """The program calls back, since a socket cannot be one of its standard streams."""
+        with TemporaryDirectory() as folder, local_sockets.listen(path := Path(folder, "channel"), 1) as listener:
+            process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
+                cwd=sys.prefix, env={**variables, CHANNEL_VARIABLE: str(path)},
+                creationflags=subprocess.CREATE_NO_WINDOW | subprocess.CREATE_NEW_PROCESS_GROUP,
+            )  # fmt: skip
+            listener.settimeout(wait)
+            try:
+                channel, _ = listener.accept()
+            except TimeoutError:
+                process.kill()
+                process.wait()
+                raise subprocess.TimeoutExpired(command, wait) from None
+            process.returncode = 0  # Windows needs no reaping, so nobody is to wait for it
+            channel.sendall(message)
+            return channel
+
+
+def detach() -> socket.socket:
+    """Leave the process that has called `start_background`, and return the channel to it."""
+    if sys.platform == "win32":
+        return local_sockets.dial(Path(os.environ.pop(CHANNEL_VARIABLE)), None)
+    if os.fork():
+        os._exit(0)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())  # the caller's settings for signals are inherited
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    channel = socket.socket(fileno=os.dup(0))
+    with open(os.devnull, "r+b") as nothing:
+        for stream in (0, 1, 2):
+            os.dup2(nothing.fileno(), stream)
+    return channel

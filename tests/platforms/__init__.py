@@ -1,0 +1,1 @@
+"""What can be checked of macOS and Windows on Linux."""

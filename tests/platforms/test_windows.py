@@ -1,0 +1,161 @@
+"""The store, its clients, the command line and a branch work under Wine, together with nodes on Linux."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+import crdtsync
+from tests.hub.helpers import until
+from tests.hub.invitations.office import Office, succeed
+from tests.platforms.wine import PATIENCE, Wine, on_windows
+
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wine")]
+
+CRDTSYNC = ("-m", "crdtsync")
+AWKWARD = "a\r\nb\n\x1aé"  # which a file in text mode would change
+
+
+@pytest.fixture(scope="module")
+def wine(tmp_path_factory):
+    with Wine(tmp_path_factory.mktemp("wine")) as made:
+        yield made
+
+
+def program(text):
+    return "-c", f"import sys, crdtsync\n{text}"
+
+
+def test_both_clients_use_a_node_on_linux(wine):
+    text = """
+import asyncio, crdtsync.aio
+with crdtsync.connect(sys.argv[1]) as client:
+    client.pncounter("stock").increment(3)
+async def main():
+    async with crdtsync.aio.connect(sys.argv[1]) as client:
+        await client.pncounter("stock").increment(4)
+asyncio.run(main())
+"""
+    with crdtsync.open(None) as node, crdtsync.serve(node) as server:
+        wine.run(*program(text), server.address)
+        assert node.get("stock") == 7
+
+
+def test_an_embedded_node_replicates_with_one_on_linux(wine, tmp_path):
+    text = """
+import time
+with crdtsync.open(sys.argv[1], listen="127.0.0.1:0", join=[sys.argv[2]]) as node:
+    node.pncounter("stock").increment(1)
+    while node.get("stock") != 6:
+        time.sleep(0.1)
+    print("equal")
+    sys.stdin.readline()
+"""
+    with crdtsync.open(tmp_path / "linux", listen="127.0.0.1:0") as node:
+        node.pncounter("stock").increment(5)
+        with wine.start(*program(text), tmp_path / "windows", node.address) as other:
+            other.wait_for("equal")
+            until(lambda: node.get("stock") == 6, PATIENCE)
+
+
+@pytest.mark.parametrize("durability", ["group", "each"])
+def test_a_killed_node_loses_no_returned_write(wine, tmp_path, durability):
+    text = """
+node = crdtsync.open(sys.argv[1], durability=sys.argv[2])
+print("found", node.get("sales") or 0)
+while True:
+    node.pncounter("sales").increment(1)
+    print("sold", node.get("sales"))
+"""
+    returned = 0
+    for _ in range(3):
+        with wine.start(*program(text), tmp_path / "data", durability) as node:
+            found = int(node.wait_for("found").split()[1])
+            assert found >= returned
+            node.wait_for(f"sold {found + 300}")
+            node.kill()
+            node.finish()
+            returned = max(int(line.split()[1]) for line in node.seen[:-1] if line.startswith("sold "))
+    with crdtsync.open(tmp_path / "data") as node:
+        assert node.get("sales") >= returned
+
+
+def test_a_directory_moves_between_linux_and_windows_and_grows_there(wine, tmp_path):
+    text = f"""
+import os
+with crdtsync.open(sys.argv[1]) as node:
+    assert node.get("note") == {{"linux": {AWKWARD!a}}}
+    node.map("note").update({{"windows": {AWKWARD!a}}})
+    for number in range(300):
+        node.lwwregister(f"large:{{number}}").set(os.urandom(100_000))
+"""
+    data = tmp_path / "data"
+    with crdtsync.open(data) as node:
+        node.map("note").update({"linux": AWKWARD})
+    wine.run(*program(text), data)
+    for command in ("compact", "check"):
+        wine.run(*CRDTSYNC, command, data)
+    with crdtsync.open(data) as node:
+        assert node.get("note") == {"linux": AWKWARD, "windows": AWKWARD}
+        assert [len(node.get(f"large:{number}")) for number in range(300)] == [100_000] * 300
+
+
+def test_processes_share_a_directory_and_keep_out_one_that_does_not(wine, tmp_path):
+    sharing = """
+with crdtsync.open(sys.argv[1], shared=True) as store:
+    store.pncounter("visits").increment(1)
+    print("visits", store.get("visits"))
+    sys.stdin.readline()
+"""
+    data = tmp_path / "data"
+    with wine.start(*program(sharing), data) as first, wine.start(*program(sharing), data) as second:
+        first.wait_for("visits"), second.wait_for("visits")
+        assert wine.run(*CRDTSYNC, "get", "visits", "--node", data)[-1].split() == ["pncounter", "2"]
+        assert "StoreInUse" in wine.run(*program("crdtsync.open(sys.argv[1])"), data, code=1)[-1]
+
+
+def test_the_command_line_starts_backs_up_and_stops_a_node(wine, tmp_path):
+    data, backup = tmp_path / "data", tmp_path / "data.backup"
+    with wine.start(*CRDTSYNC, "start", data, "--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0") as node:
+        address = node.wait_for(" is ready: ").split("clients ")[1].split(",")[0].split(". ")[0]
+        with crdtsync.connect(address) as client:
+            client.lwwregister("note").set(AWKWARD)
+        assert address in " ".join(wine.run(*CRDTSYNC, "status", "--node", data))
+        wine.run(*CRDTSYNC, "backup", "create", backup, "--node", data)
+        assert "Stop the node" in " ".join(wine.run(*CRDTSYNC, "compact", data, code=1))
+        wine.run(*CRDTSYNC, "stop", "--node", data)
+        assert node.finish() == 0
+    succeed("backup", "restore", backup, tmp_path / "restored")
+    with crdtsync.open(tmp_path / "restored") as restored:
+        assert restored.get("note") == AWKWARD
+
+
+def test_workers_are_refused_with_a_reason(wine, tmp_path):
+    printed = wine.run(*CRDTSYNC, "start", tmp_path / "data", "--workers", "2", code=2)
+    assert "do not work on Windows" in " ".join(printed)
+
+
+def test_an_invited_branch_sells_offline_and_ends_equal_with_an_office_on_linux(wine, tmp_path):
+    till, sale = tmp_path / "leeds.db", "UPDATE stock SET quantity = quantity - 3"
+    # Wine's file locks are not those of Linux, so only Windows opens the branch's database while it runs.
+    sql = program(
+        "import sqlite3, time\n"
+        "with sqlite3.connect(sys.argv[1], timeout=60) as till:\n"
+        "    while till.execute(sys.argv[2]).fetchall() == [(0,)]: time.sleep(0.2)"
+    )
+    has_table = "SELECT count(*) FROM sqlite_master WHERE name = 'stock'"
+    with Office(tmp_path) as office:
+        joining = "--invite", office.start().invite(), "--database", f"sqlite:///{on_windows(till)}"
+        with wine.start(*CRDTSYNC, "start", tmp_path / "leeds", *joining) as leeds:
+            leeds.wait_for(" is ready: ")
+            for query in has_table, "SELECT count(*) FROM stock":
+                wine.run(*sql, till, query)
+            office.stop()
+            wine.run(*sql, till, sale)
+        office.database.run(sale)
+        office.start()
+        with wine.start(*CRDTSYNC, "start", tmp_path / "leeds"):
+            wine.run(*sql, till, "SELECT count(*) FROM stock WHERE quantity = 94")
+            until(lambda: office.database.rows("SELECT quantity FROM stock") == [(94,)], PATIENCE)
+    with closing(sqlite3.connect(till)) as connection:
+        assert connection.execute("SELECT name, quantity FROM stock").fetchall() == [("Tea", 94)]
