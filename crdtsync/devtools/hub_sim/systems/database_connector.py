@@ -51,6 +51,9 @@ class Session(database.Database):
     def reading_header(self) -> AbstractContextManager[Transaction]:  # type: ignore[override]
         return self.reading()
 
+    def reading_briefly(self) -> AbstractContextManager[Transaction]:  # type: ignore[override]
+        return self.reading()
+
     def data_version(self) -> str:
         """The server has no file whose state would show a commit."""
         return ""
@@ -78,6 +81,12 @@ class DatabaseConnector(MemoryConnector[Database], SQLite):
         self._inbound = []  # its log is simulated, so the catalogue has no triggers to renew
         self._numbers = SQLiteNumbers(self._database, Fence())  # without a term, it fences as a server does
         self._stamp = 0
+
+    def close(self) -> None:
+        """It has no connections."""
+
+    def _scanning(self) -> AbstractContextManager[Transaction]:  # type: ignore[override]
+        return self._database.reading()
 
     @property
     def in_transaction(self) -> bool:
