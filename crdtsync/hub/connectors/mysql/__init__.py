@@ -28,6 +28,7 @@
 | `deferring`                                        | checks the foreign keys of rows that need each other       |
 | `locks`                                            | locks a delivery's rows, and gives way                     |
 | `multisets`                                        | writes to a table without a key                            |
+| `row_numbers`                                      | the invisible key of such a table, where one is required   |
 | `switching`                                        | puts a new copy of a table in its place                    |
 | `marks`                                            | tells the stream which writes are the hub's                |
 | `user_triggers`, `guards`, `replacement`           | read the application's triggers, and guard them            |
