@@ -62,7 +62,7 @@ def _of_refusals(node: str, refusals: Refusals) -> Iterator[NodeWarning]:
 def _of_handshakes(
     node: str, members: Mapping[str, MemberRecord], refusals: Refusals, tls: TlsFiles
 ) -> Iterator[NodeWarning]:
-    """Only the node that dials can tell why TLS fails, and with whom. To the other, it is a stranger."""
+    """Yield the warnings about failed TLS handshakes. Only the node that dials knows the peer and the reason."""
     failed = tls.rejections.confirmed()
     names = {record.address: name for name, record in members.items()} if failed else {}
     apart = {peer: each for at, each in sorted(failed.items()) if not refusals.is_linked(peer := names.get(at, at))}
@@ -77,15 +77,15 @@ def _apart(node: str, peers: tuple[str, ...]) -> str:
 
 
 def _of_expiry(node: str, tls: TlsFiles) -> Iterator[NodeWarning]:
-    """The authority comes first, because no certificate can be renewed beyond its end."""
+    """Yield at most one warning. The authority comes first, because no certificate can be renewed beyond its end."""
     from crdtsync.security.expiry import ending, is_near, renewal_advice  # a node without TLS does not load it
 
     material, paths = tls.material, tls.paths
     effect = "Without it, the node cannot connect to its peers."
-    if is_near(material.ca_not_after):
+    if is_near(material.ca_not_after, material.ca_not_before):
         text = f"The certificate of the authority that {node} trusts {ending(material.ca_not_after)}. {effect}"
         yield NodeWarning(CERTIFICATE, "authority", text, renewal_advice(paths, paths.tls_ca))
-    elif is_near(material.not_after):
+    elif is_near(material.not_after, material.not_before) or (tls.renewal_error and is_near(material.not_after)):
         failure = f" The node could not renew it: {tls.renewal_error}" if tls.renewal_error else ""
         text = f"The certificate of {node} {ending(material.not_after)}. {effect}{failure}"
         yield NodeWarning(CERTIFICATE, "node", text, renewal_advice(paths, paths.tls_cert))

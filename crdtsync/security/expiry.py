@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shlex
 import time
@@ -15,6 +16,8 @@ DAY = 86_400.0  # seconds
 AUTHORITY_DAYS, LEAF_DAYS = 3650, 365
 SITE_DAYS = 36_500  # so it expires with its authority.  A site may be offline for any time, and its removal revokes it
 WARN_DAYS = (7.0, 30.0)  # days before expiry at which the log warns; the status does so from the earlier one
+# The status warns only in this last part of a lifetime.  Tools that rotate short-lived certificates act before it.
+WARN_SHARE = 0.1
 RENEW_DAYS = 60.0  # days before expiry from which a node renews its certificate, so that only a failure is a warning
 AUTHORITY_CERT, AUTHORITY_KEY = "ca.crt", "ca.key"  # a node looks for the key in the folder of tls_ca
 
@@ -30,9 +33,12 @@ def is_renewal_due(material: Material) -> bool:
     return material.not_after - now < RENEW_DAYS * DAY and material.ca_not_after > max(material.not_after, now)
 
 
-def is_near(end: float) -> bool:
-    """Return whether a time of expiry, in seconds since 1970, calls for a warning."""
-    return end - time.time() < max(WARN_DAYS) * DAY
+def is_near(end: float, start: float = -math.inf) -> bool:
+    """Return whether the end of a certificate calls for a warning. The times are in seconds since 1970.
+
+    With its `start`, a short-lived certificate is near its end only in the last WARN_SHARE of its lifetime.
+    """
+    return end - time.time() < min(max(WARN_DAYS) * DAY, (end - start) * WARN_SHARE)
 
 
 def ending(end: float) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ssl
 import time
 from bisect import bisect_left
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -49,7 +50,9 @@ class Material(msgspec.Struct, frozen=True):
     hosts: tuple[str, ...]  # DNS names and IP addresses of the certificate
     issuer: str
     serial: str
+    not_before: float
     not_after: float
+    ca_not_before: float  # of the CA whose expiry is `ca_not_after`
     ca_not_after: float  # expiry of the CA that signed the certificate; the latest, if several did
     dialling: ssl.SSLContext  # for probes: presents the certificate and verifies nothing
     verifying: ssl.SSLContext  # for probes: also verifies the peer against `ca`, but not its name
@@ -69,10 +72,12 @@ def load(paths: Paths, now: float | None = None, *, check_dates: bool = True) ->
     if check_dates:
         _check_times(paths, details, time.time() if now is None else now)
     _check_trust(paths, texts, identity, 0 if check_dates else NO_CHECK_TIME)
+    ca_not_after, ca_not_before = _chain_dates(paths, texts, dialling, verifying)
     return Material(
         ca=texts["tls_ca"], cert=texts["tls_cert"], key=texts["tls_key"], identity=identity, hosts=hosts_of(details),
-        issuer=format_name(details["issuer"]), serial=details["serialNumber"], not_after=_seconds(details["notAfter"]),
-        ca_not_after=_chain_expiry(paths, texts, dialling, verifying), dialling=dialling, verifying=verifying,
+        issuer=format_name(details["issuer"]), serial=details["serialNumber"],
+        not_before=_seconds(details["notBefore"]), not_after=_seconds(details["notAfter"]),
+        ca_not_before=ca_not_before, ca_not_after=ca_not_after, dialling=dialling, verifying=verifying,
     )  # fmt: skip
 
 
@@ -128,7 +133,7 @@ def _certificates(setting: str, path: str, text: bytes) -> str:
         raise CertificateError(f"{setting}: {path!r} holds no certificate in PEM form.") from error
     try:
         for authority in context.get_ca_certs():  # OpenSSL loads a certificate without decoding its names and dates
-            _seconds(authority["notAfter"])
+            _dates(authority)
     except (ssl.SSLError, ValueError) as error:
         message = f"{setting}: {path!r} holds a damaged CA certificate: a name or date in it cannot be read."
         raise CertificateError(message, hint="Replace the file with an intact copy.") from error
@@ -172,16 +177,18 @@ def _decode_certificate(paths: Paths, dialling: ssl.SSLContext, trusting: ssl.SS
         raise CertificateError(f"tls_cert: {paths.tls_cert!r} cannot be used: {error.reason or error}.") from error
 
 
-def _chain_expiry(paths: Paths, texts: dict[str, bytes], dialling: ssl.SSLContext, verifying: ssl.SSLContext) -> float:
-    """Return when the certificate's chain of trust expires.
+def _chain_dates(
+    paths: Paths, texts: dict[str, bytes], dialling: ssl.SSLContext, verifying: ssl.SSLContext
+) -> tuple[float, float]:
+    """Return the end and the start of the CA that expires first in the certificate's chain of trust.
 
     During a CA rotation, tls_ca also holds CAs that did not sign the certificate, and those do not count. Intermediate
     CAs that follow the leaf in tls_cert do.
     """
     chain = client_context(_certificates("tls_cert", paths.tls_cert, texts["tls_cert"]), False).get_ca_certs()
-    intermediates = [_seconds(each["notAfter"]) for each in chain if each["subject"] != each["issuer"]]
-    ends = [_seconds(each["notAfter"]) for each in verifying.get_ca_certs()]
-    authorities = sorted(zip(ends, verifying.get_ca_certs(binary_form=True), strict=True), reverse=True)
+    intermediates = [_dates(each) for each in chain if each["subject"] != each["issuer"]]
+    dates = map(_dates, verifying.get_ca_certs())
+    authorities = sorted(zip(dates, verifying.get_ca_certs(binary_form=True), strict=True), reverse=True)
 
     def are_enough(count: int) -> bool:
         """Return whether the `count` CAs that expire last suffice to verify the certificate."""
@@ -248,6 +255,11 @@ def _check_trust(paths: Paths, texts: dict[str, bytes], identity: Identity, flag
 def hosts_of(details: dict[str, Any]) -> tuple[str, ...]:
     """Return the DNS names and IP addresses of a decoded certificate."""
     return tuple(name for kind, name in details.get("subjectAltName", ()) if kind in ("DNS", "IP Address"))
+
+
+def _dates(details: Mapping[str, Any]) -> tuple[float, float]:
+    """Return the end and the start of a decoded certificate. In that order, they sort by expiry."""
+    return _seconds(details["notAfter"]), _seconds(details["notBefore"])
 
 
 def _seconds(text: Any) -> float:

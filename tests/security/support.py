@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
+from datetime import timedelta
 from functools import cache
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import crdtsync
 from crdtsync.security.identity import CLIENT, EDGE, NODE, OPERATOR, Identity
@@ -25,6 +27,11 @@ def authority(name: str) -> Pair:
 
 def node_pair(name: str, ca: str = "test", days: float = 100) -> Pair:
     return issue(authority(ca), Identity(NODE, name), ["127.0.0.1", "localhost"], days)
+
+
+def issued_ago(days: float) -> AbstractContextManager[object]:
+    """Make the certificates that are issued within the block begin so many days ago."""
+    return patch("crdtsync.security.issue.BACKDATED", timedelta(days=days))
 
 
 def edge_pair(name: str, role: str) -> Pair:

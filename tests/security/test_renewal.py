@@ -21,7 +21,7 @@ from crdtsync.security.keypair import Paths, load
 from crdtsync.security.renewal import renew_file
 from crdtsync.security.revocations import NodeCertificate
 from tests.cli.running import call
-from tests.security.support import agree, authority, node_pair, open_node, until, write
+from tests.security.support import agree, authority, issued_ago, node_pair, open_node, until, write
 
 
 def install(folder: Path, ca: Pair, pair: Pair, *, has_key: bool) -> Paths:
@@ -56,7 +56,9 @@ def test_a_node_renews_its_certificate_at_its_start(tmp_path: Path, days: int) -
 
 
 def test_a_running_node_renews_once_it_has_the_key_and_peers_accept_that(tmp_path: Path) -> None:
-    paths = install(tmp_path / "n1", authority("test"), node_pair("n1", days=2), has_key=False)
+    ca = authority("test")
+    with issued_ago(363):
+        paths = install(tmp_path / "n1", ca, node_pair("n1", days=2), has_key=False)
     with open_node(paths) as node:
         assert [(each.cause, each.reason) for each in node.warnings()] == [("certificate", "node")]
         (tmp_path / "n1/ca.key").write_bytes(authority("test").key)
@@ -64,6 +66,22 @@ def test_a_running_node_renews_once_it_has_the_key_and_peers_accept_that(tmp_pat
         with open_node(write(tmp_path / "n2", node_pair("n2")), join=node.address) as peer:
             peer.gcounter("sales").increment()
             agree([node, peer])
+
+
+@pytest.mark.parametrize("whose", ["node", "authority"])
+@pytest.mark.parametrize(
+    ("lifetime", "left", "warns"),
+    [(1, 0.3, False), (1, 0.05, True), (90, 29, False), (365, 29, True), (3650, 31, False)],
+)
+def test_the_warning_scales_with_the_lifetime(
+    tmp_path: Path, whose: str, lifetime: float, left: float, warns: bool
+) -> None:
+    ca = authority("test")
+    with issued_ago(lifetime - left):
+        ca = make_authority("aged", left) if whose == "authority" else ca
+        pair = issue(ca, Identity(NODE, "n1"), [], left)
+    with open_node(install(tmp_path, ca, pair, has_key=False)) as node:
+        assert [each.reason for each in node.warnings()] == [whose] * warns
 
 
 def test_files_stay_as_they_are_if_nothing_is_due_or_they_are_not_a_nodes(tmp_path: Path) -> None:
@@ -92,8 +110,9 @@ def test_a_renewal_that_fails_is_in_the_warning(tmp_path: Path, monkeypatch: pyt
 
 @pytest.mark.parametrize("has_key", [False, True])
 def test_the_commands_in_the_warnings_renew_the_authority_and_then_the_node(tmp_path: Path, has_key: bool) -> None:
-    ca = make_authority("short", 20)
-    paths = install(tmp_path / "a node", ca, issue(ca, Identity(NODE, "n1"), [], 365), has_key=has_key)
+    with issued_ago(345):
+        ca = make_authority("short", 20)
+        paths = install(tmp_path / "a node", ca, issue(ca, Identity(NODE, "n1"), [], 365), has_key=has_key)
     behind = install(tmp_path / "pki", ca, issue(ca, Identity(NODE, "n2"), [], 365), has_key=False)
     vault = Path(install(tmp_path / "vault", ca, node_pair("unused"), has_key=True).tls_ca).parent
     with open_node(paths, tls_reload_interval=100) as node:

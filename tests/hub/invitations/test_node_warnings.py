@@ -11,6 +11,7 @@ from crdtsync.security.expiry import DAY
 from tests.hub.helpers import until
 from tests.hub.invitations.office import Office, succeed
 from tests.hub.whole_databases.databases import SQLite, has
+from tests.security.support import issued_ago
 
 QUANTITY, SALE = "SELECT quantity FROM stock", "UPDATE stock SET quantity = quantity - 1"
 
@@ -29,7 +30,8 @@ def reissue(office, days):
 
 def test_a_certificate_near_its_end_degrades_the_hub_until_its_command_is_run(tmp_path):
     with Office(tmp_path) as office:
-        reissue(office, 2)
+        with issued_ago(363):
+            reissue(office, 2)
         vault = shutil.copytree(office.certs, tmp_path / "vault")
         (office.certs / "ca.key").unlink()
         office.start(tls_reload_interval=0.05)

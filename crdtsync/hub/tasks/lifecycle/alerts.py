@@ -218,7 +218,7 @@ REFUSED = _warning(
 )  # fmt: skip
 CERTIFICATE = _warning(
     "certificate", 5 * MINUTE, "a certificate is near its end",
-    meaning="The certificate of a node or of its authority ends within 30 days, and the node does not renew it itself.",
+    meaning="The certificate of a node or of its authority is near its end, and the node does not renew it itself.",
     remedy=OWN_ADVICE,
 )  # fmt: skip
 RECEIVER = _warning(
