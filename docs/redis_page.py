@@ -60,7 +60,8 @@ def limit_table() -> Iterator[str]:
         ("a script's source", size(limits.SCRIPT_BYTES_MAX), "an error"),
         (
             "a script's run",
-            f"{limits.SCRIPT_SECONDS:g} s of processor time, {size(limits.SCRIPT_MEMORY_MAX)}",
+            f"{limits.SCRIPT_SECONDS:g} s of processor time, or {limits.SCRIPT_STALL_SECONDS:g} s without "
+            f"[progress](#scripts); {size(limits.SCRIPT_MEMORY_MAX)}",
             "an error, and its writes are discarded",
         ),
         ("all loaded scripts", size(limits.SCRIPT_CACHE_BYTES_MAX), "the least recently used gets `NOSCRIPT`"),

@@ -70,6 +70,8 @@ def _node(status: Mapping[str, Any]) -> Iterator[str]:
     for server in status["service"]:
         if counts := sorted(server.get("refused_commands", {}).items()):
             yield _labelled("Redis", "refused " + ", ".join(f"{name} ({count:,})" for name, count in counts))
+        for limit, count in sorted(server.get("stopped_scripts", {}).items()):
+            yield _labelled("Redis", f"stopped scripts at their limit of {limit} ({count:,}), and undid their writes")
         for member, count in server.get("dropped_messages", {}).items():
             yield _labelled("Redis", f"{count:,} published messages may not have reached {member}")
 

@@ -121,6 +121,18 @@ class Access:
             for key in keys:
                 self.guard.check(session.who, action, database.name, _name(database, key))
 
+    def allows(self, session: Caller, command: Command, request: Request) -> bool:
+        """Return whether the user's roles permit a command. A refusal is no denial for the audit log."""
+        database = session.database
+        try:
+            needs = [(WRITE, _name(database, key)) for key in command.written(request)]
+            needs += [(READ, _name(database, key)) for key in command.read(request)]
+        except InvalidKey:
+            return False
+        if command.name in ("FLUSHDB", "FLUSHALL"):
+            needs.append((WRITE, ""))
+        return all(self.guard.allows(session.who, action, database.name, name) for action, name in needs)
+
     def check_flush(self, session: Caller, database: Database) -> None:
         """Raise Denied unless the user may delete every key."""
         if not self.guard.allows(session.who, WRITE, database.name, ""):

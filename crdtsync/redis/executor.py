@@ -241,6 +241,13 @@ class Executor:
             raise
         if queue is not None and command.in_multi is InMulti.QUEUED:
             return _enqueue(session, queue, command, request)
+        try:
+            return self._run(session, command, request)
+        except CrdtsyncError as error:
+            self._shared.note_failure(error, [command])
+            raise
+
+    def _run(self, session: Session, command: Command, request: Request) -> bytes | None:
         if command.kind is Kind.STEPS:
             return _begin(session, command.run(session, request))
         if command.kind is Kind.WRITE:

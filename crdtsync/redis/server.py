@@ -98,7 +98,7 @@ class RedisServer:
             "encryption": "plaintext" if self._rounds.tls is None else "tls",
             "connections": len(self._shared.sessions), "commands": self._shared.commands_run,
             "scripts": self._shared.interpreter is not None, "refused_commands": dict(self._shared.refused),
-            "dropped_messages": self._shared.relay.dropped(),
+            "stopped_scripts": dict(self._shared.stopped_scripts), "dropped_messages": self._shared.relay.dropped(),
         }  # fmt: skip
 
     def state_changed(self, state: str) -> None:

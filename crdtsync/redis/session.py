@@ -5,11 +5,12 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import count, repeat
 from typing import TYPE_CHECKING
 
 from crdtsync.access import ANONYMOUS, Principal
+from crdtsync.errors import BatchTooLarge, CrdtsyncError, ValueTooLarge
 from crdtsync.redis.access import Access
 from crdtsync.redis.channels.broker import Broker
 from crdtsync.redis.channels.relay import Relay
@@ -43,7 +44,8 @@ class Shared:
         self.commands_run = 0
         self.is_open = False  # `Access.is_open`, for the present round
         self.refused: Counter[str] = Counter()  # the commands that the node does not have, by name
-        self.scripts, self.interpreter = ScriptCache(), Interpreter() if is_installed() else None
+        self.stopped_scripts: Counter[str] = Counter()  # by the limit that they have met
+        self.scripts, self.interpreter = ScriptCache(), Interpreter(self.note_stopped) if is_installed() else None
         self.after_commit: list[Callable[[], None]] = []  # effects of the present transaction outside the store
         self.published = 0  # bytes of the messages among those effects
         self.inbox, self.broker = Inbox(), Broker(access)
@@ -59,6 +61,18 @@ class Shared:
         self.refused[name] += 1
         if self.refused[name] == 1:
             log.warning("%s: refused a Redis command (%s). `crdtsync status` counts them.", self.node.name, name)
+
+    def note_stopped(self, limit: str) -> None:
+        """Count a script whose writes were discarded at a limit, since many libraries hide its error."""
+        self.stopped_scripts[limit] += 1
+        if self.stopped_scripts[limit] == 1:
+            message = "%s: stopped a Redis script at its limit of %s. `crdtsync status` counts them."
+            log.warning(message, self.node.name, limit)
+
+    def note_failure(self, error: CrdtsyncError, commands: Iterable[Command]) -> None:
+        """Count a script among these commands as stopped, if they have failed for good because of their size."""
+        if isinstance(error, BatchTooLarge | ValueTooLarge) and any(each.is_script for each in commands):
+            self.note_stopped("size")
 
 
 class Queue:

@@ -9,6 +9,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from decimal import Decimal
 from functools import cached_property
+from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync.datatypes import decimalcounter, expiry, gset, large_strings, lwwregister, pncounter
@@ -48,6 +49,7 @@ class Transaction(Keyspace):
         self._large = 0  # bytes of the large strings that it has written
         self._marked = 0  # the events that `_mark_written` has seen
         self._measured = self._size = 0  # the events that `check_size` has seen, and the bytes of their rows
+        self._measured_rows = self._batch_bytes_min = 0  # the distinct ones of those rows, and their least size
 
     def _new_shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
         return Shortcuts(self, self._bucket, self._txn, entity_of)
@@ -163,14 +165,21 @@ class Transaction(Keyspace):
 
     # -- writing
 
+    @property
+    def rows_written(self) -> int:
+        return len(self._txn.rows)
+
     def check_size(self) -> None:
         """Raise BatchTooLarge before a script fills the memory with rows. The commit checks the exact limit."""
         txn = self._txn
         for rowkey in txn.keys[self._measured :]:
             self._size += len(rowkey) + len(txn.rows[rowkey] or b"")
-        self._measured = len(txn.keys)
-        if self._size > SCRIPT_MEMORY_MAX + self.database.batch_max:
-            raise BatchTooLarge(f"A script writes over {self.database.batch_max:,} bytes of rows.")
+        for rowkey in islice(reversed(txn.rows), len(txn.rows) - self._measured_rows):
+            self._batch_bytes_min += len(rowkey) + ROW_BYTES_MIN
+        self._measured, self._measured_rows = len(txn.keys), len(txn.rows)
+        if max(self._size - SCRIPT_MEMORY_MAX, self._batch_bytes_min) > self.database.batch_max:
+            hint = "Do less in one script, or raise cluster.batch_bytes_max."
+            raise BatchTooLarge(f"A script writes over {self.database.batch_max:,} bytes of rows.", hint=hint)
 
     def prepare_rows(self, prefix: bytes, tails: Iterable[bytes]) -> list[bytes]:
         """Read in bulk the rows that a command is about to write, and return the `tails` of their keys as a list.

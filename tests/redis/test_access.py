@@ -89,6 +89,16 @@ def test_each_command_of_a_script_needs_the_role_and_its_write_is_audited(secure
     assert ("shop", "write", "default/cart:1", "ok") in secured.log()
 
 
+def test_a_denied_script_is_told_that_its_earlier_writes_stay(secured, user):
+    wire = user("shop", Rule(READ, "default", "cart:"), Rule(WRITE, "default", "cart:"))
+    reply = wire("EVAL", "redis.call('INCR', 'cart:1') redis.call('INCR', 'secret')", 0)
+    assert refused(reply, "earlier writes stay") and "Nothing was changed" not in reply.text
+    checks = {"INCR cart:1": 1, "INCR secret": NULL, "GET secret": NULL, "FLUSHDB": NULL}
+    script = "return redis.acl_check_cmd(unpack(ARGV))"
+    assert {command: wire("EVAL", script, 0, *command.split()) for command in checks} == checks
+    assert wire("GET cart:1") == b"1"
+
+
 def test_channels_follow_the_present_roles(secured, user):
     publisher, revoked = user("ada", "writer"), user("bob", "reader")
     narrow = user("shop", Rule(READ, "redis-channels", "shop:"), Rule(WRITE, "default", ""))

@@ -1,13 +1,17 @@
 """Lua scripts give the replies that they give in Redis, and stay within their sandbox."""
 
+import itertools
 import random
 from importlib.resources import files
+from unittest.mock import Mock
 
 import pytest
 from lupa.lua51 import LuaRuntime
 
+import crdtsync
 from crdtsync.redis import session
-from crdtsync.redis.scripts import cache, interpreter
+from crdtsync.redis.scripts import allowance, cache, interpreter
+from tests.cli.running import call
 from tests.lengths import cases
 from tests.redis.test_like_redis import Comparison
 from tests.redis.wire import NULL, OK, refused
@@ -26,6 +30,9 @@ return {redis.call('GET', 'kept'), pcall(redis.call, 'HGET', 'a', 'f')}
 return redis.call('SCAN', 0, 'MATCH', 'kep*', 'COUNT', 100)
 redis.setresp(3) redis.call('HSET', 'h', 'f', 1) return {redis.call('HGETALL', 'h'), true, false}
 return {redis.pcall(), redis.pcall('GET'), redis.pcall('GET', {}), redis.pcall('MULTI'), redis.pcall('EVAL', '', 0)}
+return {redis.call('SELECT', 0), collectgarbage(), collectgarbage('count') > 0, cjson.new().encode({1}), gcinfo() > 0}
+return {redis.acl_check_cmd('SET', 'a', 1), (pcall(redis.acl_check_cmd, 'NONE')), redis.call('GET', 'a')}
+return {redis.REPL_NONE, redis.REPL_REPLICA, redis.breakpoint(), table.foreachi({7}, function(_, n) return n end)}
 error('mine')
 error({err='MY error'})
 return absent
@@ -95,6 +102,8 @@ def test_scripts_answer_as_in_redis(wire, redis, protocol):
         "local function loop() while true do end end xpcall(loop, loop)",
         "local function deeper() while true do pcall(deeper) end end deeper()",
         "while true do redis.pcall('GET', 'a') end",
+        "for i = 1, 1e9 do redis.call('SET', i % 5, i) redis.call('GET', i % 7) end",
+        "while true do collectgarbage() end",
         "string.find(string.rep('a', 300), '.-.-.-.-.-.-b')",
         "local a = ('a'):rep(40):gsub(('a?'):rep(40) .. ('a'):rep(40), '')",
         "string.find(string.rep('a', 4e5), string.rep('a', 2e5) .. 'b', 1, true)",
@@ -103,9 +112,9 @@ def test_scripts_answer_as_in_redis(wire, redis, protocol):
     ],
 )
 def test_a_script_that_does_not_end_is_stopped_and_undone(wire, monkeypatch, script):
-    monkeypatch.setattr(interpreter, "SCRIPT_SECONDS", 0.02)
+    monkeypatch.setattr(allowance, "SCRIPT_STALL_SECONDS", 0.02)
     before, reply, after = wire.pipeline("INCR n", ["EVAL", f"redis.call('INCR', 'n') {script}", 0], "INCR n")
-    assert refused(reply, "limit of 0.02 s") and (before, after) == (1, 2)
+    assert refused(reply, "limit of 0.02 s without progress") and (before, after) == (1, 2)
     assert wire("EVAL", "return 1", 0) == 1
 
 
@@ -128,9 +137,41 @@ def test_a_script_that_grows_is_stopped(wire, monkeypatch, script):
 @pytest.mark.parametrize("made", ["part:rep(20)", "table.concat({part:byte(1, 20)}, part)"])
 def test_the_time_limit_applies_as_soon_as_a_script_has_a_long_string(wire, monkeypatch, made):
     """These few instructions would otherwise end before the first look at the clock."""
-    monkeypatch.setattr(interpreter, "SCRIPT_SECONDS", 0)
+    monkeypatch.setattr(allowance, "SCRIPT_STALL_SECONDS", 0)
     script = f"local part = ARGV[1] local s = {made} for _ = 1, 10 do local _ = s < s end"
     assert refused(wire("EVAL", script, 0, "x" * 10**6), "limit of 0 s")
+
+
+@pytest.mark.parametrize("step", ["'DEL', i", "'HGET', 'h', i", "'HSET', 'h', i, 1", "'ZPOPMIN', 'z'"])
+def test_a_script_that_makes_progress_goes_on_until_the_longer_limit(node, wire, monkeypatch, step):
+    ticks = itertools.count()  # each look at the clock takes 10 ms
+    monkeypatch.setattr(
+        allowance, "time", Mock(monotonic=lambda: next(ticks) / 100, thread_time=lambda: next(ticks) / 100)
+    )
+    wire("ZADD", "z", *range(800))
+    script = f"for i = 1, ARGV[1] do redis.call({step}) for _ = 1, 200 do end end return 1"
+    assert wire("EVAL", script, 0, 100) == 1 and next(ticks) > 100 * allowance.SCRIPT_STALL_SECONDS
+    monkeypatch.setattr(allowance, "SCRIPT_SECONDS", 3)
+    assert refused(wire("EVAL", script, 0, 100), "limit of 3 s.")
+    assert node.status()["service"][0]["stopped_scripts"] == {"time": 1}
+
+
+def test_the_status_counts_each_stopped_script_once(stack, wire_to, monkeypatch):
+    monkeypatch.setattr(allowance, "SCRIPT_STALL_SECONDS", 0.02)
+    monkeypatch.setattr(interpreter, "SCRIPT_MEMORY_MAX", 2_000_000)
+    wire = wire_to(node := stack.enter_context(crdtsync.open(None)))
+    wide = ["EVAL", "for i = 1, 5 do redis.call('SETRANGE', i, 1e6, 'x') end", 0]
+    many = ["EVAL", "for i = 1, 1e9 do redis.call('SADD', 's', i .. ARGV[1]) end", 0, "x" * 50_000]
+    wire.pipeline(["EVAL", "while true do end", 0], ["EVAL", "local s = 'a' while true do s = s .. s end", 0])
+    wire.pipeline(wide, many, "MULTI", wide, "EXEC", ["EVAL", "error('its own')", 0])
+    assert node.status()["service"][0]["stopped_scripts"] == {"time": 1, "memory": 1, "size": 3}
+    address = stack.enter_context(crdtsync.serve(node, admin="127.0.0.1:0")).admin_address
+    assert "stopped scripts at their limit of size (3)" in call("status", "--node", address).out
+
+
+def test_a_script_cannot_select_another_database(wire):
+    assert refused(wire("EVAL", "redis.call('SELECT', 1) redis.call('SET', 'a', 1)", 0), "before the script")
+    assert wire("DBSIZE") == 0
 
 
 def test_a_cursor_survives_as_a_number_of_lua(wire):

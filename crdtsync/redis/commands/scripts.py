@@ -15,9 +15,10 @@ from crdtsync.redis.hub_records import entity_of
 from crdtsync.redis.keyspace import Keyspace
 from crdtsync.redis.limits import TURN_SECONDS
 from crdtsync.redis.parser import Request
-from crdtsync.redis.replies import OK, ONE, RESP2, RESP3, ZERO, ErrorReply, array, bulk, error_of, shown
+from crdtsync.redis.replies import OK, ONE, RESP2, RESP3, ZERO, ErrorReply, Protocol, array, bulk, error_of, shown
+from crdtsync.redis.scripts.allowance import Allowance
 from crdtsync.redis.scripts.cache import digest_of
-from crdtsync.redis.scripts.interpreter import Interpreter, why_scripts_are_off
+from crdtsync.redis.scripts.interpreter import ONLY_CHECK, Interpreter, why_scripts_are_off
 from crdtsync.redis.session import Session, Shared
 from crdtsync.redis.transaction import Transaction
 
@@ -25,6 +26,7 @@ SCRIPTS = Group("Scripts")
 FLAGS = {b"", b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"}
 UNMEASURED_BYTES_MAX = 10_000
 KEY_COUNTS = {b"%d" % count: count for count in range(1, 10)}  # which saves parsing the usual ones
+EARLIER_WRITES_STAY = "This command changed nothing, but the script's earlier writes stay in effect."
 NOT_IN_SCRIPTS = {"CLIENT", "CONFIG", "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "UNWATCH"}
 
 
@@ -45,7 +47,8 @@ def eval_(space: Keyspace, request: Request) -> bytes:
     interpreter.compile(digest, code)
     protocol, may_write = session.protocol, not name.endswith(b"_RO") and b"no-writes" not in flags
     try:
-        return interpreter.run(digest, request, key_count, protocol.version, _Commands(space, may_write).run)
+        commands = _Commands(space, interpreter, may_write)
+        return interpreter.run(digest, request, key_count, protocol.version, commands.run)
     finally:
         session.protocol = protocol
         space.has_read_much |= time.monotonic() - started > TURN_SECONDS
@@ -103,25 +106,42 @@ def _split(source: bytes) -> tuple[bytes, list[bytes]]:
 class _Commands:
     """Runs the commands of one script, each with the checks that it would get from the client itself."""
 
-    def __init__(self, space: Keyspace, may_write: bool) -> None:
+    def __init__(self, space: Keyspace, interpreter: Interpreter, may_write: bool) -> None:
+        self._interpreter = interpreter
         self._space, self._session, self._may_write = space, space.session, may_write
         self._answer = space.shortcuts(entity_of).answer
         self._is_checked = self._needs_audit = not space.session.shared.is_open
         self._unmeasured = 0  # bytes of the requests since the last `check_size`
 
     def run(self, version: int, request: Request) -> bytes:
-        space, session = self._space, self._session
+        if version == ONLY_CHECK:
+            return self._is_permitted(request)
         protocol = RESP3 if version == 3 else RESP2
         # A shortcut takes only a valid command, and writes about as many bytes as that has.
         self._unmeasured += sum(map(len, request))
         is_free = self._may_write and not self._is_checked and self._unmeasured < UNMEASURED_BYTES_MAX
-        if is_free and request and (reply := self._answer(request, protocol.null)):
-            return reply
+        reply = (is_free and request and self._answer(request, protocol.null)) or self._run_checked(request, protocol)
+        if (allowance := self._interpreter.allowance) is not None and request:
+            self._note_progress(allowance, request)
+        return reply
+
+    def _note_progress(self, allowance: Allowance, request: Request) -> None:
+        space, command = self._space, self._session.shared.commands.get(request[0].upper())
+        if command is not None and command.changes_keys and isinstance(space, Transaction):
+            allowance.note((*request[:2], space.rows_written))
+        else:
+            allowance.note(tuple(request))
+
+    def _run_checked(self, request: Request, protocol: Protocol) -> bytes:
+        space, session = self._space, self._session
+        if len(request) == 2 and request[0].upper() == b"SELECT":
+            return self._select(request[1])
         try:
             command = self._admitted(request)
         except ErrorReply as error:
             return error.reply
         except (Denied, InvalidKey) as error:
+            error.changed = EARLIER_WRITES_STAY
             return error_of(session.shared.node.local.refused(error))
         session.protocol, self._unmeasured = protocol, 0
         reply = self._answer(request, protocol.null) or run_inside(space, command, request)
@@ -131,6 +151,19 @@ class _Commands:
             session.shared.after_commit.append(partial(session.shared.access.wrote, session, [(command, request)]))
             self._needs_audit = False
         return reply
+
+    def _select(self, number: bytes) -> bytes:
+        if number == b"%d" % self._space.database.number:
+            return OK
+        return ErrorReply("A script is one batch of one database, so SELECT the database before the script.").reply
+
+    def _is_permitted(self, request: Request) -> bytes:
+        """Answer redis.acl_check_cmd."""
+        session = self._session
+        command = session.shared.commands.get(request[0].upper()) if request else None
+        if command is None or len(request) not in command.lengths:
+            return ErrorReply("Invalid command passed to redis.acl_check_cmd()").reply
+        return ONE if not self._is_checked or session.shared.access.allows(session, command, request) else ZERO
 
     def _admitted(self, request: Request) -> Command:
         shared = self._session.shared

@@ -69,6 +69,10 @@ class Command:
     def changes_keys(self) -> bool:
         return self.kind is Kind.WRITE or self.name == "FLUSHDB"
 
+    @property
+    def is_script(self) -> bool:
+        return self.name.startswith("EVAL")
+
     def read(self, request: Request) -> list[bytes]:
         return request[self.reads] if isinstance(self.reads, slice) else self.reads(request)
 

@@ -85,6 +85,7 @@ def exec_(session: Session, request: Request) -> bytes:
         if error.changed != CrdtsyncError.changed:
             raise
         session.shared.node.local.refused(error)
+        session.shared.note_failure(error, (command for command, _ in queue.commands))
         raise discarded(error) from None
     finally:
         if session.queue is None:

@@ -1,6 +1,7 @@
 """Runs the Lua scripts of Redis clients, with Lua 5.1 from the library lupa.
 
     cache           the scripts that clients have sent, by their digest
+    allowance       how long a script may run
     interpreter     the Lua state, and Python's side of a run
     sandbox.lua     what a script can see, and its limits of time and memory
     resp.lua        converts between Lua's values and the wire format

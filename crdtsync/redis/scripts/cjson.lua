@@ -1,4 +1,4 @@
--- Offers encode, decode and null of the library cjson, with the settings that it has in Redis.
+-- Offers encode, decode, null and new of the library cjson, with the settings that it has in Redis.
 
 local char, format, gsub, match, sub = string.char, string.format, string.gsub, string.match, string.sub
 local DEPTH_MAX = 1000
@@ -65,6 +65,8 @@ local function decode_escape(text, at)
 end
 
 local function decode_string(text, at)
+  local plain, rest = match(text, '^%s*"([^"\\]*)"()', at)
+  if plain then return plain, rest end
   local parts = {}
   at = expect(match(text, '^%s*"()', at), "a string", at)
   while true do
@@ -100,12 +102,17 @@ local function decode(text, at, depth)
   return items, rest
 end
 
-return {
-  null = NULL,
-  encode = function(value) return encode(value, 1) end,
-  decode = function(text)
-    local value, rest = decode(text, 1, 1)
-    expect(match(text, "^%s*$", rest), "the end", rest)
-    return value
-  end,
-}
+local function new()
+  return {
+    new = new,
+    null = NULL,
+    encode = function(value) return encode(value, 1) end,
+    decode = function(text)
+      local value, rest = decode(text, 1, 1)
+      expect(match(text, "^%s*$", rest), "the end", rest)
+      return value
+    end,
+  }
+end
+
+return new()

@@ -9,14 +9,15 @@ from importlib.util import find_spec
 from typing import Any, NoReturn
 
 from crdtsync.errors import Misuse
-from crdtsync.redis.limits import REQUEST_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_MEMORY_MAX, SCRIPT_SECONDS
+from crdtsync.redis.limits import REQUEST_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_MEMORY_MAX
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import ErrorReply
+from crdtsync.redis.scripts.allowance import Allowance
 from crdtsync.redis.scripts.cache import digest_of
 from crdtsync.support.extras import install_advice
 
 Call = Callable[[int, Request], bytes]  # runs a command, and returns its reply in that version of the protocol
-OUT_OF_TIME = 1  # as in sandbox.lua
+ONLY_CHECK = 0  # as that version, it asks whether the user may run the command. sandbox.lua has it too
 STACK_ITEMS_MAX = 1000  # arguments that are passed one by one, which is quicker than making tables
 INTEGER = ord(":")
 MODULES = ("resp", "patterns", "bit", "cjson", "struct", "cmsgpack")  # each gets a table of those before it
@@ -38,7 +39,10 @@ class Interpreter:
     So Lua's own limit is twice that of a script, and Python hands over only what fits within the latter.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, on_stop: Callable[[str], None]) -> None:
+        """`on_stop` is told which limit has stopped a script, "time" or "memory"."""
+        self._on_stop = on_stop
+        self.allowance: Allowance | None = None  # of the present run, once that has taken more than a few commands
         self._lua: Any = None
         self._clear: Callable[[], None] = lambda: None
         self._compiled: set[bytes] = set()
@@ -75,12 +79,14 @@ class Interpreter:
                 reply = None
             finally:
                 failure, self._failure, self._call = self._failure, None, None
+                allowance, self.allowance = self.allowance, None
             if failure is not None:
                 raise failure
             if type(reply) is bytes:
                 return reply
-            limit = f"{SCRIPT_SECONDS:g} s" if reply == OUT_OF_TIME else f"{SCRIPT_MEMORY_MAX:,} bytes of memory"
-            self._stopped = request, limit
+            time_limit = "" if allowance is None else allowance.limit
+            self._stopped = request, time_limit or f"{SCRIPT_MEMORY_MAX:,} bytes of memory"
+            self._on_stop("time" if time_limit else "memory")
             self._start()
         hint = "Do less in one script."
         raise Misuse(f"The script {digest.decode()} was stopped at its limit of {self._stopped[1]}.", hint=hint)
@@ -95,11 +101,11 @@ class Interpreter:
             encoding=None, register_eval=False, register_builtins=False, attribute_filter=_refuse_attribute,
             max_memory=2 * SCRIPT_MEMORY_MAX,
         )  # fmt: skip
-        limits = SCRIPT_SECONDS, SCRIPT_MEMORY_MAX, REQUEST_BYTES_MAX
+        limits = SCRIPT_MEMORY_MAX, REQUEST_BYTES_MAX
         modules = self._lua.table()
         for name in MODULES:
             modules[name.encode()] = self._load(name, modules)
-        parts = modules, self._on_command, self._on_digest
+        parts = modules, self._on_command, self._on_digest, self._is_out_of_time
         self._compile, self._run, self._clear = self._load("sandbox", *parts, *limits)
 
     def _load(self, name: str, *arguments: object) -> Any:
@@ -112,7 +118,7 @@ class Interpreter:
             used = self._lua.get_memory_used()
         return bool(used + len(data) <= SCRIPT_MEMORY_MAX)
 
-    # Lua calls the following. They raise nothing, and return None to stop the script.
+    # Lua calls the following, which raise nothing. The first two return None to stop the script.
 
     def _on_command(self, version: int, *request: bytes) -> bytes | float | None:
         try:
@@ -128,6 +134,11 @@ class Interpreter:
     def _on_digest(self, data: bytes) -> bytes | None:
         digest = digest_of(data)
         return digest if self._has_room(digest) else None
+
+    def _is_out_of_time(self) -> bool:
+        if self.allowance is None:
+            self.allowance = Allowance()
+        return self.allowance.is_spent()
 
 
 def _refuse_attribute(*_: object) -> NoReturn:

@@ -3,42 +3,37 @@
 -- A hook checks the limits. It cannot interrupt a function that is written in C, so those that can run for long
 -- without allocating memory are wrapped. Coroutines would escape it, and are left out.
 
-local modules, run_command, digest_of, SECONDS, BYTES_MAX, COMMAND_BYTES_MAX = ...
+local modules, run_command, digest_of, is_out_of_time, BYTES_MAX, COMMAND_BYTES_MAX = ...
 local resp, patterns = modules.resp, modules.patterns
 
-local OUT_OF_TIME, OUT_OF_MEMORY = 1, 2
 local HOOK_INSTRUCTIONS = 100
 local LARGE_BYTES, LARGE_HOOK_INSTRUCTIONS = 2 ^ 24, 20 -- with so much memory, one instruction can take long
 local ITEMS_MAX = BYTES_MAX / 16 -- no array can have more
 local REPL_ALL = 3
+local ONLY_CHECK = 0 -- in place of the protocol's version, it asks whether the user may run a command
 local SOURCE = "@user_script"
 local select, type, unpack = select, type, unpack
-local clock, sethook, decode, encode = os.clock, debug.sethook, resp.decode, resp.encode
+local sethook, decode, encode = debug.sethook, resp.decode, resp.encode
 
 local scripts = {} -- the compiled ones, by digest
-local running, client_version, version, deadline, stopped, outcome -- of the present run
+local running, client_version, version, is_timed, stopped, outcome -- of the present run
 
 -- Limits
 
-local function stop(reason)
+local function stop()
   sethook()
-  stopped = stopped or reason
+  stopped = true
   error("stopped", 0)
 end
 
 local function check_limits()
   local is_large = gcinfo() * 1024 > LARGE_BYTES
   if is_large then sethook(check_limits, "", LARGE_HOOK_INSTRUCTIONS) end
-  if deadline == nil and not is_large then
-    deadline = false -- the clock is a system call, which the usual script of a few commands does without
-  elseif not deadline then
-    deadline = clock() + SECONDS
-  elseif clock() > deadline then
-    stop(OUT_OF_TIME)
-  end
+  if (is_timed or is_large) and is_out_of_time() then stop() end
+  is_timed = true -- the usual script of a few commands ends before the second check, and does without the clock
   if gcinfo() * 1024 > BYTES_MAX then
     collectgarbage()
-    if gcinfo() * 1024 > BYTES_MAX then stop(OUT_OF_MEMORY) end
+    if gcinfo() * 1024 > BYTES_MAX then stop() end
   end
 end
 
@@ -52,7 +47,7 @@ end
 local function caught(succeeded, ...)
   if succeeded then return true, ... end
   local problem = ...
-  if stopped or problem == "not enough memory" then stop(OUT_OF_MEMORY) end
+  if stopped or problem == "not enough memory" then stop() end
   check_limits() -- the error may be that the stack had no room for the hook
   return false, type(problem) == "table" and rawget(problem, "err") or problem
 end
@@ -94,6 +89,7 @@ local tables = with(table, "getn maxn", {
     return table.insert(items, ...)
   end,
   foreach = function(items, visit) return table.foreach(items, function(...) return visit(...) end) end,
+  foreachi = function(items, visit) return table.foreachi(items, function(...) return visit(...) end) end,
   remove = function(items, position)
     check_span(1, #items)
     return table.remove(items, position)
@@ -110,8 +106,8 @@ local tables = with(table, "getn maxn", {
 
 local function failure(text) return { err = "ERR " .. text } end
 
--- Make redis.call if it `raises` errors, or else redis.pcall.
-local function caller(raises)
+-- Make redis.call if it `raises` errors, or else redis.pcall. A `mode` replaces the version of the protocol.
+local function caller(raises, mode)
   return function(...)
     local request, size, reply = { ... }, 0, nil
     for index = 1, select("#", ...) do
@@ -126,7 +122,7 @@ local function caller(raises)
     end
     if size > COMMAND_BYTES_MAX then reply = failure("a command may have " .. COMMAND_BYTES_MAX .. " bytes") end
     if not reply then
-      reply = run_command(version, unpack(request)) or stop(OUT_OF_MEMORY)
+      reply = run_command(mode or version, unpack(request)) or stop()
       if type(reply) == "number" then return reply end
       reply = noted(decode(reply, 1))
     end
@@ -135,17 +131,21 @@ local function caller(raises)
   end
 end
 
+local check_command = caller(true, ONLY_CHECK)
+
 local redis = {
-  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3, REPL_ALL = REPL_ALL,
+  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  REPL_NONE = 0, REPL_AOF = 1, REPL_REPLICA = 2, REPL_SLAVE = 2, REPL_ALL = REPL_ALL,
   REDIS_VERSION = "7.0.0", REDIS_VERSION_NUM = 0x070000,
   call = caller(true),
   pcall = caller(false),
+  acl_check_cmd = function(...) return check_command(...) == 1 end,
   error_reply = function(text)
     text = string.gsub(text, "^%-", "")
     return { err = string.find(text, " ", 1, true) and text or "ERR " .. text }
   end,
   status_reply = function(text) return { ok = text } end,
-  sha1hex = function(text) return digest_of(string.sub(text, 1)) or stop(OUT_OF_MEMORY) end,
+  sha1hex = function(text) return digest_of(string.sub(text, 1)) or stop() end,
   setresp = function(chosen)
     if chosen ~= 2 and chosen ~= 3 then error({ err = "ERR RESP version must be 2 or 3." }) end
     version = chosen
@@ -154,6 +154,8 @@ local redis = {
   set_repl = function(targets)
     if targets ~= REPL_ALL then error(failure("A node replicates every write, so only REPL_ALL is possible.")) end
   end,
+  breakpoint = function() return false end, -- as in Redis outside its debugger
+  debug = function() end,
   log = function() end, -- its text could have secrets or personal data
 }
 
@@ -176,6 +178,12 @@ local globals = {
     end
     return handled(caught(pcall(work)))
   end,
+  collectgarbage = function(option) -- the collector's settings would outlast the script, so they are ignored
+    if option == "count" then return collectgarbage(option) end
+    if option == nil or option == "collect" or option == "step" then collectgarbage() end
+    check_limits()
+    return option == "step" or 0
+  end,
   rawset = function(items, key, value)
     if shared[items] then refuse_change() end
     return rawset(items, key, value)
@@ -186,7 +194,7 @@ local globals = {
   end,
 }
 with(_G, "_VERSION assert error getmetatable ipairs next pairs rawequal rawget select setmetatable", globals)
-with(_G, "tonumber tostring type", globals)
+with(_G, "gcinfo tonumber tostring type", globals)
 globals._G = read_only(globals)
 setmetatable(globals, {
   __index = function(_, name)
@@ -229,17 +237,17 @@ local function execute()
   sethook()
 end
 
--- Return a script's reply, or the number of the limit that has stopped it.
+-- Return a script's reply, or nil if a limit has stopped it.
 -- The keys and arguments follow one by one, or without `key_count` as two tables.
 local function run(digest, protocol, key_count, ...)
-  running, client_version, version, deadline, stopped, outcome = digest, protocol, 2, nil, nil, nil
+  running, client_version, version, is_timed, stopped, outcome = digest, protocol, 2, nil, nil, nil
   if key_count then
     globals.KEYS, globals.ARGV = { unpack({ ... }, 1, key_count) }, { select(key_count + 1, ...) }
   else
     globals.KEYS, globals.ARGV = ...
   end
   if not xpcall(execute, describe) then sethook() end -- Lua calls no handler when it is out of memory
-  return stopped or outcome or OUT_OF_MEMORY
+  if not stopped then return outcome end
 end
 
 local function clear()
