@@ -1,6 +1,7 @@
 """Copies a running Redis into a node, as a Redis client of both. It only reads the source.
 
 Each key replaces the node's key of that name, and a counter is copied as its text, so a second run doubles nothing.
+A key that the node cannot hold is deleted there, or the value from an earlier run would pass for the present one.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ EXAMPLES_MAX, REASONS_MAX = 5, 100
 GONE, NO_DEADLINE = -2, -1  # as replies to PTTL
 # For each type: the command that reads it, the one that writes it, and the items that a member takes in both.
 COLLECTIONS = {b"hash": ("HSCAN", "HSET", 2), b"set": ("SSCAN", "SADD", 1), b"zset": ("ZSCAN", "ZADD", 2)}
+FIELD_DEADLINE_COUNTS = ("subexpiry", "keys_with_volatile_items")  # in the INFO of Redis, and of Valkey
+EXPIRY_MS_MAX = 6000 * 365 * 86_400_000  # a node refuses a deadline that is much further ahead
 REPEAT = "The keys that were copied stay. The import can be repeated."
 
 
@@ -89,11 +92,14 @@ class Importer:
             int(name[2:]): dict(re.findall(r"(\w+)=(\d+)", line)) for name, line in source.info("keyspace").items()
         }
         self.sizes = {number: int(each["keys"]) for number, each in facts.items() if database in (None, number)}
-        self.has_field_deadlines = any(int(facts[number].get("subexpiry", 0)) for number in self.sizes)
+        self.has_field_deadlines = any(
+            int(facts[number].get(count, 0)) for number in self.sizes for count in FIELD_DEADLINE_COUNTS
+        )
         self.left_out: dict[str, Omission] = {}  # by reason
         self._value_max = int(target("CONFIG", "GET", "proto-max-bulk-len")[1])
         self._database = self._copied = 0
         self._hub_prefixes: tuple[bytes, ...] = ()
+        self._outdated: list[bytes] = []  # the keys of the present page that were left out, and must go from the node
 
     def run(self, progress: Callable[[int, int], None]) -> None:
         """Copy the keys. `progress` gets the numbers of those that were copied, and of those that were read."""
@@ -102,6 +108,7 @@ class Importer:
             self._select(number)
             for names in self._pages(["SCAN"], self._source("SCAN", 0, "COUNT", PAGE_KEYS), PAGE_KEYS):
                 self._write(list(self._read(names)))
+                self._delete_outdated()
                 seen += len(names)
                 progress(self._copied, seen)
 
@@ -139,11 +146,11 @@ class Importer:
             if isinstance(content, Exception):
                 self._leave_out(name, f"Redis answered: {content}", is_failure=True)
             elif kind == b"string" and len(content) > self._value_max:
-                self._leave_out(name, f"a value may have {self._value_max:,} bytes")
+                self._leave_absent(name, f"a value may have {self._value_max:,} bytes")
             elif kind == b"string" and content[:4] == b"HYLL" and content[5:8] == bytes(3):
-                self._leave_out(name, "a node has no type HyperLogLog")
+                self._leave_absent(name, "a node has no type HyperLogLog")
             elif left != GONE:
-                yield _Key(name, kind, content, None if left == NO_DEADLINE else now + left / 1000)
+                yield _Key(name, kind, content, None if left == NO_DEADLINE else now + min(left, EXPIRY_MS_MAX) / 1000)
 
     def _is_wanted(self, name: bytes, kind: bytes | Exception) -> bool:
         if isinstance(kind, Exception):
@@ -155,7 +162,7 @@ class Importer:
         elif kind == b"string" or kind in COLLECTIONS:
             return True
         elif kind != b"none":
-            self._leave_out(name, f"a node has no type {kind.decode()}")
+            self._leave_absent(name, f"a node has no type {kind.decode()}")
         return False
 
     # -- writing
@@ -184,15 +191,28 @@ class Importer:
         for items in self._pages([COLLECTIONS[key.kind][0], key.name], key.content, PAGE_MEMBERS):
             for addition in _additions(key, items):
                 if not self._has_succeeded(key, self._target.pipeline(_transaction(key, [addition]))):
-                    self._target("DEL", key.name)  # a part must not pass for the whole
                     return
         self._copied += 1
 
     def _has_succeeded(self, key: _Key, replies: list[Any]) -> bool:
         results = replies[-1] if isinstance(replies[-1], list) else replies
         if (error := next((each for each in results if isinstance(each, Exception)), None)) is not None:
-            self._leave_out(key.name, f"the node answered: {error}", is_failure=True)
+            self._leave_absent(key.name, f"the node answered: {error}", is_failure=True)
         return error is None
+
+    def _delete_outdated(self) -> None:
+        names, self._outdated = self._outdated, []
+        if self._is_dry_run or not names:
+            return
+        # Deleting an absent key would still write a row. A name that the node refuses cannot be there either.
+        found = self._target.pipeline([("EXISTS", name) for name in names])
+        for name in (name for name, count in zip(names, found, strict=True) if count == 1):
+            self._target("DEL", name)
+
+    def _leave_absent(self, name: bytes, reason: str, is_failure: bool = False) -> None:
+        """Leave out a key of Redis that would have replaced the node's key of that name."""
+        self._leave_out(name, reason, is_failure)
+        self._outdated.append(name)
 
     def _leave_out(self, name: bytes, reason: str, is_failure: bool = False) -> None:
         if is_failure and reason not in self.left_out and len(self.left_out) >= REASONS_MAX:

@@ -4,6 +4,7 @@ import pytest
 
 import crdtsync
 from crdtsync.redis import serve_redis
+from crdtsync.redis.importer import Endpoint
 from tests.cli.running import call, started
 from tests.redis.test_like_redis import Comparison
 
@@ -46,6 +47,26 @@ def test_what_is_left_out_is_named(run, node, wire, redis, redis_server):
     assert wire("KEYS *") == [b"item:1", b"kept"] and node.get("item:1") == {"name": "lamp"}
     done = run()
     assert done.code != 0 and "'odd' in database 1), because the node answered" in done.err
+
+
+def test_a_key_that_is_left_out_does_not_keep_an_earlier_value(run, wire, redis):
+    names = ["grown", "list", "sketch", "odd"]
+    redis.pipeline(*(f"SET {name} old" for name in names), "SET distant 1 EXAT 1800000000000")
+    assert run().code == 0 and wire("TTL distant") > 5000 * 365 * 86_400
+    redis.pipeline(["DEL", *names], "SETRANGE grown 9000000 x", "LPUSH list a", "PFADD sketch a")
+    redis("SADD", "odd", "x" * 70_000)
+    assert "Left out" in run("--dry-run").err and wire("EXISTS", *names) == 4
+    assert run().code != 0 and wire("KEYS *") == [b"distant"]
+
+
+@pytest.mark.parametrize("count", ["subexpiry", "keys_with_volatile_items"])
+def test_the_deadlines_of_fields_get_a_warning(run, server, redis, monkeypatch, count):
+    """The tests' Redis is too old to have them, so its INFO gets the count of Redis 7.4 or of Valkey 9."""
+    info, counts = Endpoint.info, {"db0": f"keys=1,expires=0,avg_ttl=0,{count}=1"}
+    redis("HSET h f 1")
+    assert "deadlines" not in run().err
+    monkeypatch.setattr(Endpoint, "info", lambda self, part: counts if part == "keyspace" else info(self, part))
+    assert "deadlines of their own" in run().err
 
 
 def test_mistakes_get_advice_and_show_no_password(run, stack, node, redis_server):
