@@ -6,6 +6,9 @@
 A member is in the set while one of its rows is live. Setting or removing it ends only the values and increments that
 its node has seen. So an addition wins over a concurrent removal, and increments add up. The order by score is not
 stored; the Redis listener keeps an index for it.
+
+A score that Redis's ZADD has set with NX, GT or LT counts only if that condition also holds against the earlier of the
+concurrent values. The condition is a negative offset of the time, because release 0.6.0 accepts no third item.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
+from enum import IntEnum
 from typing import Any
 
 from msgspec import msgpack
@@ -42,6 +46,17 @@ SCORES = bytes([VALUES])
 LENGTH_BYTES = 2
 MEMBER_BYTES_MAX = 48 * 1024  # which leaves room in a row key for the key and its fields
 START = msgpack.encode((-(2**63), 0.0))  # the value of a member that an increment has added. Any other one beats it
+CONDITION_SPAN = 2**60  # of the times of one condition, in microseconds
+
+
+class Condition(IntEnum):
+    """It says which score a write may replace. Its value is the offset of the write's time, in spans."""
+
+    ALWAYS = 0
+    IF_GREATER = -1
+    IF_LESS = -2
+    IF_ABSENT = -3
+
 
 # -- rows. `prefix` is that of the set
 
@@ -60,7 +75,24 @@ def score_of(image: bytes | None, cells: Sequence[Row] = ()) -> float | None:
     if cells:
         return float(_exact_score(image, cells))
     payloads = () if image is None else row_payloads(image)
-    return max(map(msgpack.decode, payloads))[1] if payloads else None
+    if len(payloads) > 1:
+        return _concurrent_score(payloads)
+    return msgpack.decode(payloads[0])[1] if payloads else None
+
+
+def _concurrent_score(payloads: Sequence[bytes]) -> float:
+    """Return the score that concurrent writes leave when they are applied in the order of their times."""
+    decoded = (msgpack.decode(payload) for payload in payloads if payload != START)
+    writes = sorted((time % CONDITION_SPAN, score, time // CONDITION_SPAN) for time, score in decoded)
+    result: float = writes[0][1] if writes else 0.0
+    for _, score, condition in writes[1:]:
+        if condition == Condition.IF_GREATER:
+            result = max(result, score)
+        elif condition == Condition.IF_LESS:
+            result = min(result, score)
+        elif condition != Condition.IF_ABSENT:
+            result = score
+    return result
 
 
 def _exact_score(image: bytes | None, cells: Sequence[Row]) -> Decimal:
@@ -74,9 +106,10 @@ def check_member(member: bytes) -> bytes:
     return member
 
 
-def put_score(txn: Txn, prefix: bytes, member: bytes, score: float) -> None:
-    """Write a member's score. The caller removes its cells."""
-    put_value(txn, prefix + SCORES + member, msgpack.encode((txn.now_us(), score + 0.0)))  # the sum turns -0 into 0
+def put_score(txn: Txn, prefix: bytes, member: bytes, score: float, condition: Condition = Condition.ALWAYS) -> None:
+    """Write a member's score. The caller has checked the condition on this node, and removes the member's cells."""
+    time = txn.now_us() + condition * CONDITION_SPAN
+    put_value(txn, prefix + SCORES + member, msgpack.encode((time, score + 0.0)))  # the sum turns -0 into 0
 
 
 def add_to_score(txn: Txn, prefix: bytes, member: bytes, step: float) -> None:

@@ -24,6 +24,7 @@ The data model:
     contents             reads a whole hash or set, and a large one in steps
     census               the counts of keys for INFO
     names, text          how bytes become names and values of the store, and back
+    claims, locks        keep a lock held on its node, when another node has granted it too
     hub_records          the keys that belong to a hub, which only explicit deletions may remove
 
 Sorted sets, fractions and large strings wait until every member can read them. `cursors`, `patterns` and `watches`

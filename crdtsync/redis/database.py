@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import large_strings, orset
 from crdtsync.redis.census import Census
+from crdtsync.redis.claims import Claims
 from crdtsync.redis.indexes import Indexes
 from crdtsync.redis.plain_hashes import PlainHashes
 from crdtsync.rows.keys import place_of
@@ -27,6 +28,7 @@ class Database:
         self.census = Census()
         self.plain_hashes = PlainHashes(self.store, name)
         self.indexes = Indexes(self.store, name)
+        self.claims = Claims(self.store, name, node.name)
         self.witnesses: dict[bytes, bytes] = {}  # see `Keyspace.holds`
 
     def now_ms(self) -> int:

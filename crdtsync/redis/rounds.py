@@ -90,6 +90,7 @@ class Rounds:
             for database in self.shared.databases:
                 database.plain_hashes.clear()
                 database.indexes.clear()
+                database.claims.clear()
 
     # -- the common limits
 

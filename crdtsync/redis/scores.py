@@ -6,7 +6,7 @@ from sortedcontainers import SortedList
 
 from crdtsync.datatypes import sortedset
 from crdtsync.datatypes.decimalcounter import CELLS
-from crdtsync.datatypes.sortedset import MEMBER_BYTES_MAX, SCORES, member_in, score_of
+from crdtsync.datatypes.sortedset import MEMBER_BYTES_MAX, SCORES, Condition, member_in, score_of
 from crdtsync.redis.indexes import Index
 from crdtsync.redis.keyspace import SORTED_SET, Keyspace
 from crdtsync.redis.transaction import Transaction
@@ -40,9 +40,11 @@ def listed_in(space: Keyspace, prefix: bytes, rows: list[Row]) -> set[bytes]:
     return {member for kind, member in found if kind == SCORES[0] or not space.has(prefix + SCORES + member)}
 
 
-def put(space: Transaction, prefix: bytes, member: bytes, score: float) -> None:
+def put(
+    space: Transaction, prefix: bytes, member: bytes, score: float, condition: Condition = Condition.ALWAYS
+) -> None:
     """Set a score, even if it is the same, so as to win over a concurrent removal. Raises ValueTooLarge."""
-    sortedset.put_score(space.bounded, prefix, sortedset.check_member(member), score)
+    sortedset.put_score(space.bounded, prefix, sortedset.check_member(member), score, condition)
     for rowkey, _ in _cells(space, prefix, member):
         space.remove_row(rowkey)
 

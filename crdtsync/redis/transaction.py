@@ -46,6 +46,8 @@ class Transaction(Keyspace):
         self._stamp = txn.stamp(0)  # the earliest that a register can get
         self._counted: set[bytes] = set()  # the heads in which it has written a counter
         self._timed: set[bytes] = set()  # the heads from `key_to_write` that contain a deadline
+        self.claimed: set[bytes] = set()  # the heads that `locks.claim` has written
+        self.tested: set[bytes] = set()  # the keys that the running script has read, or that the client has watched
         self._large = 0  # bytes of the large strings that it has written
         self._marked = 0  # the events that `_mark_written` has seen
         self._measured = self._size = 0  # the events that `check_size` has seen, and the bytes of their rows
@@ -211,6 +213,14 @@ class Transaction(Keyspace):
         actor, seq = txn.next_event()
         txn.put(rowkey, latest_set(image, actor, seq, self._stamp_after(image), payload))
 
+    def set_register_at(self, head: bytes, stamp: int, payload: bytes | None) -> None:
+        """Write a key's register with a timestamp that is later than its present one. A value ends the deadline."""
+        txn, rowkey = self._txn, head + lwwregister.CODE
+        if payload is not None and head in self._timed:
+            remove_if_live(txn, expiry.HEAD + head)
+        actor, seq = txn.next_event()
+        txn.put(rowkey, latest_set(txn.get(rowkey), actor, seq, stamp, payload))
+
     def _stamp_after(self, image: bytes | None) -> int:
         """Return the timestamp of a write that replaces this row of a register."""
         if image is None or (replaced := row_latest(image)[0]) < self._stamp:
@@ -252,12 +262,12 @@ class Transaction(Keyspace):
     def invalidate(self, scope: bytes) -> None:
         """Make the deletion of an empty key or field win over earlier SETs of it that have not arrived yet."""
         rowkey = scope + lwwregister.CODE
-        if self._is_shared and ((image := self.get(rowkey)) is None or row_latest(image)[0] < self._stamp):
+        if self.is_shared and ((image := self.get(rowkey)) is None or row_latest(image)[0] < self._stamp):
             actor, seq = self._txn.next_event()
             self._txn.put(rowkey, latest_set(image, actor, seq, self._stamp, None))
 
     @cached_property
-    def _is_shared(self) -> bool:
+    def is_shared(self) -> bool:
         return self.database.is_shared()
 
     def run(self, verb: Verb, prefix: bytes, argument: Any) -> None:

@@ -54,6 +54,13 @@ RULES = [
     ("SET k 1", "INCRBYFLOAT k 0.1", "INCR k; INCRBYFLOAT k 0.2", {"GET k": b"2.3"}),
     ("HINCRBYFLOAT k f 7.5", "HINCRBYFLOAT k f 0.25", "HSET k f 1.5", {"HGET k f": b"1.75"}),
     ("", "INCRBYFLOAT k 0.5", "SET k text", {"GET k": b"text"}),
+    ("ZADD k 10 a", "ZADD k GT 900 a", "ZADD k GT 20 a", {"ZSCORE k a": b"900"}),
+    ("", "ZADD k LT 20 a", "ZADD k LT 900 a", {"ZRANGE k 0 -1 WITHSCORES": [b"a", b"20"]}),
+    ("", "ZADD k 900 a 0 b", "ZADD k GT 20 a 20 b", {"ZMSCORE k a b": [b"900", b"20"]}),
+    ("", "ZADD k GT 900 a", "ZADD k 0 a", {"ZSCORE k a": b"0"}),
+    ("", "ZADD k NX 5 a; ZADD k GT 7 b", "ZADD k NX 0 a 0 b", {"ZMSCORE k a b": [b"5", b"7"]}),
+    ("", "ZINCRBY k 2 a", "ZADD k GT -5 a", {"ZSCORE k a": b"-3"}),
+    ("", "SET k a NX EX 1000", "SET k b NX EX 1000; DEL k", {"GET k": NULL}),
     (f"SADD {LONG} a", f"SADD {LONG} b", f"DEL {LONG}", {f"KEYS {LONG}": [LONG.encode()]}),
 ]
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import time
 from functools import partial
+from itertools import islice
 
 from crdtsync.errors import Denied, InvalidKey
+from crdtsync.redis import locks
 from crdtsync.redis.commands.arguments import to_integer, wrong_arity
 from crdtsync.redis.commands.connection import unknown_subcommand
 from crdtsync.redis.commands.refused import refusal
@@ -13,7 +15,7 @@ from crdtsync.redis.commands.spec import NO_KEY, Command, Group, InMulti
 from crdtsync.redis.commands.transactions import run_inside
 from crdtsync.redis.hub_records import entity_of
 from crdtsync.redis.keyspace import Keyspace
-from crdtsync.redis.limits import TURN_SECONDS
+from crdtsync.redis.limits import TURN_SECONDS, WATCHED_MAX
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ONE, RESP2, RESP3, ZERO, ErrorReply, Protocol, array, bulk, error_of, shown
 from crdtsync.redis.scripts.allowance import Allowance
@@ -27,6 +29,8 @@ FLAGS = {b"", b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow
 UNMEASURED_BYTES_MAX = 10_000
 KEY_COUNTS = {b"%d" % count: count for count in range(1, 10)}  # which saves parsing the usual ones
 EARLIER_WRITES_STAY = "This command changed nothing, but the script's earlier writes stay in effect."
+TESTS = {b"GET", b"EXISTS"}  # with which the scripts of locks look at a key
+SETS = {b"SET", b"SETEX", b"PSETEX"}
 NOT_IN_SCRIPTS = {"CLIENT", "CONFIG", "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "UNWATCH"}
 
 
@@ -47,10 +51,12 @@ def eval_(space: Keyspace, request: Request) -> bytes:
     interpreter.compile(digest, code)
     protocol, may_write = session.protocol, not name.endswith(b"_RO") and b"no-writes" not in flags
     try:
-        commands = _Commands(space, interpreter, may_write)
+        commands = _Commands(space, interpreter, may_write, request)
         return interpreter.run(digest, request, key_count, protocol.version, commands.run)
     finally:
         session.protocol = protocol
+        if isinstance(space, Transaction):
+            space.tested.clear()
         space.has_read_much |= time.monotonic() - started > TURN_SECONDS
 
 
@@ -103,11 +109,18 @@ def _split(source: bytes) -> tuple[bytes, list[bytes]]:
     return b"\n" + code, flags
 
 
+def _may_be_for_lock(space: Transaction, request: Request) -> bool:
+    """Return whether a command tests a key or sets a tested one. The compiled commands know nothing of locks."""
+    name = request[0].upper() if len(request) > 1 else b""
+    return name in TESTS or (name in SETS and request[1] in space.tested)
+
+
 class _Commands:
     """Runs the commands of one script, each with the checks that it would get from the client itself."""
 
-    def __init__(self, space: Keyspace, interpreter: Interpreter, may_write: bool) -> None:
-        self._interpreter = interpreter
+    def __init__(self, space: Keyspace, interpreter: Interpreter, may_write: bool, script: Request) -> None:
+        self._interpreter, self._script = interpreter, script
+        self._shared_txn = space if may_write and isinstance(space, Transaction) and space.is_shared else None
         self._space, self._session, self._may_write = space, space.session, may_write
         self._answer = space.shortcuts(entity_of).answer
         self._is_checked = self._needs_audit = not space.session.shared.is_open
@@ -120,7 +133,9 @@ class _Commands:
         # A shortcut takes only a valid command, and writes about as many bytes as that has.
         self._unmeasured += sum(map(len, request))
         is_free = self._may_write and not self._is_checked and self._unmeasured < UNMEASURED_BYTES_MAX
-        reply = (is_free and request and self._answer(request, protocol.null)) or self._run_checked(request, protocol)
+        is_for_lock = self._shared_txn is not None and _may_be_for_lock(self._shared_txn, request)
+        usual = is_free and request and not is_for_lock and self._answer(request, protocol.null)
+        reply = usual or self._run_checked(request, protocol, is_for_lock)
         if (allowance := self._interpreter.allowance) is not None and request:
             self._note_progress(allowance, request)
         return reply
@@ -132,7 +147,7 @@ class _Commands:
         else:
             allowance.note(tuple(request))
 
-    def _run_checked(self, request: Request, protocol: Protocol) -> bytes:
+    def _run_checked(self, request: Request, protocol: Protocol, is_for_lock: bool) -> bytes:
         space, session = self._space, self._session
         if len(request) == 2 and request[0].upper() == b"SELECT":
             return self._select(request[1])
@@ -144,7 +159,12 @@ class _Commands:
             error.changed = EARLIER_WRITES_STAY
             return error_of(session.shared.node.local.refused(error))
         session.protocol, self._unmeasured = protocol, 0
-        reply = self._answer(request, protocol.null) or run_inside(space, command, request)
+        if self._shared_txn is not None and request[0].upper() in TESTS:
+            for key in request[1:]:
+                if len(self._shared_txn.tested) < WATCHED_MAX:
+                    self._shared_txn.tested.add(key)
+                locks.restore(self._shared_txn, key, islice(self._script, 3, None))
+        reply = (not is_for_lock and self._answer(request, protocol.null)) or run_inside(space, command, request)
         if isinstance(space, Transaction):
             space.check_size()
         if self._needs_audit and command.written(request):

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from functools import partial
 from itertools import takewhile
 
-from crdtsync.datatypes.sortedset import SCORES
+from crdtsync.datatypes.sortedset import SCORES, Condition
 from crdtsync.redis import hub_records, scores
 from crdtsync.redis.commands.arguments import (
     RANDOM,
@@ -33,6 +33,7 @@ from crdtsync.redis.transaction import Transaction
 
 SORTED_SETS = Group("Sorted sets")
 ADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
+CONDITIONS = {b"NX": Condition.IF_ABSENT, b"GT": Condition.IF_GREATER, b"LT": Condition.IF_LESS}
 BEFORE_TIMEOUT = slice(1, -1)
 STEP_MEMBERS = 50  # which fit into a batch, however long they are
 
@@ -82,18 +83,20 @@ def _key_if_incremented(request: Request) -> list[bytes]:
     return request[KEY] if b"INCR" in takewhile(ADD_OPTIONS.__contains__, map(bytes.upper, request[2:])) else []
 
 
-@SORTED_SETS.writer("ZADD", -4, reads=_key_if_incremented, difference="Its conditions hold on this node only.")
+@SORTED_SETS.writer("ZADD", -4, reads=_key_if_incremented, difference="Its reply and `XX` go by this node only.")
 @SORTED_SETS.writer("ZINCRBY", 4, reads=KEY)
 def zadd(space: Transaction, request: Request) -> bytes:
     options, pairs = _add_options(request)
     numbers = list(map(to_float, pairs[::2]))
     head = space.key_to_change(request[1]) if b"XX" in options else space.key_to_write(request[1])
     prefix, count, new = head + SORTED_SET, 0, None
+    condition = next((CONDITIONS[option] for option in options if option in CONDITIONS), Condition.ALWAYS)
+    write = scores.increment if b"INCR" in options else partial(scores.put, condition=condition)
     if space.holds(head, SORTED_SET) or b"XX" not in options:
         for given, member in zip(numbers, pairs[1::2], strict=True):
             old = scores.get(space, prefix, member)
             if (new := _new_score(options, old, given)) is not None:
-                (scores.increment if b"INCR" in options else scores.put)(space, prefix, member, given)
+                write(space, prefix, member, given)
                 count += old is None or (b"CH" in options and new != old)
     return space.session.protocol.double(new) if b"INCR" in options else integer(count)
 

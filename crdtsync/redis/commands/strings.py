@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crdtsync.redis import hub_records, scalars
+from crdtsync.redis import hub_records, locks, scalars
 from crdtsync.redis.commands.arguments import (
     NOT_FLOAT,
     NOT_INTEGER,
@@ -44,6 +44,16 @@ def _store(space: Transaction, head: bytes, data: bytes, at: int | None = None, 
     else:
         hub_records.check_replacement(space, head)
         scalars.replace(space, head, space.encode_text(data), keeps_deadline)
+    _expire(space, head, at)
+
+
+def _claim(space: Transaction, head: bytes, data: bytes, at: int | None = None) -> None:
+    """Like `_store`, for a key that the client sets because it is absent."""
+    locks.claim(space, head, space.encode_text(data))
+    _expire(space, head, at)
+
+
+def _expire(space: Transaction, head: bytes, at: int | None) -> None:
     if at is not None:
         hub_records.check_expiry(space, head)
         space.set_deadline(head, at)
@@ -55,8 +65,9 @@ def delete_key(space: Transaction, key: bytes) -> None:
     is_collection = space.type_of(head) in TYPE_NAMES.values()
     if is_collection and space.is_divisible:
         space.check_removal(len(space.some_rows(head, b"", REMOVED_AT_ONCE + 1)[0]))
+    is_released = locks.release(space, key, head)
     space.remove(head)
-    if not is_collection and hub_records.entity_of(space, head) is None:
+    if not (is_collection or is_released) and hub_records.entity_of(space, head) is None:
         space.invalidate(head)
 
 
@@ -126,23 +137,30 @@ def _key_if_returned(request: Request) -> list[bytes]:
 
 @STRINGS.writer("SET", -3, reads=_key_if_returned, difference="`NX` and `XX` hold on this node only.")
 def set_(space: Transaction, request: Request) -> bytes:
-    if len(request) == 3:
+    if len(request) == 3 and request[1] not in space.tested:
         _store(space, space.key_to_write(request[1]), request[2])
         return OK
     options, protocol = _options(request[3:], SET_OPTIONS), space.session.protocol
     find = space.key_to_change if b"XX" in options else space.key_to_write
-    at, head = _deadline(space, request, options), find(request[1])
+    at = _deadline(space, request, options)
+    if b"NX" in options:
+        locks.restore(space, request[1])
+    head = find(request[1])
     old = protocol.optional(_text(space, head)) if b"GET" in options else None
     if (b"NX" in options and space.exists(head)) or (b"XX" in options and not space.exists(head)):
         return old or protocol.null
-    _store(space, head, request[2], at, b"KEEPTTL" in options)
+    if b"NX" in options or (request[1] in space.tested and not space.exists(head)):
+        _claim(space, head, request[2], at)
+    else:
+        _store(space, head, request[2], at, b"KEEPTTL" in options)
     return old or OK
 
 
 @STRINGS.writer("SETEX PSETEX", 4)
 def setex(space: Transaction, request: Request) -> bytes:
     at = _deadline(space, request, {b"EX" if request[0].upper() == b"SETEX" else b"PX": request[2]})
-    _store(space, space.key_to_write(request[1]), request[3], at)
+    head = space.key_to_write(request[1])
+    (_claim if request[1] in space.tested and not space.exists(head) else _store)(space, head, request[3], at)
     return OK
 
 
@@ -158,9 +176,14 @@ def mset(space: Transaction, request: Request) -> bytes:
 @STRINGS.writer("MSETNX", -3, EVERY_OTHER, difference=ONE_NODE)
 @STRINGS.writer("SETNX", 3, difference=ONE_NODE)
 def setnx(space: Transaction, request: Request) -> bytes:
-    if len(request) % 2 and any(space.exists(space.key(key)) for key in request[1::2]):
+    if len(request) % 2 == 0:
+        raise wrong_arity(request[0])
+    for key in request[1::2]:
+        locks.restore(space, key)
+    if any(space.exists(space.key(key)) for key in request[1::2]):
         return ZERO
-    mset(space, request)
+    for key, data in zip(request[1::2], request[2::2], strict=True):
+        _claim(space, space.key_to_write(key), data)
     return ONE
 
 

@@ -15,7 +15,7 @@ from crdtsync.redis.keyspace import Keyspace, read
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ErrorReply, array
 from crdtsync.redis.session import Queue, Session
-from crdtsync.redis.transaction import write
+from crdtsync.redis.transaction import Transaction, write
 from crdtsync.redis.watches import Watch
 
 TRANSACTIONS = Group("Transactions")
@@ -113,6 +113,8 @@ def _run_all(session: Session, commands: list[tuple[Command, Request]], space: K
     if not _is_unchanged(session.watch):
         return session.protocol.null_array
     space.session = session
+    if isinstance(space, Transaction):
+        space.tested.update(key for database, key in session.watch.existed if database is session.database)
     return run_queued(space, space.shortcuts(entity_of), commands)
 
 
