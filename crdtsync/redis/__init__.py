@@ -18,6 +18,7 @@ The data model:
 
     database             a bucket, with its limits
     keyspace             its rows as Redis keys, with expiry; `transaction` also writes them
+    removals             commits a script that deletes more than one batch can hold
     scalars              a string or a hash field, which is a register plus a counter
     scores, floats       the members of a sorted set; fractions as Redis reads and adds them
     indexes, members     what is kept in memory to rank, count and draw the members of large keys

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from decimal import Decimal
 from functools import cached_property
 from itertools import islice
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from crdtsync.datatypes import decimalcounter, expiry, gset, large_strings, lwwregister, pncounter
 from crdtsync.datatypes.removal import DELETE, remove_some
@@ -21,6 +21,7 @@ from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.keyspace import SET, TILDE, Keyspace
 from crdtsync.redis.limits import REMOVED_AT_ONCE, REQUEST_BYTES_MAX, SCRIPT_MEMORY_MAX
+from crdtsync.redis.removals import LargeRemoval, remove_in_batches, tombstones_beyond
 from crdtsync.redis.text import untyped
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, Place, name_of, place_of
@@ -48,10 +49,11 @@ class Transaction(Keyspace):
         self._timed: set[bytes] = set()  # the heads from `key_to_write` that contain a deadline
         self.claimed: set[bytes] = set()  # the heads that `locks.claim` has written
         self.tested: set[bytes] = set()  # the keys that the running script has read, or that the client has watched
+        self._script_events = 0  # of a script that was the first to write, and has outgrown a batch
         self._large = 0  # bytes of the large strings that it has written
         self._marked = 0  # the events that `_mark_written` has seen
         self._measured = self._size = 0  # the events that `check_size` has seen, and the bytes of their rows
-        self._measured_rows = self._batch_bytes_min = 0  # the distinct ones of those rows, and their least size
+        self._measured_rows = self._batch_bytes_min = 0  # the distinct rows, and the bytes of the live ones
 
     def _new_shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
         return Shortcuts(self, self._bucket, self._txn, entity_of)
@@ -59,9 +61,28 @@ class Transaction(Keyspace):
     @cached_property
     def bounded(self) -> BoundedTxn:
         """The transaction for the store's own operations, which may write many rows and ask for the time."""
-        bounded, now_us = BoundedTxn(self._txn, self.database.batch_max), self.now_ms * 1000
+        return self._bounded_to(self.database.batch_max)
+
+    def _bounded_to(self, bytes_max: int) -> BoundedTxn:
+        bounded, now_us = BoundedTxn(self._txn, bytes_max), self.now_ms * 1000
         bounded.now_us = lambda: now_us
         return bounded
+
+    # -- scripts
+
+    def begin_script(self) -> bool:
+        """Return whether nothing has been written yet. The script may then remove more than one batch can hold."""
+        if is_first := not self._txn.keys:
+            self.bounded = self._bounded_to(SCRIPT_MEMORY_MAX + self.database.batch_max)
+        return is_first
+
+    def end_script(self, was_first: bool) -> None:
+        self.tested.clear()
+        if was_first and self.bounded.used > self.database.batch_max:
+            self._script_events = len(self._txn.keys)
+
+    def has_only_a_large_script(self) -> bool:
+        return 0 < self._script_events == len(self._txn.keys)
 
     # -- names
 
@@ -177,7 +198,8 @@ class Transaction(Keyspace):
         for rowkey in txn.keys[self._measured :]:
             self._size += len(rowkey) + len(txn.rows[rowkey] or b"")
         for rowkey in islice(reversed(txn.rows), len(txn.rows) - self._measured_rows):
-            self._batch_bytes_min += len(rowkey) + ROW_BYTES_MIN
+            if (image := txn.rows[rowkey]) and len(image) < self._value_max and not row_dead(image):
+                self._batch_bytes_min += len(rowkey) + len(image)
         self._measured, self._measured_rows = len(txn.keys), len(txn.rows)
         if max(self._size - SCRIPT_MEMORY_MAX, self._batch_bytes_min) > self.database.batch_max:
             hint = "Do less in one script, or raise cluster.batch_bytes_max."
@@ -347,13 +369,19 @@ def write(database: Database, work: Callable[[Transaction], T]) -> T:
         transaction = Transaction(database, local.store.buckets.get(database.name), txn)
         try:
             result = work(transaction)
+            is_divisible = transaction.has_only_a_large_script()
             transaction.finish()
+            if is_divisible and (tombstones := tombstones_beyond(txn, database.batch_max)):
+                raise LargeRemoval(result, tombstones)
         finally:
             transaction.close()
         return result
 
     try:
         return local.change(database.name, run)
+    except LargeRemoval as removal:
+        remove_in_batches(database, removal.tombstones)
+        return cast(T, removal.result)
     except Exception as error:
         if not is_committed:
             raise

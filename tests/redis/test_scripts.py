@@ -169,6 +169,35 @@ def test_the_status_counts_each_stopped_script_once(stack, wire_to, monkeypatch)
     assert "stopped scripts at their limit of size (3)" in call("status", "--node", address).out
 
 
+@pytest.mark.long
+def test_a_script_that_only_deletes_may_exceed_a_batch(crdtsync_cluster, wire_to):
+    cluster = crdtsync_cluster(2)
+    wire, other = map(wire_to, cluster)
+    pages = [f"{number:0200}" for number in range(7000)]
+    for start in range(0, len(pages), 1000):
+        part = pages[start : start + 1000]
+        wire.pipeline(["SADD", "tag", *part], *(["SETEX", page, 1000, "old"] for page in part))
+    wire.pipeline("SET kept 1", "INCR count", "SADD tag count unseen")
+    cluster.wait_converged(60)
+    cluster.partition(0)
+    other("SET unseen old")
+    forget = (
+        "for _, page in ipairs(redis.call('SMEMBERS', 'tag')) do redis.call('DEL', page) end redis.call('DEL', 'tag')"
+    )
+    assert wire.pipeline("INCR kept", ["EVAL", forget + " return 7", 0], "KEYS *") == [2, 7, [b"kept"]]
+    cluster.heal()
+    cluster.wait_converged(60)
+    assert other("KEYS *") == [b"kept"] and not cluster[0].status()["service"][0]["stopped_scripts"]
+
+
+def test_a_large_script_that_also_writes_is_not_divided(wire):
+    members = [f"{number:01000}" for number in range(5000)]
+    wire.pipeline(["SADD", "tag", *members[:2500]], ["SADD", "tag", *members[2500:]])
+    assert refused(wire("EVAL", "redis.call('DEL', 'tag') redis.call('SET', 'a', 1)", 0), "Nothing was changed")
+    assert wire.pipeline("SCARD tag", "GET a") == [5000, NULL]
+    assert wire.pipeline(["EVAL", "return redis.call('DEL', 'tag')", 0], "DBSIZE") == [1, 0]
+
+
 def test_a_script_cannot_select_another_database(wire):
     assert refused(wire("EVAL", "redis.call('SELECT', 1) redis.call('SET', 'a', 1)", 0), "before the script")
     assert wire("DBSIZE") == 0

@@ -20,6 +20,7 @@ from crdtsync.redis.keyspace import HASH, SET, SORTED_SET, Keyspace, Page
 from crdtsync.redis.limits import REPLY_BYTES_MAX
 from crdtsync.redis.parser import Request
 from crdtsync.redis.patterns import Pattern, compile_pattern
+from crdtsync.redis.removals import PARTLY_REMOVED
 from crdtsync.redis.replies import OK, ONE, ZERO, ErrorReply, array, bulk, integer, reply_too_large
 from crdtsync.redis.session import Session
 from crdtsync.redis.transaction import Transaction
@@ -31,7 +32,6 @@ STEP_KEYS = 500  # that a listing looks at while it holds the store's lock
 READS_ALL_KEYS = "It reads every key."
 IN_STEPS = "Outside `MULTI` it is not atomic: other clients go on meanwhile."
 REMOVED_IN_STEPS = "Outside `MULTI` and scripts, thousands of members are removed in several batches."
-PARTLY_REMOVED = "Some of it may have been removed; repeat the command to remove the rest."
 
 
 @KEYS.reader("EXISTS TOUCH", -2, ALL_KEYS)

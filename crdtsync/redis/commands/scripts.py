@@ -1,4 +1,7 @@
-"""EVAL and its relatives. A script's commands run in the transaction of the EVAL, so they replicate as one batch."""
+"""EVAL and its relatives. A script's commands run in the transaction of the EVAL, so they replicate as one batch.
+
+Only a script that deletes more than a batch can hold, and writes nothing else, takes several: see `removals`.
+"""
 
 from __future__ import annotations
 
@@ -50,13 +53,14 @@ def eval_(space: Keyspace, request: Request) -> bytes:
     code, flags = _split(source)
     interpreter.compile(digest, code)
     protocol, may_write = session.protocol, not name.endswith(b"_RO") and b"no-writes" not in flags
+    is_first = isinstance(space, Transaction) and space.begin_script()
     try:
         commands = _Commands(space, interpreter, may_write, request)
         return interpreter.run(digest, request, key_count, protocol.version, commands.run)
     finally:
         session.protocol = protocol
         if isinstance(space, Transaction):
-            space.tested.clear()
+            space.end_script(is_first)
         space.has_read_much |= time.monotonic() - started > TURN_SECONDS
 
 
