@@ -54,6 +54,7 @@ def test_one_answer_adds_up_the_totals_of_this_day_and_of_later_ones(business, o
     business.start(*rows.total_tables(on_delete))
     at_both_sites(business, lambda site: rows.sell(site, "2027-01-04", 3 if site == OFFICE else 4))
     assert "Are two rows of items with the same day one thing?" in question(business)["cause"]
+    assert "Only the values of quantity add up." in question(business)["sides"][0]["value"]
     (warning,) = status(business.hubs.store)["warnings"]
     assert warning.endswith(f"crdtsync hub conflicts show {question(business)['id']}")
     answer(business, "same")
@@ -198,3 +199,31 @@ def test_old_rows_that_get_one_value_are_never_merged(business):
     business.hubs.work(15)
     assert business.rows("SELECT count(*) FROM customers") == [[(3,)]] * 2
     assert len(business.letters()) == 2
+
+
+USERS = "CREATE TABLE users (id INTEGER PRIMARY KEY, name text NOT NULL UNIQUE)"
+ANNA, OF_USER = "INSERT INTO users (name) VALUES ('Anna')", "REFERENCES users (id) ON DELETE CASCADE"
+
+
+@long
+@pytest.mark.parametrize("key", ["user_id INTEGER PRIMARY KEY", "id INTEGER PRIMARY KEY, user_id INTEGER"])
+def test_equal_rows_are_not_merged_on_a_guess_if_their_children_can_differ(business, key):
+    business.start(USERS, f"CREATE TABLE homes ({key} {OF_USER}, town text)")
+    at_both_sites(business, lambda site: [ANNA, f"INSERT INTO homes (user_id, town) SELECT id, '{site}' FROM users"])
+    asked = question(business)
+    assert asked["entity"] == "users"
+    assert "The table has no counter" in asked["sides"][0]["value"]
+    assert business.rows("SELECT town FROM homes") == [[(OFFICE,)], [(BRANCH,)]]
+
+
+@long
+def test_children_in_a_table_that_the_hub_does_not_read_survive_a_merger(business):
+    business.start(USERS)
+    business.run(BRANCH, f"CREATE TABLE notes (user_id INTEGER {OF_USER})")
+    at_both_sites(business, lambda site: [ANNA, *["INSERT INTO notes SELECT id FROM users"] * (site == BRANCH)])
+    business.until(lambda: any("rows of notes" in each["reason"] for each in business.letters()))
+    business.run(BRANCH, "UPDATE users SET name = 'spare'")
+    business.until(lambda: ("Anna",) in business.rows("SELECT name FROM users")[1])
+    business.run(BRANCH, "UPDATE notes SET user_id = (SELECT id FROM users WHERE name = 'Anna')")
+    ends_with(business, "SELECT name FROM users", [("Anna",)])
+    assert len(business.sites[BRANCH].run("SELECT * FROM notes JOIN users ON id = user_id")) == 1

@@ -9,6 +9,7 @@ the duplicate's database gets all that in one transaction.
 |-------------|--------------------------------------------------------------------------|
 | `task`      | runs the others when the dead letters change, or a pair is open           |
 | `pairs`     | finds the record that has the unique value of a refused one              |
+| `likeness`  | says whether nothing can tell two records apart                          |
 | `questions` | decides whether a pair is one thing, and asks a person where it cannot   |
 | `merging`   | merges a duplicate, and forwards what its application still does to it   |
 | `children`  | gives the records that refer to a duplicate the key of the one that stays |

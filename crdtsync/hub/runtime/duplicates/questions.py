@@ -7,7 +7,6 @@ that such rows are different, each pair gets a conflict that says how to part th
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Container, Sequence
 from typing import Any
 
@@ -18,7 +17,6 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.effects import VALUE_LENGTH_MAX, Effect
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.kit.spelling import key_text
-from crdtsync.hub.mapping.sameness import same, seconds_of
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.duplicates import (
     ANSWERS,
@@ -32,23 +30,22 @@ from crdtsync.hub.records.duplicates import (
 )
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.joins import texts
+from crdtsync.hub.runtime.duplicates.likeness import Likeness
 from crdtsync.hub.runtime.duplicates.pairs import Pair, Pairs
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.merge.time_stamps import is_stamp
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import number_in
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
 SINGLE_QUESTIONS_MAX = 50  # that are open at once for a unique key.  Further pairs wait for their turn
 KEYS_MAX = 1000  # that a question lists for the status
-MERGER = "The older row stays, the counters add up, and the rows that refer to the newer one follow."
+MERGER = "The older row stays, and the rows that refer to the newer one follow."
 TABLE_ANSWERS = {
-    SAME: f"Make one row of each such pair, now and from now on. {MERGER}",
+    SAME: "Make one row of each such pair, now and from now on.",
     DIFFERENT: "Keep both rows of each such pair, and report it until one of them gets another value.",
 }
-PAIR_ANSWERS = {SAME: f"Make one row of only these two. {MERGER}"}
+PAIR_ANSWERS = {SAME: "Make one row of only these two."}
 
 Row = dict[str, Any]
 
@@ -56,8 +53,8 @@ Row = dict[str, Any]
 class Questions:
     """Serves the pairs of one entity."""
 
-    def __init__(self, pipeline: Pipeline, pairs: Pairs, *, has_children: bool) -> None:
-        self._store, self._pairs, self._entity, self._has_children = pipeline.state, pairs, pairs.entity, has_children
+    def __init__(self, pipeline: Pipeline, pairs: Pairs, likeness: Likeness) -> None:
+        self._store, self._pairs, self._entity, self._likeness = pipeline.state, pairs, pairs.entity, likeness
         self._fields = pipeline.mergers[pairs.entity].fields
 
     def reason_to_merge(self, work: Work, pair: Pair) -> str:
@@ -69,29 +66,12 @@ class Questions:
         answer = self._answer(pair.fields, pair[1:]) or self._answer(pair.fields)
         if answer:
             return f"{answer.by} has said that they are one thing" if answer.side == SAME else ""
-        return "they differ only in their ids and time stamps" if self._are_equal(one, other, pair.fields) else ""
+        are_equal = self._likeness.are_equal(one, other, pair.fields)
+        return "they differ only in their ids and time stamps" if are_equal else ""
 
     def _answer(self, fields: Sequence[str], keys: Sequence[str] = ()) -> Answer | None:
         answer = self._store.rows.load(ANSWERS + question_id(self._entity, fields, keys), decode_answer)
         return answer if answer is not None and answer.side else None
-
-    def _are_equal(self, one: Row, other: Row, fields: Sequence[str]) -> bool:
-        """Return whether nothing can tell two rows apart.
-
-        Two documents can be equal but for their lines, if each site has given its own the next number or the same
-        slot.  So a number never identifies a row here, and a row with children needs a name.  Two amounts can be
-        equal by chance, and may have to add up.
-        """
-        entity = self._fields.entity
-        values = [key_text(one[name]) for name in fields if name not in entity.foreign_keys]
-        names = [value for value in values if seconds_of(value) is None]
-        if any(re.search(r"\d", name) for name in names) or (self._has_children and not names):
-            return False
-        own = (value for name, value in one.items() if name not in entity.foreign_keys and not is_stamp(name, value))
-        if any(field.merge == "sum" for field in entity.fields.values()) or any(map(number_in, own)):
-            return False
-        compared = (name for name in one | other if not is_stamp(name, one.get(name) or other.get(name)))
-        return all(same(one.get(name), other.get(name)) for name in compared)
 
     def ask(self, work: Work, pairs: Sequence[Pair]) -> list[str]:
         """Open or update the questions about undecided pairs, and return their ids.  Hold the pipeline's lock."""
@@ -108,7 +88,8 @@ class Questions:
         if (known := self._store.rows.get(key := state.OPEN_CONFLICTS + row["id"])) is None:
             log.warning("%s Decide with: crdtsync hub conflicts show %s", row["cause"], row["id"])
         else:
-            row = known | {name: row[name] for name in ("cause", "reason", "effects", "keys")}
+            sides = [old | {"value": new["value"]} for old, new in zip(known["sides"], row["sides"], strict=True)]
+            row = known | {name: row[name] for name in ("cause", "reason", "effects", "keys")} | {"sides": sides}
         if row != known:
             with self._store.bucket.batch():
                 self._store.rows.put(key, row)
@@ -137,6 +118,7 @@ class Questions:
         return f"{one}, {other}, and a database cannot have both."
 
     def _row(self, work: Work, pairs: Sequence[Pair], cause: str, answers: dict[str, str]) -> Row:
+        answers = answers | {SAME: f"{answers[SAME]} {MERGER} {self._about_values()}"}
         row = flow_conflicts.new_row(self._store, self._pairs.flows[0], KIND, cause, answers)
         effects = {flow.system: Effect(flow.system, flow.resource, "delete") for flow in self._pairs.flows}
         for pair in pairs:
@@ -148,6 +130,15 @@ class Questions:
             "effects": msgspec.to_builtins([each for each in effects.values() if each.rows]),
             "keys": [key for pair in pairs for key in pair[1:]][:KEYS_MAX],
         }
+
+    def _about_values(self) -> str:
+        """Say which values add up, since a total that the file does not call a counter loses one site's part."""
+        if counters := [name for name, field in self._fields.entity.fields.items() if field.merge == "sum"]:
+            return f"Only the values of {listed(counters)} add up. Any other column keeps one of its two values."
+        return (
+            "The table has no counter, so each column keeps one of its two values. If a column is a total, make it a "
+            "counter before you answer, with: crdtsync hub init FILE --counters TABLE.COLUMN"
+        )
 
     def _shown(self, name: str, value: Any) -> str:
         return f"its {name}" if name in self._fields.personal else f"{name} {key_text(value)[:VALUE_LENGTH_MAX]!r}"

@@ -14,6 +14,7 @@ from crdtsync.hub.operations.relations import Relations
 from crdtsync.hub.records.duplicates import FORWARDS, Forward, all_forwards, forward_key, forward_of
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.duplicates.children import CHILDREN_AT_ONCE, Children
+from crdtsync.hub.runtime.duplicates.likeness import Likeness
 from crdtsync.hub.runtime.duplicates.merging import Merging
 from crdtsync.hub.runtime.duplicates.pairs import Pair, Pairs, can_have_pairs, is_about_unique_value
 from crdtsync.hub.runtime.duplicates.questions import Questions, end_others, take_answers
@@ -103,8 +104,8 @@ class Duplicates:
 
     def _merge_or_ask(self, pairs: Pairs, found: list[Pair]) -> list[str] | None:
         """Return the ids of the questions that are open, or None if it has left mergers to the next round."""
-        has_children = any(join.parent == pairs.entity for join in self._relations().joins)
-        questions, work = Questions(self._pipeline, pairs, has_children=has_children), Work(self._store)
+        likeness = Likeness(self._pipeline, self._relations(), pairs.entity)
+        questions, work = Questions(self._pipeline, pairs, likeness), Work(self._store)
         decided = (each for each in found if pairs.holds(work, each) and questions.reason_to_merge(work, each))
         for pair in (some := list(islice(decided, MERGERS_AT_ONCE))):
             self._merge(pairs, questions, pair)

@@ -13,6 +13,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.mapping.sameness import seconds_of
 from crdtsync.hub.rules.privacy.joins import key_fields, row_of
 from crdtsync.hub.spec import Flow, HubConfig
@@ -31,9 +32,17 @@ def ignorable_stamps(config: HubConfig, flow: Flow, key: str, rows: Sequence[Map
 
 def is_stamp(name: str, value: Any) -> bool:
     """Return whether a field with such a value only says when its row was created or changed."""
+    return _names_stamp(name, holds_times=seconds_of(value) is not None)
+
+
+def is_stamp_column(column: Column) -> bool:
+    """Return what `is_stamp` would for the values of a column, as far as its type shows that."""
+    return _names_stamp(column.name, holds_times=column.kind in ("date", "datetime"))
+
+
+def _names_stamp(name: str, *, holds_times: bool) -> bool:
     letters = name.lower().replace("_", "")
-    is_time = seconds_of(value) is not None or not _EVENT_ALONE.fullmatch(letters)
-    return bool(_STAMP.fullmatch(letters)) and is_time
+    return bool(_STAMP.fullmatch(letters)) and (holds_times or not _EVENT_ALONE.fullmatch(letters))
 
 
 def _may_be_serial(flow: Flow, key: str) -> bool:

@@ -14,6 +14,7 @@ from crdtsync.hub.kit.row_locks import Locked
 from crdtsync.hub.kit.single_requests import Call, DeferredLook
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.stages.outbound.batches import Part
+from crdtsync.hub.stages.outbound.ordered.duplicates import may_delete_duplicate
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 
@@ -52,7 +53,7 @@ class AtOnce:
     def _awaits_others(self, flow: str, part: Part) -> bool:
         """What a cascade destroys shows only under its parent's lock, and once the children's changes are written."""
         cascades = self._tables[flow].cascades and any(item.write.deleted for item in part.items)
-        return bool(cascades or self._held(flow, part.items))
+        return bool(cascades or may_delete_duplicate(part) or self._held(flow, part.items))
 
     def _send(self, connector: Connector, look: DeferredLook | None) -> bool:
         batches, calls = self._in_order(), []

@@ -15,6 +15,7 @@ from functools import cached_property
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.records.duplicates import forward_of, has_forwards
@@ -26,6 +27,11 @@ from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables, texts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import fields_of
 from crdtsync.hub.store.logs import verifications
+
+UNMOVED = (
+    "rows of {} that have yet to follow the row with which this one was merged. If the hub does not read such a table, "
+    "give this row another unique value, wait for the other row, and make those rows refer to that"
+)
 
 Parts = Mapping[str, Part]  # of a transaction so far, by flow
 
@@ -54,7 +60,7 @@ class Cascades:
     def held(self, flow: str, items: Sequence[Item], parts: Parts) -> dict[str, Result]:
         """By key, the refusals of those deletions among the items that have to wait.  An erasure never waits."""
         children = self._tables[flow].cascades
-        deletions = [item.write for item in items if item.write.deleted and not item.write.erase] if children else []
+        deletions = [item.write for item in items if item.write.deleted and not item.write.erase]
         held: dict[str, Result] = {}
         for name, reference in children if deletions else ():
             child = self._deliveries[name]
@@ -67,7 +73,7 @@ class Cascades:
             if unwritten := [key for key in waiting if key not in going]:
                 held |= self._referred_to(flow, deletions, child, reference, unwritten)
         if deletions:
-            held |= self._in_doubt(flow, deletions, parts) | self._of_duplicates(flow, deletions)
+            held |= (self._in_doubt(flow, deletions, parts) if children else {}) | self._of_duplicates(flow, deletions)
         newly_held = list(held)
         while newly_held:  # in a table that refers to itself, they keep their own parents
             deletions, found = [write for write in deletions if write.key not in held], dict[str, Result]()
@@ -100,14 +106,17 @@ class Cascades:
         return {write.key: _refusal(reached) for write, row in rows if row is not None and any(row.cascade.values())}
 
     def _of_duplicates(self, flow: str, deletions: list[Write]) -> dict[str, Result]:
-        """Nobody has deleted a merged duplicate, so a child that the hub has yet to read must follow the kept row."""
+        """Nobody has deleted a merged duplicate, so its children have to follow the kept row first.
+
+        The hub moves a child once it has read it.  One in a table that no flow reads needs a person.
+        """
         parent, work = self._deliveries[flow], Work(self._pipeline.state)
         if not has_forwards(work.state, parent.flow.entity):
             return {}
         deletions = [write for write in deletions if forward_of(work, parent.flow.entity, write.key)]
         rows = zip(deletions, _look_up(parent, deletions), strict=False)
-        refusal = _refusal("rows that have yet to follow the row with which this one was merged")
-        return {write.key: refusal for write, row in rows if row is not None and any(row.cascade.values())}
+        reached = ((write, [name for name, count in row.cascade.items() if count]) for write, row in rows if row)
+        return {write.key: _refusal(UNMOVED.format(listed(sorted(tables)))) for write, tables in reached if tables}
 
     def _reached(self, flow: str) -> list[Delivery]:
         """By the cascades of its deletions, at any depth."""

@@ -44,7 +44,7 @@ class Locking:
     def locks_first(self, parts: Parts) -> bool:
         if self.is_felt or any(part.removals for part in parts.values()):  # whose cascades must reach no new row
             return True
-        if any(self._tables[flow].cascades and may_delete_duplicate(part) for flow, part in parts.items()):  # likewise
+        if any(map(may_delete_duplicate, parts.values())):  # likewise
             return True
         is_two_way = any(part.delivery.route.two_way for part in parts.values())
         return is_two_way and connector_class(self._system.type).ends_deadlocks_at_once

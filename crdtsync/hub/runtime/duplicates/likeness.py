@@ -1,0 +1,69 @@
+"""Decides whether the two records of a pair are so alike that they can be merged without a question.
+
+Nobody can undo a merger, so there must be nothing in which the rows may differ, in their table or in any other.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any
+
+from crdtsync.hub.config.ids import field_of
+from crdtsync.hub.kit.catalogue import Column
+from crdtsync.hub.kit.spelling import key_text
+from crdtsync.hub.mapping.sameness import same, seconds_of
+from crdtsync.hub.operations.relations import Relations
+from crdtsync.hub.rules.migrations.models import model_in
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.merge.time_stamps import is_stamp, is_stamp_column
+from crdtsync.hub.store.links.edit import number_in
+
+
+class Likeness:
+    """Compares the records of one entity."""
+
+    def __init__(self, pipeline: Pipeline, relations: Relations, entity: str) -> None:
+        self._pipeline, self._relations, self._name = pipeline, relations, entity
+        self._entity = pipeline.config.entities[entity]
+        self._children = {join.child for join in relations.joins if join.parent == entity}
+
+    def are_equal(self, one: Mapping[str, Any], other: Mapping[str, Any], fields: Sequence[str]) -> bool:
+        """Return whether nothing can tell two rows apart, which have the same values in the `fields` of a unique key.
+
+        Each site may have given its own document the next number or the same slot.  So a number never identifies a row
+        here, and a row with children needs a name.  Two amounts can be equal by chance, and may have to add up.
+        """
+        references = self._entity.foreign_keys
+        values = [key_text(one[name]) for name in fields if name not in references]
+        names = [value for value in values if seconds_of(value) is None]
+        if any(re.search(r"\d", name) for name in names) or (self._children and not names) or self._has_more_content:
+            return False
+        own = (value for name, value in one.items() if name not in references and not is_stamp(name, value))
+        if any(field.merge == "sum" for field in self._entity.fields.values()) or any(map(number_in, own)):
+            return False
+        compared = (name for name in {*one, *other} if not is_stamp(name, one.get(name) or other.get(name)))
+        return all(same(one.get(name), other.get(name)) for name in compared)
+
+    @cached_property
+    def _has_more_content(self) -> bool:
+        """Two customers of one name may differ only in their addresses, or in a column that the hub does not read."""
+        is_read = all(field or column.computed for field, column in self._columns(self._name))
+        return not (is_read and all(map(self._is_junction, self._children)))
+
+    def _is_junction(self, entity: str) -> bool:
+        """Return whether an entity only links others, so that its rows say nothing about either side."""
+        joins = self._relations.joins
+        references = {join.fields for join in joins if join.child == entity}
+        if len(references) < 2 or any(join.parent == entity for join in joins):
+            return False
+        linking = {*self._relations.fields_in_joins(entity), *self._relations.key_fields(entity)} - {""}
+        columns = list(self._columns(entity))
+        return bool(columns) and all(field in linking or is_stamp_column(column) for field, column in columns)
+
+    def _columns(self, entity: str) -> Iterator[tuple[str, Column]]:
+        """Yield the columns of the entity's tables with their fields.  One that is not copied has an empty name."""
+        for flow in (each for each in self._pipeline.config.flows_about(entity) if each.inbound):
+            if model := model_in(self._pipeline.state.rows.load, flow.system, flow.resource):
+                yield from ((field_of(flow, column.name), column) for column in model.table.columns)
