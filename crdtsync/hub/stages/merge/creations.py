@@ -92,7 +92,7 @@ class Creator(NamedTuple):
 
 
 class Creations:
-    """Of one entity."""
+    """Opens and closes the conflicts about the new rows of one entity."""
 
     def __init__(
         self, config: HubConfig, routes: Sequence[Route], conflicts: Conflicts, creations_of: Callable[[str], Creations]
@@ -143,17 +143,17 @@ class Creations:
         return len(rows) > 1 and bool(self._are_different(work, record, rows, children))
 
     def first(self, work: Work, record: Record) -> str:
-        """The link whose row is the older."""
+        """Return the name of the link whose row is the oldest."""
         return next(each.name for each in self._creators(work, record) if self._has_its_own_row(record, each))
 
     def chosen(self, work: Work, record: Record, value: Any) -> dict[str, Any] | None:
-        """The values of the row that a side of the conflict shows.  None if there is no such side."""
+        """Return the values of the row that a side of the conflict shows, or None if there is no such side."""
         rows = [each for each in self._creators(work, record) if self._has_its_own_row(record, each)]
         counters = _started_counters(rows)
         return next((_values(each, counters) for each in rows if str(value).startswith(_heading(each))), None)
 
     def _creators(self, work: Work, record: Record) -> list[Creator]:
-        """The earliest first."""
+        """Return the systems that have created or deleted the record by themselves, the earliest first."""
         routes = (route for route in self._routes if _may_choose_keys(work, route))
         links = [(route, _with_removed_row(record, work.link(record, route.link_prefix))) for route in routes]
         edits = ((route, link, without_reinsertions(link.edits.get(EXISTS))) for route, link in links)
@@ -229,7 +229,7 @@ class Creations:
         return ignorable_stamps(self._config, rows[0].route.flow, record.key, [_values(each) for each in rows])
 
     def _differed_at_start(self, work: Work, record: Record, rows: list[Creator]) -> bool:
-        """Whether two-way tables had different rows before the hub, of which nobody has been told."""
+        """Return whether two-way tables had different rows before the hub, of which nobody has been told."""
         limit, id = self._ask_above, as_id(record.key)
         if limit is None and self._are_ids_apart and id is not None:
             limit = 0 if any(has_generated_key(work.state, each.route.flow) for each in rows) else None
@@ -248,7 +248,7 @@ class Creations:
         return False
 
     def _was_deleted_unseen(self, work: Work, record: Record, row: Creator, creators: list[Creator]) -> bool:
-        """Whether the last deletion is that of another row, which had the key at the same time."""
+        """Return whether the last deletion is that of another row, which had the key at the same time."""
         deleters = [each for each in creators if not each.edit.value and each.edit.time >= row.edit.time]
         if any(each.link.basis(EXISTS, each.edit.after) is not Basis.REPORTED for each in deleters):
             return False
@@ -290,12 +290,12 @@ def _with_removed_row(record: Record, link: Link) -> Link:
 
 
 def _may_choose_keys(work: Work, route: Route) -> bool:
-    """Whether a system generates keys, or is a database that also gets the new rows of the others."""
+    """Return whether a system generates keys, or is a database that also gets the new rows of the others."""
     return has_generated_key(work.state, route.flow) or (route.two_way and route.exact and route.flow.creates)
 
 
 def _has_new_row(work: Work, record: Record, rows: list[Creator]) -> bool:
-    """Whether one of the rows was inserted while the hub followed all of their tables.
+    """Return whether one of the rows was inserted while the hub followed all of their tables.
 
     An update can show an old row first, and a database that joins later can have a copy of any earlier row.
     """
@@ -318,24 +318,24 @@ def _may_be_copies(rows: list[Creator]) -> bool:
 
 
 def _is_as_found(creator: Creator, name: str) -> bool:
-    """Whether a field still has the value that a backfill has found."""
+    """Return whether a field still has the value that a backfill has found."""
     edit = creator.link.edits.get(name)
     is_old = edit is not None and max(edit.time, creator.edit.time) <= INITIAL
     return is_old and name not in creator.link.written
 
 
 def _is_supplement(creator: Creator, rows: list[Creator]) -> bool:
-    """Whether a table that is only read has just some of the fields.  In SQLite, any integer key looks generated."""
+    """Return whether a table is only read and has just some fields.  In SQLite, any integer key looks generated."""
     return not creator.route.two_way and any(_values(creator).keys() < _values(each).keys() for each in rows)
 
 
 def _has_received(creator: Creator, time: float) -> bool:
-    """Whether the system has got a value from the hub that is as recent as an edit."""
+    """Return whether the system has got a value from the hub that is as recent as an edit."""
     return any(written.seen >= time for written in creator.link.written.values())
 
 
 def _replaces_deleted_row(row: Creator, deleter: Creator) -> bool:
-    """Whether a row was inserted in place of the very row that another system has deleted, and so is the same one."""
+    """Return whether a row was inserted in place of the very row that another system has deleted."""
     created_at = deleter.edit.after  # of the deleted row
     if row.edit.old is not False or row.edit.after <= created_at:
         return False
