@@ -63,9 +63,21 @@ def test_a_new_table_without_a_primary_key_looks_like_its_model(request, databas
     if first == "mariadb":
         source.run("CREATE TABLE ticket (n serial, note text)", "INSERT INTO ticket (note) VALUES ('a'), ('b')")
         has(target, "SELECT note FROM ticket ORDER BY 1", [("a",), ("b",)])
-        source.run("ALTER TABLE code ADD PRIMARY KEY (name)")
+        target.run("INSERT INTO ticket VALUES (NULL, 'c'), (NULL, 'd')")  # without column names
+        has(source, "SELECT note FROM ticket ORDER BY 1", [("a",), ("b",), ("c",), ("d",)])
+        source.run("ALTER TABLE code ADD PRIMARY KEY (name)", "ALTER TABLE ticket ADD PRIMARY KEY (n)")
         until(lambda: "PRIMARY KEY (`name`)" in definition(target, "code"), 60)
+        until(lambda: "PRIMARY KEY (`n`)" in definition(target, "ticket"), 60)
     assert is_in_step(running)
+
+
+def test_mariadb_s_invisible_key_leaves_the_application_s_last_insert_id_alone(database, connect):
+    source, target = with_rows(database("sqlite")), database("hosted_mariadb")
+    connect(source, target, options=TWO_WAY)
+    has(target, "SELECT count(*) FROM tag", [(3,)])
+    tagging = (f"INSERT INTO tag VALUES (LAST_INSERT_ID(), '{word}')" for word in "yz")
+    target.run("DO LAST_INSERT_ID(70)", *tagging)  # as after the insertion of a post
+    has(source, "SELECT * FROM tag WHERE word > 'x' ORDER BY 2", [(70, "y"), (70, "z")])
 
 
 def test_the_server_s_own_key_in_an_existing_table_is_no_part_of_a_row(database, connect):

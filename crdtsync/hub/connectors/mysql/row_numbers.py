@@ -8,10 +8,11 @@ nothing else reads, writes or copies it.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 from crdtsync.hub.connectors.mysql.database import Database, table_name, unavailable_on_error
 from crdtsync.hub.connectors.mysql.guards import lexicon_of
-from crdtsync.hub.connectors.sql.tokens import tokens
+from crdtsync.hub.connectors.sql.tokens import Token, tokens
 
 COLUMN = "crdtsync_row"
 VISIBLE_KEY = f"{COLUMN} BIGINT AUTO_INCREMENT PRIMARY KEY"  # for a table that no application uses
@@ -20,7 +21,7 @@ KEY_SETTINGS = """
     WHERE Variable_name IN ('sql_require_primary_key', 'sql_generate_invisible_primary_key', 'innodb_force_primary_key')
 """
 LINE = re.compile(rf"^  `{COLUMN}` [^\n]* INVISIBLE\b[^\n]*,\n", re.MULTILINE)
-KEY_LINE = re.compile(rf",\n  PRIMARY KEY \(`{COLUMN}`\)[^,\n]*")
+KEY_LINE = re.compile(rf",\n  PRIMARY KEY \((?:`[^\n]*`,)?`{COLUMN}`\)[^,\n]*")
 
 
 def are_wanted(db: Database) -> bool:
@@ -30,12 +31,31 @@ def are_wanted(db: Database) -> bool:
 
 
 def with_key(db: Database, creation: str) -> str:
-    """Add the invisible key to a CREATE TABLE that needs it.  A table can have only one AUTO_INCREMENT."""
-    words = {token.word for token in tokens(creation, lexicon_of(""))}
-    if "PRIMARY" in words or not are_wanted(db):
+    """Add the invisible key to a CREATE TABLE that needs it.
+
+    AUTO_INCREMENT would change the application's LAST_INSERT_ID(), so the column has a computed default where that
+    works.  But MySQL stores 0 in its place for an INSERT without column names.  There, the key needs an AUTO_INCREMENT
+    column, which is the model's if that has one, since a table cannot have two.
+    """
+    found = tokens(creation, lexicon_of(""))
+    if any(token.word == "PRIMARY" for token in found) or not are_wanted(db):
         return creation
-    numbering = "DEFAULT (UUID_SHORT())" if "AUTO_INCREMENT" in words else "AUTO_INCREMENT"
-    return creation.replace(" (\n", f" (\n  {COLUMN} BIGINT UNSIGNED NOT NULL {numbering} INVISIBLE PRIMARY KEY,\n", 1)
+    numbering, key = "DEFAULT (UUID_SHORT())", COLUMN
+    if not db.server.is_mariadb:
+        if numbered := _numbered_column(creation, found):
+            key = f"{numbered}, {COLUMN}"
+        else:
+            numbering = "AUTO_INCREMENT"
+    lines = f"  {COLUMN} BIGINT UNSIGNED NOT NULL {numbering} INVISIBLE,\n  PRIMARY KEY ({key}),\n"
+    return creation.replace(" (\n", f" (\n{lines}", 1)
+
+
+def _numbered_column(creation: str, found: Sequence[Token]) -> str:
+    """Return the AUTO_INCREMENT column in SQL, or an empty string.  Each column begins a line."""
+    for attribute in (token for token in found if token.word == "AUTO_INCREMENT"):
+        line_start = creation.rfind("\n", 0, attribute.start)
+        return next(token.text for token in found if token.start > line_start)
+    return ""
 
 
 def without_key(definition: str) -> str:

@@ -29,7 +29,7 @@ def create(db: Database, wanted: SchemaObject) -> None:
     if id.kind == "table":
         statements = [row_numbers.with_key(db, each) for each in statements]
     elif id.kind == "primary key" and row_numbers.has_key(db, id.table):
-        statements = [f"{each}, DROP COLUMN {row_numbers.COLUMN}" for each in statements]
+        statements = [f"{each}, DROP PRIMARY KEY, DROP COLUMN {row_numbers.COLUMN}" for each in statements]
     try:
         _run(db, wanted, statements)
     except SchemaRefused as error:
