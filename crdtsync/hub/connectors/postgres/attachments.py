@@ -1,4 +1,4 @@
-"""Gives a new copy of a table what is attached to the old one, and is no object of `schema/`.
+"""Moves the publications, security labels and tablespace of a table to the new copy that replaces it.
 
 The catalog refers to a table by its OID, so all this would go with the old table.  What cannot be moved stops the
 switch, since the table would otherwise leave a publication or a subscription without anybody noticing.
@@ -63,7 +63,7 @@ LEAVE = "Take the table out of that publication, and add it again once the hub h
 
 
 class Part(NamedTuple):
-    """It has the OIDs of the table or of a partition, and of its successor."""
+    """A part pairs the OID of the old table, or of one of its partitions, with that of its successor."""
 
     old: int
     new: int | None
@@ -77,7 +77,7 @@ class Entry(NamedTuple):
 
 
 class Attachments:
-    """Serves one exchange.  Its methods raise SchemaRefused, and the errors of psycopg2."""
+    """One object serves one replacement of a table.  Its methods raise SchemaRefused, and the errors of psycopg2."""
 
     def __init__(self, db: Database, run: Callable[..., None], old: str, new: str) -> None:
         """`old` and `new` are resources, and `run` runs statements that change the schema."""
@@ -102,12 +102,15 @@ class Attachments:
         return {self._name(part.old): self._name(part.new) for part in self._parts if part.new and not part.is_whole}
 
     def move_to_tablespaces(self) -> None:
-        """It copies the new table's files, so call it before the old table is locked."""
+        """Move the new table to the old one's tablespace.  That copies files, so call it before locking the old one."""
         for (statement,) in (row for part in self._parts if part.new for row in self._ask(TABLESPACE, part)):
             self._run(statement)
 
     def move(self) -> list[str]:
-        """Return the publications that have got the new table.  Call it last, so that they get none of its old rows."""
+        """Give the new table the labels and the publications, and return the names of those publications.
+
+        Call it last, so that they do not send the rows with which the new table was filled.
+        """
         publications = []
         for part in (each for each in self._parts if each.new):
             for (statement,) in self._ask(LABELS, part):
@@ -118,7 +121,10 @@ class Attachments:
         return sorted(set(publications))
 
     def _publish(self, part: Part, entry: Entry) -> None:
-        """Its list or its filter may not fit the new key, in which case the server would refuse the application."""
+        """Add the new table to a publication, and check that the server still allows updates and deletions in it.
+
+        It does not if the entry's column list or row filter does not fit the new key.
+        """
         adding = f"ALTER PUBLICATION {quote(entry.publication)} ADD TABLE ONLY {self._name(part.new)}{entry.clauses}"
         try:
             self._run(adding, *(statement for (statement,) in self._ask(TRIALS, part)))
@@ -129,7 +135,7 @@ class Attachments:
             raise SchemaRefused(reason) from None
 
     def _entries(self, part: Part) -> Iterator[Entry]:
-        """The stream adds a table to the hub's publication by itself, but without clauses."""
+        """Return the entries to move.  A plain one in the hub's publication is left to the stream, which adds it."""
         clauses = CLAUSES if self._db.server.version >= 15_0000 else "''"
         entries = (Entry(*row) for row in self._ask(ENTRIES, part, clauses=clauses))
         return (each for each in entries if each.publication != self._db.publication or each.clauses)

@@ -272,7 +272,10 @@ class PostgresCatalogue(Catalogue):
         self._schema.create(self._without_old_rows(wanted))
 
     def _without_old_rows(self, wanted: SchemaObject) -> SchemaObject:
-        """Beside a virtual column, the hub's FULL would get the application refused until the stream takes it back."""
+        """Make the creation of a virtual column first undo the hub's REPLICA IDENTITY FULL on its table.
+
+        With both, the server would refuse the application's updates until the stream has noticed.
+        """
         if not (isinstance(wanted, PostgresObject) and wanted.attribute and wanted.attribute.generated == "VIRTUAL"):
             return wanted
         with unavailable_on_error():
@@ -372,7 +375,7 @@ def _table(
 
 
 def _foreign_key(row: list[Any], columns: Sequence[Column]) -> ForeignKey:
-    """A plain foreign key in place of an unusual one would refuse good rows, or change other columns."""
+    """Describe a foreign key.  It gets an obstacle if a plain one would refuse good rows or change other columns."""
     names, parent, referenced, on_delete, on_update, *flags, has_period, sets_some_columns = row
     key = ForeignKey(tuple(names), parent, tuple(referenced), ACTIONS[on_delete], ACTIONS[on_update], *flags)
     loses_default = any(each.has_default and not each.default for each in columns if each.name in names)

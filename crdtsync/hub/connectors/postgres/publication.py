@@ -99,7 +99,7 @@ def lacks_identity(table: Relation, keys: Sequence[str], *, is_keyless: bool) ->
 
 
 def identity_fixes(db: Database, table: Relation, flow: Flow) -> list[str]:
-    """The statements that a table and its partitions need before they are published.  None if one is ruled out."""
+    """Return the statements that a table and its partitions need to be published, or none if one is ruled out."""
     keys, parts = sql.identifying_columns(flow, table.columns), (table, *db.catalog.partitions(table))
     lacking = [part for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless)]
     return [] if _against_fixes(db, lacking, keys) else [identity_fix(db, part, keys) for part in lacking]
@@ -249,7 +249,10 @@ class Publication:
         return Published([Source(name, tables[name], readable[name]) for name in memberships], memberships, blocked)
 
     def _withdraw_all_but(self, tables: dict[str, Relation], blocked: dict[str, str]) -> dict[str, str]:
-        """Return the reasons of the `blocked` flows whose tables are out of the publication, with a remark on that."""
+        """Take the unreadable tables out of the publication where it makes the server refuse their updates.
+
+        Returns a new reason for each of the `blocked` flows whose table is out, which says so.
+        """
         entries = (each for each in self.inventory().objects() if (each.kind, each.name) == (ENTRY, self.name))
         added = {each.former: each.table for each in entries}
         remarks = taking_back.withdraw_tables(self.db, added, [table.oid for table in tables.values()])

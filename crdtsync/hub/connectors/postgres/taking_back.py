@@ -22,7 +22,7 @@ log = logging.getLogger("crdtsync.hub")
 
 # The application is refused meanwhile, so the hub waits longer than usual, but still less than `deadlock_timeout`.
 PATIENCE = "SET LOCAL lock_timeout = 900"
-# Each has the other settings that it could be given.
+# The tables that have REPLICA IDENTITY FULL, each with the other identities that the server would accept for it.
 WITH_FULL_IDENTITY = """
     SELECT c.oid::int8, format('%I.%I', nspname, relname), ARRAY['NOTHING'] || ARRAY(
         SELECT 'USING INDEX ' || quote_ident(x.relname) FROM pg_index JOIN pg_class x ON x.oid = indexrelid

@@ -65,7 +65,7 @@ class SpareReaders:
         connection.close()
 
     def _take(self, state: object) -> sqlite3.Connection | None:
-        """A connection would not notice that its file was replaced or overwritten."""
+        """Return an idle connection if the file is unchanged.  It would not notice by itself that it was replaced."""
         with self._changed:
             while self._idle:
                 opened, connection = self._idle.pop()

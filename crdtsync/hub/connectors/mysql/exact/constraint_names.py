@@ -1,4 +1,4 @@
-"""Gives a constraint another name where a second table has its own.
+"""Renames a copied constraint if another table of the database already has one of that name.
 
 MySQL wants the names of checks and foreign keys to be unique in a database.  MariaDB wants that only of foreign keys,
 and from 12.1 on not at all: it calls those of each table `1`, `2` and so on.  The copy's name then gets a suffix, which

@@ -69,7 +69,10 @@ def _begin(look: Look, flow: Flow) -> Recopy:
 
 
 def _note_added_keys(look: Look, recopy: Recopy, flow: Flow, table: TableDefinition) -> None:
-    """Those of the model come back by themselves.  In an exact copy, `NewTable` finds a person's unique keys."""
+    """Record the foreign and unique keys that a person has added to the copy, so that the new table gets them.
+
+    The model's keys need no record.  In an exact copy, `NewTable` finds the unique keys.
+    """
     known = Known.load(look.store, flow)
     added = [key for key in table.foreign_keys if key_id(flow, key.columns) not in known.foreign_keys]
     if (added or not recopy.is_exact) and not recopy.added_keys:
@@ -83,7 +86,7 @@ def _note_added_keys(look: Look, recopy: Recopy, flow: Flow, table: TableDefinit
 
 
 def _is_added_unique_key(found: SchemaObject, flow: Flow, known: Known) -> bool:
-    """The server names the keys that the hub declares with a table, so only their columns tell them apart."""
+    """Return whether a person has added this unique key.  The server names some of the hub's, so columns count too."""
     columns = [id.name for id in found.needs if id.kind == "column"]
     of_hub = (*known.unique_keys, key_id(flow, sql.key_columns(flow)), key_id(flow, []))
     return is_unique_key(found) and not NAMED_BY_HUB.fullmatch(found.id.name) and key_id(flow, columns) not in of_hub

@@ -39,7 +39,7 @@ class Recopy(Struct):
     names: dict[str, str] = {}  # the new table's columns, by the old one's
     added: list[dict[str, Any]] = []  # a person's objects on the old table, if the exchange can be cut short
     added_keys: list[dict[str, Any]] = []  # a person's foreign and unique keys, as the old table had them at the start
-    of_partitions: list[dict[str, Any]] = []  # a person's objects on those, whose names go to the new table's early
+    of_partitions: list[dict[str, Any]] = []  # a person's objects on the old partitions, which are renamed early
     has_triggers: bool = False  # they have kept the journal in the last attempt to switch
     is_switched: bool = False  # and the flow has the final name
 
