@@ -17,6 +17,8 @@ from tests.hub.whole_databases.databases import Postgres
 PROGRAMS = {
     "bugsink": "bugsink_tracker.py",
     "drf": "drf_site.py",
+    "ledger7": "ledger_books.py",
+    "ledger8": "ledger_books.py",
     "mlflow": "mlflow_tracking.py",
     "oscar": "oscar_shop.py",
     "pagila": "pagila_rentals.py",
