@@ -125,7 +125,7 @@ def test_the_command_line_starts_backs_up_and_stops_a_node(wine, tmp_path):
         assert "Stop the node" in " ".join(wine.run(*CRDTSYNC, "compact", data, code=1))
         wine.run(*CRDTSYNC, "stop", "--node", data)
         assert node.finish() == 0
-    succeed("backup", "restore", backup, tmp_path / "restored")
+    succeed("backup", "restore", "--new-cluster", backup, tmp_path / "restored")
     with crdtsync.open(tmp_path / "restored") as restored:
         assert restored.get("note") == AWKWARD
 

@@ -50,19 +50,20 @@ def test_two_sites(tmp_path, monkeypatch):
         has(till, "SELECT name, quantity FROM stock", [("Tea", 100)])
         has(till, "SELECT name FROM customers", [("Ada",)])
         leeds.end(signal.SIGINT)
-        erp.run(*sale), till.run(*sale)
+        erp.run(sale[0]), till.run(sale[1])
         leeds = start(restart)
         for each in (erp, till):
-            has(each, "SELECT quantity FROM stock", [(94,)])
-        assert "leeds" in succeed(*shlex.split(status)).out
+            has(each, "SELECT quantity FROM stock", [(93,)])
+        printed = succeed(*shlex.split(status)).out
+        assert "leeds" in printed and " 0 open conflicts" in printed
 
         leeds.end(signal.SIGKILL)
         shutil.rmtree("leeds")
-        erp.run(*sale), till.run(*sale)
+        erp.run(sale[0]), till.run(sale[1])
         token = token_of(invite_again)
         leeds = start(rejoin)
         for each in (erp, till):
-            has(each, "SELECT quantity FROM stock", [(88,)])
+            has(each, "SELECT quantity FROM stock", [(86,)])
 
         leeds.end(signal.SIGKILL), office.end()
         assert start(restart, CRDTSYNC_INVITE=token, CRDTSYNC_DATABASE=till.url).name == "leeds"
