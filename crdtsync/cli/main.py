@@ -24,7 +24,6 @@ from crdtsync.cli.groups import LazyGroup, print_all_commands
 from crdtsync.cli.output import colours
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import CrdtsyncError
-from crdtsync.support.portable.processes import HANGUP
 
 SECTIONS = {
     "Running a node": {
@@ -120,7 +119,7 @@ EXIT_CODES = {
     143: "terminated by SIGTERM (129 for SIGHUP); `start` exits with 0 on both",
 }
 FAILURE, UNREACHABLE, DENIED, INTERRUPTED = 1, 3, 4, 130
-TERMINATION_SIGNALS = (signal.SIGTERM, HANGUP)
+TERMINATION_SIGNALS = tuple(each for each in signal.Signals if each.name in ("SIGTERM", "SIGHUP"))
 
 
 def print_version(ctx: click.Context, option: click.Parameter, wanted: bool) -> None:
