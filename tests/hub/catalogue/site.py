@@ -100,7 +100,8 @@ def quick_sqlite():
     def connect_or_reuse(address, **options):
         if "mode=" not in str(address):  # as for a database in memory
             return connect(address, **options)
-        connection = idle[address].pop() if idle[address] else connect(address, factory=Reused, **options)
+        kind = type("Reused", (Reused, options.pop("factory", sqlite3.Connection)), {})
+        connection = idle[address].pop() if idle[address] else connect(address, factory=kind, **options)
         connection.address = address
         connection.execute("PRAGMA synchronous = OFF")
         return connection

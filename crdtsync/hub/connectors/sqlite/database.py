@@ -26,6 +26,7 @@ from crdtsync.hub.spec import Flow
 PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
 LOOK_MILLISECONDS = 3  # of one attempt to get the write lock
+DIRECT_SEARCHES_MAX = 3  # in the catalogue. A connection that is opened for one table makes no more
 ENTRIES = "SELECT name, type, rootpage, sql FROM sqlite_master WHERE type IN ('table', 'view')"
 
 Row = tuple[Any, ...]
@@ -49,8 +50,9 @@ class Entry(NamedTuple):
 
 
 class Reader(sqlite3.Connection):
-    """A read-only connection.  It remembers the catalogue's entries, since each search for one would read them all."""
+    """A read-only connection.  After a few searches it remembers the catalogue, since each of them reads all of it."""
 
+    searches = 0
     _version: int | None = None
     _entries: dict[bytes, Entry]
 
@@ -119,8 +121,10 @@ class Transaction:
                 self.execute("RELEASE crdtsync")
 
     def entry(self, name: str) -> Entry | None:
-        if isinstance(self.connection, Reader):
-            return self.connection.entry(name)
+        if isinstance(reader := self.connection, Reader):
+            reader.searches += 1
+            if reader.searches > DIRECT_SEARCHES_MAX:
+                return reader.entry(name)
         return next((_entry(*row) for row in self.rows(f"{ENTRIES} AND name = ? COLLATE NOCASE", name)), None)
 
     def has_rows(self, table: str) -> bool:

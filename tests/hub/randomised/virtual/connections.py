@@ -29,7 +29,8 @@ class Connections:
             return self._connect(address, **options)
         if spare := self._spare[address]:
             return spare.pop()
-        connection = self._connect(address, factory=LentConnection, **options)
+        kind = type("Lent", (LentConnection, options.pop("factory", sqlite3.Connection)), {})
+        connection = self._connect(address, factory=kind, **options)
         connection.execute("PRAGMA synchronous = OFF")
         connection.spare, connection.is_read_only = spare, address.endswith("mode=ro")
         self._all.append(connection)
