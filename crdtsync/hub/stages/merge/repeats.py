@@ -12,6 +12,7 @@ from collections import Counter
 from typing import Any
 
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Field, HubConfig
@@ -71,6 +72,9 @@ class Repeats:
         record = _record_of(work, move)
         if not record.merged.exists or min(move.time, other.move.time) <= record.merged.deleted_at:
             return
+        counted = record.merged.conflicts.get(_total_slot(name))
+        if counted is not None and max(move.time, other.move.time) <= (counted.since or 0):
+            return
         if any(work.get(prefix + id) for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS)):
             return
         if pair.common is None and work.cached(f"{ACCEPTED}{move.entity}.{name}"):
@@ -94,7 +98,13 @@ class Repeats:
         self._close(record, row | {"winner": side}, "resolved", chosen["value"], by, reason)
 
     def settle(self, record: Record, name: str, value: Any, answered: str, by: str, reason: str) -> None:
-        """Close a counter's conflicts, since a person has given its total in the conflict with the id `answered`."""
+        """Close a counter's conflicts, since a person has given its total in the conflict with the id `answered`.
+
+        Earlier moves raise no further one, since its answer would change that total.
+        """
+        if self._is_counter(name):
+            record.merged.conflicts[_total_slot(name)] = ConflictMark("", "", record.clock.time())
+            record.merged_changed = True
         slots = [slot for slot, mark in record.merged.conflicts.items() if mark.kind == KIND]
         for row in filter(None, (self._conflicts.open_row(record, slot) for slot in slots)):
             if row["id"] == answered:
@@ -117,6 +127,11 @@ class Repeats:
 def _slot(row: Row) -> str:
     """Return the name of a conflict's mark.  A counter can have several, which follow its record and end with it."""
     return f"~{KIND}-{row['id']}"
+
+
+def _total_slot(name: str) -> str:
+    """Return the name of the mark that says when a person has last given a counter's total."""
+    return f"~{KIND}-total-{name}"
 
 
 def _record_of(work: Work, move: Move) -> Record:
