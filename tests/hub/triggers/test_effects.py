@@ -231,7 +231,8 @@ def test_init_plan_and_check_change_nothing_and_say_what_a_start_would(database,
     text = write_file(office, branch)
     assert text.count(f"\n{PERMISSION}") == 2
     plan = call("hub", "plan", str(file), "--first-start").out
-    assert plan.count("sale.lower_stock") == plan.count("gets a guard") == 2
+    assert plan.count("sale.lower_stock") == plan.count("gets a guard, so that") == 2
+    assert plan.count("trigger: lower_stock (on sale, gets a guard)") == 2
     assert "product.stamp" in plan and "no other system has a trigger for that" in plan
     file.write_text(text.replace(PERMISSION, ""))
     done = call("hub", "check", str(file))
