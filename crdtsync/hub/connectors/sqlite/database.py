@@ -26,8 +26,8 @@ from crdtsync.hub.spec import Flow
 PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
 LOOK_MILLISECONDS = 3  # of one attempt to get the write lock
-DIRECT_SEARCHES_MAX = 3  # in the catalogue. A connection that is opened for one table makes no more
 ENTRIES = "SELECT name, type, rootpage, sql FROM sqlite_master WHERE type IN ('table', 'view')"
+ROW_IDS = "SELECT lower(name), rowid FROM sqlite_master WHERE type IN ('table', 'view')"
 
 Row = tuple[Any, ...]
 T = TypeVar("T")
@@ -50,17 +50,24 @@ class Entry(NamedTuple):
 
 
 class Reader(sqlite3.Connection):
-    """A read-only connection.  After a few searches it remembers the catalogue, since each of them reads all of it."""
+    """A read-only connection.  It remembers where the catalogue has each name, since a search would read all of it."""
 
-    searches = 0
     _version: int | None = None
-    _entries: dict[bytes, Entry]
+    _row_ids: dict[bytes, int]
 
     def entry(self, name: str) -> Entry | None:
         if (version := self.execute("PRAGMA schema_version").fetchall()[0][0]) != self._version:
-            entries = (_entry(*row) for row in self.execute(ENTRIES).fetchall())
-            self._entries, self._version = {_folded(each.name): each for each in entries}, version
-        return self._entries.get(_folded(name))
+            self._row_ids, self._version = dict(self._with_bytes(ROW_IDS)), version
+        rows = self.execute(f"{ENTRIES} AND rowid = ?", (self._row_ids.get(_folded(name)),)).fetchall()
+        return _entry(*rows[0]) if rows else None
+
+    def _with_bytes(self, query: str) -> list[tuple[bytes, int]]:
+        """Return texts as UTF-8 whatever the file's encoding is, and without a call of Python for each."""
+        decode, self.text_factory = self.text_factory, bytes
+        try:
+            return self.execute(query).fetchall()
+        finally:
+            self.text_factory = decode
 
 
 def _entry(name: str, kind: str, first_page: int, definition: str) -> Entry:
@@ -121,10 +128,8 @@ class Transaction:
                 self.execute("RELEASE crdtsync")
 
     def entry(self, name: str) -> Entry | None:
-        if isinstance(reader := self.connection, Reader):
-            reader.searches += 1
-            if reader.searches > DIRECT_SEARCHES_MAX:
-                return reader.entry(name)
+        if isinstance(self.connection, Reader):
+            return self.connection.entry(name)
         return next((_entry(*row) for row in self.rows(f"{ENTRIES} AND name = ? COLLATE NOCASE", name)), None)
 
     def has_rows(self, table: str) -> bool:
