@@ -112,6 +112,15 @@ def test_a_json_document_keeps_its_text_when_both_sides_of_a_partition_have_merg
     assert rows_of(trial, "SELECT * FROM item") == [[("lamp", 2, document)]] * 2
 
 
+def test_a_value_that_one_row_has_got_in_a_new_column_is_not_given_to_a_copys_new_row(start):
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1), ('desk', 1)")
+    source, copy = trial.sites
+    source.run("ALTER TABLE item ADD size int")
+    source.run("INSERT INTO item VALUES ('chair', 1, 7)")
+    copy.run("INSERT INTO item (name, price) VALUES ('shelf', 1)")
+    assert rows_of(trial, "SELECT name FROM item WHERE size IS NOT NULL") == [[("chair",)]] * 2
+
+
 def make_two_way(trial):
     commands.edit_with_init(trial, "--to", "copy", "--two-way")
     commands.reload(trial)

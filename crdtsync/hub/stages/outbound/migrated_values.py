@@ -46,6 +46,8 @@ class MigratedValues:
         if the migration has dropped another.
         """
         unlogged, logged = _first_values(self._links, note)
+        if None in logged:  # the other rows have their values from the application
+            return None
         try:
             values = [self._route.mapper.fields.unseal({note.field: each})[note.field] for each in unlogged or logged]
         except ValueError:
