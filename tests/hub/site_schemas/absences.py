@@ -54,14 +54,14 @@ class OneHub(Sites):
 
 class LineToFile:
     def __init__(self, monkeypatch):
-        self._path, self._is_cut, connection = None, False, Database._connection
+        self._path, self._is_cut, connection = None, False, Database._connect
 
         def connect(database, *arguments):
             if self._is_cut and database.path == self._path:
                 raise Unavailable("The file server does not answer.")
             return connection(database, *arguments)
 
-        monkeypatch.setattr(Database, "_connection", connect)
+        monkeypatch.setattr(Database, "_connect", connect)
 
     def lead_to(self, database):
         self._path = database.path
