@@ -136,7 +136,8 @@ class Site:
         yield
         self.work(10)
         self.settle()
-        assert [each for each in self.hub.conflicts("all") if each["id"] not in before] == []
+        new = [each for each in self.hub.conflicts("all") if each["id"] not in before]
+        assert not new, f"The hub has {len(new)} new conflicts, such as {new[0]}"
 
     @contextmanager
     def wrong_file(self, text):
