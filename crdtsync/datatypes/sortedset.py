@@ -82,8 +82,7 @@ def score_of(image: bytes | None, cells: Sequence[Row] = ()) -> float | None:
 
 def _concurrent_score(payloads: Sequence[bytes]) -> float:
     """Return the score that concurrent writes leave when they are applied in the order of their times."""
-    decoded = (msgpack.decode(payload) for payload in payloads if payload != START)
-    writes = sorted((time % CONDITION_SPAN, score, time // CONDITION_SPAN) for time, score in decoded)
+    writes = sorted(_write_of(payload) for payload in payloads if payload != START)
     result: float = writes[0][1] if writes else 0.0
     for _, score, condition in writes[1:]:
         if condition == Condition.IF_GREATER:
@@ -93,6 +92,13 @@ def _concurrent_score(payloads: Sequence[bytes]) -> float:
         elif condition != Condition.IF_ABSENT:
             result = score
     return result
+
+
+def _write_of(payload: bytes) -> tuple[int, float, int]:
+    """Return the time, the score and the condition of a write. A wrong clock can give a time before 1970."""
+    time, score = msgpack.decode(payload)
+    condition = min(0, (time + CONDITION_SPAN // 2) // CONDITION_SPAN)
+    return time - condition * CONDITION_SPAN, score, condition
 
 
 def _exact_score(image: bytes | None, cells: Sequence[Row]) -> Decimal:
