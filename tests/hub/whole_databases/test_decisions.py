@@ -54,6 +54,25 @@ def test_numbers_that_the_application_gives_out_are_named(tmp_path):
     }
 
 
+def test_the_numbers_of_articles_and_other_master_data_are_named_in_their_own_tables(tmp_path):
+    said = office(
+        tmp_path,
+        f"ledger_itemmodel ({ID}, item_number text, model_number text, manufacturer_part_number text)",
+        f"products ({ID}, article_no text)",
+        f"projects ({ID}, project_number text)",
+        f"rooms ({ID}, room_number int)",
+        f"orders ({ID})",
+        f"order_items ({ID}, order_id int REFERENCES orders, item_number int)",
+        f"items ({ID}, order_id int REFERENCES orders, item_no int)",
+        f"stock ({ID}, item_number text UNIQUE)",
+    )
+    assert set(named(said, DOCUMENTS)) == {
+        "ledger_itemmodel.item_number",
+        "products.article_no",
+        "projects.project_number",
+    }
+
+
 def test_next_numbers_are_found_in_columns_and_among_settings(tmp_path):
     said = office(
         tmp_path,

@@ -26,6 +26,7 @@ NUMBER = re.compile(
     rf"|(?P<joined>{DOCUMENTS}|{HOLDERS})(?:num|no|nr|_?ref|_?reference)|ref|reference|code"
 )
 NUMBERED = re.compile(rf"(^|_)({DOCUMENTS}|{HOLDERS}|inv|ord|quo|doc|po|je|rma|trans|transaction|job)s?$")
+ARTICLE = re.compile(r"product|item|article|part")  # applications use these words for each other
 # Another party gives these out, or they only count within one row's parent.
 NOT_GIVEN_OUT = re.compile(
     r"phone|mobile|fax|tax|vat|serial|card_?$|account|routing|bank|iban|licen[sc]e|passport|security|registration|"
@@ -68,9 +69,12 @@ def _is_number(table: TableDefinition, column: Column) -> bool:
         return role in ("documents", "holders") or (column.kind == "text" and _is_move(table))
     if subject == _noun(table) and role in ("documents", "holders"):
         return True
+    is_of_own_row = role != "lines" and not belongs_to_document(table)  # otherwise it may be a line's position
+    if is_of_own_row and ARTICLE.fullmatch(subject) and ARTICLE.fullmatch(_noun(table)):
+        return True
     if NOT_GIVEN_OUT.search(subject):
         return False
-    if _is_unique(table, column):
+    if _is_unique(table, column) or (is_of_own_row and subject == _noun(table)):
         return True
     return bool(NUMBERED.search(subject)) and not _is_reference(table, column)
 
