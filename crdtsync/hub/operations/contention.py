@@ -11,11 +11,13 @@ from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.records.counter_forms import FORMS, Forms
 from crdtsync.hub.stages.merge import counter_questions, oversold, repeats
 from crdtsync.hub.stages.merge.lost_updates import COUNTS
+from crdtsync.hub.store.logs.counter_log import NOTED
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
 
 KINDS = (counter_questions.KIND, oversold.KIND, repeats.KIND)  # of the conflicts that `warnings` takes
+NOTE_SECONDS = 7 * 24 * 3600  # for which the status mentions equal updates that have raised no question
 
 
 def counts(store: State, hub: Description) -> list[Row]:
@@ -51,7 +53,13 @@ def warnings(conflicts: list[Row]) -> Iterator[Alert]:
 
 
 def notes(store: State, hub: Description) -> list[str]:
-    return [
+    since = store.clock.time() - NOTE_SECONDS
+    equal_updates = [
+        f"{row['cause']} For all such changes, see: crdtsync hub conflicts list --status merged"
+        for _, row in store.rows.items(NOTED)
+        if row["time"] > since
+    ]
+    return equal_updates + [
         f"The records of {entity} are being converted to the new `merge` of {name}."
         for entity, row in store.rows.items(FORMS)
         if entity in hub.entities

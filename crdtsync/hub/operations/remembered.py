@@ -1,4 +1,4 @@
-"""Lists and withdraws the answers that a person has given with `always`."""
+"""Lists and withdraws the answers that hold for later conflicts too, such as those given with `always`."""
 
 from __future__ import annotations
 
@@ -33,9 +33,12 @@ def remembered_answers(store: State) -> list[Row]:
         for each in allowances.stored(store, name)
     ]  # fmt: skip
     rows += [
-        {"flow": column, "kind": repeats.KIND, "effect": repeats.ALWAYS} | answer | {"time": instant(answer["time"])}
-        for column, answer in store.rows.items(ACCEPTED)
-    ]
+        {
+            "flow": column, "kind": repeats.KIND, "effect": repeats.effect_of(each), "by": each["by"],
+            "time": instant(each["time"]), "reason": each["reason"], "conflict": each["conflict"],
+        }
+        for column, each in store.rows.items(ACCEPTED)
+    ]  # fmt: skip
     rows += [
         {
             "flow": each.entity, "kind": duplicates.KIND, "by": each.by, "time": instant(each.time), "conflict": id,

@@ -6,6 +6,7 @@ It holds the logs in memory, and reads them again when it starts.  See `store/lo
 from __future__ import annotations
 
 import logging
+import math
 from collections import deque
 from contextlib import closing
 from typing import NamedTuple
@@ -132,18 +133,25 @@ def repeats_of(pipeline: Pipeline, entity: str) -> Repeats:
 
 
 def choose_side(pipeline: Pipeline, work: Work, row: Row, side: str, by: str, reason: str) -> None:
-    """Carry out the answer to an open conflict."""
+    """Carry out the answer to an open conflict.  That two bare updates were two sales holds for later ones too."""
+    if side == BOTH and row.get("units"):
+        earlier = work.get(key := counter_log.ACCEPTED + column_of(row)) or {"units": 0}
+        if row["units"] > earlier.get("units", math.inf):
+            work.late[key] = _answer(work, row, by, reason) | {"units": row["units"]}
     repeats_of(pipeline, row["entity"]).choose(work, work.record(row["entity"], row["key"]), row, side, by, reason)
 
 
 def accept_always(pipeline: Pipeline, work: Work, row: Row, by: str, reason: str) -> None:
     """Count both moves in all conflicts about a column that rest on the counter alone, and open no further ones."""
-    work.late[counter_log.ACCEPTED + column_of(row)] = {
-        "conflict": row["id"], "by": by, "reason": reason, "time": work.clock.time(),
-    }  # fmt: skip
+    work.late[counter_log.ACCEPTED + column_of(row)] = _answer(work, row, by, reason)
+    work.late[counter_log.NOTED + column_of(row)] = None
     for _, each in pipeline.state.rows.items(state.OPEN_CONFLICTS):
         if each["kind"] == KIND and each["always"] and column_of(each) == column_of(row):
             choose_side(pipeline, work, each | {"is_always": True}, BOTH, by, reason)
+
+
+def _answer(work: Work, row: Row, by: str, reason: str) -> Row:
+    return {"conflict": row["id"], "by": by, "reason": reason, "time": work.clock.time()}
 
 
 def find_repeats(pipeline: Pipeline, worker: Worker) -> Steps[None]:

@@ -43,6 +43,13 @@ class Shop:
     def questions(self):
         return list(views.conflict_log(self.hubs.store, status="open"))
 
+    def notes(self):
+        return [each for each in status(self.hubs.store)["notes"] if "two sales" in each]
+
+    def take_at_both(self, units, item="tea"):
+        with self.business.outage():
+            self.at_both(f"UPDATE items SET quantity = quantity - {units} WHERE id = '{item}'")
+
     def previews(self):
         (question,) = self.questions()
         return {side["system"]: side["results"][0]["value"] for side in question["sides"]}
@@ -130,6 +137,59 @@ def test_ordinary_work_raises_no_question(shop):
     shop.reach(84)
     shop.reach(86, "rum")
     assert not shop.questions()
+
+
+NUMBERS = (
+    "CREATE TABLE tills (id TEXT PRIMARY KEY, next_invoice INTEGER, bon TEXT, stamp INTEGER, status INTEGER)",
+    "CREATE TABLE sequences (id TEXT PRIMARY KEY, value INTEGER)",
+    "INSERT INTO tills VALUES ('t', 3, 'B-0099/x', 40, 1)",
+    "INSERT INTO sequences VALUES ('invoice', 0)",
+)
+
+
+def test_sales_that_draw_the_same_next_numbers_are_no_repeat_but_a_numbered_state_shows_one(business):
+    business.start(*SHOP, *NUMBERS)
+    shop, draw = Shop(business), "UPDATE tills SET next_invoice = next_invoice + 1"
+    with business.outage():
+        for site in OFFICE, BRANCH:
+            shop.sell(site, 2, f"{draw}, bon = 'B-0100/x', stamp = 50", "UPDATE sequences SET value = 1")
+            shop.do(site, draw, "UPDATE items SET quantity = quantity - 3 WHERE id = 'tea'")
+            shop.sell(site, -7, "UPDATE tills SET status = 2")
+    shop.reach(104)
+    (repeat,) = (each for each in shop.questions() if each["kind"] == "repeat")
+    assert "the same change to status of tills:t" in repeat["cause"] and "by +7" in repeat["cause"]
+
+
+def test_small_equal_updates_are_noted_and_are_asked_about_only_where_sales_have_receipts(shop):
+    shop.take_at_both(3)
+    shop.reach(94)
+    (note,), (logged,) = shop.notes(), views.conflict_log(shop.hubs.store, status="merged")
+    assert "from 100 to 97" in note and (logged["kind"], logged["winner"], logged["value"]) == ("repeat", "both", 94)
+    assert not shop.questions() and not status(shop.hubs.store)["warnings"]
+    shop.sell(BRANCH, 1)
+    shop.take_at_both(3, "rum")
+    assert shop.previews() == {"both": 94, "once": 97}
+
+
+@pytest.mark.long
+def test_small_differences_of_one_stock_take_add_up_to_a_question(shop):
+    with shop.business.outage():
+        shop.at_both("UPDATE items SET quantity = 94")
+    assert len(shop.questions()) == 2
+
+
+@pytest.mark.long
+def test_the_answer_that_equal_updates_were_two_sales_lasts_for_amounts_of_that_order(shop):
+    shop.take_at_both(20)
+    shop.answer(side="both")
+    shop.restart()
+    shop.take_at_both(150, "rum")
+    shop.reach(-200, "rum")
+    assert not shop.questions() and shop.notes()
+    assert "less than 200" in remembered.remembered_answers(shop.hubs.store)[0]["effect"]
+    shop.take_at_both(200)
+    shop.answer(side="both", always=True)
+    assert not shop.notes()
 
 
 def test_changes_that_follow_each_other_raise_no_question(shop):

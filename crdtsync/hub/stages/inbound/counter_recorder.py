@@ -52,12 +52,23 @@ class CounterRecorder:
         if not (earlier or origin.is_unfinished or any(each.resource in self._with_counters for each in events)):
             return
         parts = list(_transactions_in(events, earlier))
+        self._note_receipts(work, parts)
         going_on = parts[-1][0] if parts and origin.is_unfinished else None
         chosen = [part for part in parts if part[0] is earlier or part[0] is going_on or self._may_repeat(part[1])]
         entries = list(self._entries(work, events, chosen, going_on)) if chosen else []
         if earlier or going_on:
             work.early[key] = going_on
         self._append(work, entries)
+
+    def _note_receipts(self, work: Work, parts: list[tuple[Evidence, list[Event]]]) -> None:
+        """Where sales write a receipt, an update that comes alone is hardly a sale."""
+        resources: set[str] = set()
+        for _, events in parts:
+            if inserted := {each.resource for each in events if each.type == "insert"}:
+                resources |= {each.resource for each in events if each.type == "update"} - inserted
+        for resource in resources & self._with_counters:
+            if not work.cached(key := f"{counter_log.RECEIPTS}{self._tables[resource].entity}/{self._system}"):
+                work.early[key] = True
 
     def _may_repeat(self, events: list[Event]) -> bool:
         """Return whether a transaction can have both a move and evidence, to judge by its tables."""

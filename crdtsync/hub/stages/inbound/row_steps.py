@@ -11,7 +11,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.glances import Glance, glance_at
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.stages.inbound.counter_evidence import SOME_TIME, Evidence, digest_of, is_bookkeeping
+from crdtsync.hub.stages.inbound.counter_evidence import SOME_TIME, Evidence, digest_of, is_bookkeeping, rise_from
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, TICK, Time, number_in, time_of
 from crdtsync.hub.store.logs.counter_log import ABSENT, PRESENT, Manner, Move, Step
@@ -131,7 +131,11 @@ class _Reading:
         evidence.moves_one_counter &= len(moves) < 2
         for name in filter(table.tells, changed):
             old, new = digest_of(known[name]), digest_of(values[name])
-            if old and new and old != new:
+            if not (old and new and old != new):
+                continue
+            if (start := rise_from(known[name], values[name])) is not None:
+                evidence.add_rise(self.step(name, old, new), is_from_zero=not start)
+            else:
                 is_figure = new == SOME_TIME or number_in(values[name]) is not None
                 evidence.add_change(self.step(name, old, new), is_figure=is_figure)
 

@@ -3,6 +3,9 @@
 Both moves count until a person answers, and nothing waits for that.  Each side has a `correction`, which its answer
 adds to the total, so it keeps every later change.  A side's `value` is therefore computed when it is shown.
 What a row that was created anew has added depends on the order of the merges, so its sides have a `total` instead.
+
+No log tells two stock-takes from two sales that are bare updates.  Such a pair raises a question only if it is unusual
+for its column; see `_is_usual`.  Otherwise its conflict is closed from the start, and the status has a note.
 """
 
 from __future__ import annotations
@@ -23,13 +26,15 @@ from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.merge.twins import Made, Pair
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, moved, total
-from crdtsync.hub.store.logs.counter_log import ABSENT, ACCEPTED, Manner, Move
+from crdtsync.hub.store.logs.counter_log import ABSENT, ACCEPTED, NOTED, RECEIPTS, Manner, Move
 
 log = logging.getLogger("crdtsync.hub")
 
 KIND = "repeat"
 BOTH, ONCE = "both", "once"
 ALWAYS = "The hub no longer asks when several systems give this counter the same number, or replace its row."
+UNUSUAL = 10  # times the units of a sale, which are 1 until a person has answered about larger ones
+TAKEN_FOR_SALES = "The hub has taken them for two sales. If they were one stock-take, correct the counter at one site."
 RENAMES_MAX = 10  # that are followed from the key under which a move was made
 
 Row = dict[str, Any]
@@ -49,6 +54,13 @@ def contested_counters(config: HubConfig) -> dict[str, frozenset[str]]:
 
 def column_of(row: Row) -> str:
     return f"{row['entity']}.{row['field']}"
+
+
+def effect_of(answer: Row) -> str:
+    """Return what a row of `ACCEPTED` means."""
+    if "units" not in answer:
+        return ALWAYS
+    return f"The hub takes equal updates of this counter by less than {UNUSUAL * answer['units']:,.0f} for two sales."
 
 
 def with_totals(row: Row, present: Any) -> Row:
@@ -77,14 +89,21 @@ class Repeats:
             return
         if any(work.get(prefix + id) for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS)):
             return
-        if pair.common is None and work.cached(f"{ACCEPTED}{move.entity}.{name}"):
+        answer = work.cached(f"{ACCEPTED}{move.entity}.{name}")
+        if pair.common is None and answer and "units" not in answer:
             return
-        cause = _cause(record, pair._replace(first=one, second=other))
+        is_usual = _is_usual(work, pair, answer)
+        cause = _cause(record, pair._replace(first=one, second=other), is_usual=is_usual)
         row = level_conflicts.new_row(record, one.system, name, self._fields[name], 0, 0, cause, id)
         sides = [{"system": side, "time": row["time"], **effect} for side, effect in _effects(one, other).items()]
         row |= {"kind": KIND, "policy": "sum", "sides": sides, "always": "" if pair.common else ALWAYS}
-        self._conflicts.add(record, _slot(row), with_totals(row, record.merged.values.get(name)), row["time"])
-        log.warning("%s See: crdtsync hub conflicts show %s", cause, id)
+        row = with_totals(row, record.merged.values.get(name)) | {"units": pair.units}
+        if is_usual:
+            work.late[state.CLOSED_CONFLICTS + id] = level_conflicts.decided(row, by_system=True)
+            work.late[NOTED + column_of(row)] = {"time": row["time"], "cause": cause}
+        else:
+            self._conflicts.add(record, _slot(row), row, row["time"])
+            log.warning("%s See: crdtsync hub conflicts show %s", cause, id)
 
     def choose(self, work: Work, record: Record, row: Row, side: str, by: str, reason: str) -> None:
         """Carry out the choice of a side.  Merge the record afterwards."""
@@ -124,6 +143,17 @@ class Repeats:
         record.touch(())
 
 
+def _is_usual(work: Work, pair: Pair, answer: Row | None) -> bool:
+    """Return whether two bare updates are what the application's sales look like.  `answer` is about their column."""
+    if not pair.units:
+        return False
+    if answer:
+        return bool(pair.units < UNUSUAL * answer["units"])
+    sides = pair.first, pair.second
+    has_receipts = any(work.cached(f"{RECEIPTS}{each.move.entity}/{each.system}") for each in sides)
+    return pair.units < UNUSUAL and not has_receipts
+
+
 def _slot(row: Row) -> str:
     """Return the name of a conflict's mark.  A counter can have several, which follow its record and end with it."""
     return f"~{KIND}-{row['id']}"
@@ -151,8 +181,8 @@ def _effects(one: Made, other: Made) -> dict[str, Row]:
     return effects | {side: {"correction": moved(0, each.move.amount, 0)} for side, each in taken_back.items()}
 
 
-def _cause(record: Record, pair: Pair) -> str:
-    (one, other, common), counter = pair, f"{pair.first.move.field} of {record.name}"
+def _cause(record: Record, pair: Pair, *, is_usual: bool) -> str:
+    (one, other, common, units), counter = pair, f"{pair.first.move.field} of {record.name}"
     both = f"{one.system} and {other.system} have both"
     if common is not None:
         what = f"made the same change to {common.field} of"
@@ -170,7 +200,9 @@ def _cause(record: Record, pair: Pair) -> str:
         )
     steps = " and ".join(f"{each.system} from {each.move.old} to {each.move.new}" for each in (one, other))
     side = f"the side {ONCE}" if one.move.amount == other.move.amount else "the side of the system that is right"
-    return (
-        f"{both} changed {counter} at the same time, {steps}. The hub has added up the two differences. "
-        f"If both meant to set the number, as in a stock-take, {side} corrects that."
+    advice = (
+        f"The hub has added up the two differences. If both meant to set the number, as in a stock-take, {side} "
+        "corrects that."
     )
+    lasting = f" After the side {BOTH}, the hub takes such changes of this column for two sales." if units else ""
+    return f"{both} changed {counter} at the same time, {steps}. {TAKEN_FOR_SALES if is_usual else advice + lasting}"

@@ -11,6 +11,7 @@ If three systems make one change, two pairs are found, so that taking back one m
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -66,6 +67,7 @@ class Pair(NamedTuple):
     first: Made
     second: Made
     common: Step | None  # the other change that both transactions have made
+    units: float = 0  # if both moves came alone, the amounts of all such pairs in their column and transactions
 
 
 class Twins:
@@ -96,7 +98,7 @@ class Twins:
 
     def pair(self, entry: Entry) -> Iterator[Pair]:
         """Yield the new pairs that a transaction's moves belong to.  It has to be added already."""
-        compared: set[Entry] = set()
+        compared, alone = set[Entry](), defaultdict[tuple[Entry, str], list[Pair]](list)
         for own in entry.steps():
             steps = self._steps.get(_field_of(own.step), [])
             others = [each for each in steps if each.entry.system != entry.system]
@@ -105,10 +107,17 @@ class Twins:
             for other in (each for each in others if each.step.is_concurrent_with(own.step)):
                 if own.made and other.made:
                     if _may_both_set(own, other, steps) and _join(own.made, other.made):
-                        yield Pair(own.made, other.made, None)
+                        alone[other.entry, own.step.field].append(Pair(own.made, other.made, None))
                 elif own.step.new == other.step.new and other.entry not in compared:
                     compared.add(other.entry)
                     yield from (Pair(*both, own.step) for both in _equal_moves(entry.moves, other.entry.moves))
+        for pairs in alone.values():
+            units = sum(float(abs(each.first.move.amount)) for each in pairs if _are_updates(each))
+            yield from (each._replace(units=units) if _are_updates(each) else each for each in pairs)
+
+
+def _are_updates(pair: Pair) -> bool:
+    return pair.first.move.manner is pair.second.move.manner is Manner.ALONE
 
 
 def _field_of(step: Step) -> tuple[str, str, str]:

@@ -21,7 +21,10 @@ ROOT = state.ROOT + "counter-log/"
 PAGES = ROOT + "pages/"  # + system/id: a list of `Transaction`
 UNFINISHED = ROOT + "unfinished/"  # + system: what is known of a transaction that goes on in the next page
 COMPARED = ROOT + "compared"  # by system, the key of the last page about which questions have been asked
-ACCEPTED = ROOT + "accepted/"  # + entity.field: a person's answer that equal results in this column are coincidences
+# + entity.field: a person's answer that equal results in this column are coincidences.  With `units`, only small ones.
+ACCEPTED = ROOT + "accepted/"
+RECEIPTS = ROOT + "receipts/"  # + entity/system: the system has updated the table together with a new row in another
+NOTED = ROOT + "noted/"  # + entity.field: the `time` and `cause` of the latest equal results that raised no question
 
 ABSENT, PRESENT = "absent", "present"  # the values in a step that deletes or inserts a row
 
