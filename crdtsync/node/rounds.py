@@ -109,8 +109,12 @@ class MemberRounds:
         return self._store.deltas.keys_written(bucket, self._confirmed(bucket))
 
     def written(self) -> dict[str, Clock]:
-        """Return the local events so far, by bucket."""
-        return {bucket: self._own(bucket) for bucket in self._store.buckets.names()}
+        """Return the local events so far, by bucket. Those of retirements are left out, as they change no value."""
+        is_marker = self._store.retirements.is_marker
+        return {
+            bucket: {actor: seq for actor, seq in self._own(bucket).items() if not is_marker(bucket, actor)}
+            for bucket in self._store.buckets.names()
+        }
 
     def undelivered(self, written: Mapping[str, Clock]) -> int:
         """Return how many of these local events no other holder is known to have received, on disk or not."""

@@ -426,8 +426,9 @@ class Engine:
         return not holders or any(not missing(peer.clock.get(bucket, {}), clock) for peer in holders)
 
     def bye(self, now: float) -> None:
-        """Send Bye on every link and close it."""
+        """Send a last heartbeat and Bye on every link, and close it."""
         self.ctx.now = max(self.ctx.now, now)
+        self.heartbeats.send_last()
         self.edges.bye()
         for link in list(self.ctx.links.values()):
             self.ctx.send(link, m.Bye(reason="closing"))

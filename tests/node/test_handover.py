@@ -133,6 +133,18 @@ def test_close_of_a_member_warns_only_of_writes_that_no_peer_has(site, caplog): 
     assert "b: stops with changes that no other member has confirmed (2); they stay in its directory" in caplog.text
 
 
+def test_close_does_not_warn_of_a_retirement_that_no_peer_has(site, caplog):  # noqa: F811
+    server = site.server()
+    member = site.open("b", listen="127.0.0.1:7402", join=SERVER, close_timeout=300.0)
+    server.gcounter("n").increment()
+    member.wait_for(server.token(), timeout=20)
+    server.close()
+    store = member._store
+    store.retirements.propose("default", store.buckets.clock("default"))
+    member.close()
+    assert "stops with" not in caplog.text
+
+
 def test_a_silent_peer_costs_close_timeout(server, caplog):
     settings = {"role": "edge", "join": server.address, "close_timeout": 0.2, "connect_timeout": 60.0}
     edge = crdtsync.open(None, **settings)

@@ -11,7 +11,7 @@ from crdtsync.errors import InvariantViolated, MembershipMisuse
 from crdtsync.replication import messages as m
 from crdtsync.replication import peers as states
 from crdtsync.replication.effects import Disconnect, Send
-from tests.replication.cluster import Cluster, Node
+from tests.replication.cluster import BUCKET, Cluster, Node
 from tests.replication.test_gossip import mesh
 
 
@@ -283,12 +283,28 @@ def test_goodbye_ends_a_link_without_suspicion() -> None:
     assert engine.drained()
     engine.bye(cluster.now)
     effects = engine.take_effects()
-    assert [type(effect) for effect in effects][:2] == [Send, Disconnect]
+    assert [type(effect) for effect in effects][:3] == [Send, Send, Disconnect]  # a last heartbeat, and Bye
     nodes[1].driver.apply(effects)
     nodes[1].up = False
     cluster.run(0.1)
     assert nodes[0].engine.reachable() == []
     assert nodes[0].engine.ctx.counters["peers_suspected"] == 0
+
+
+def test_a_node_that_closes_confirms_what_it_has_received() -> None:
+    cluster, (writer, closing) = mesh(2)
+    cluster.lose = lambda one, two, message: one == closing.name and isinstance(message, m.Announce | m.Credit)
+    writer.add("k", "last")
+    cluster.until(cluster.equal)
+    written, heard = writer.engine.ctx.store.buckets.clock(BUCKET), writer.engine.ctx.peers[closing.name]
+    assert heard.clock[BUCKET] != written
+
+    cluster.lose = lambda one, two, message: False
+    closing.engine.bye(cluster.now)
+    closing.driver.apply(closing.engine.take_effects())
+    closing.up = False
+    cluster.run(0.1)
+    assert heard.clock[BUCKET] == written
 
 
 def test_state_transitions_follow_their_tables() -> None:

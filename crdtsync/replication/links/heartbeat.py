@@ -69,6 +69,13 @@ class Heartbeats:
         self.star.begin_round()
         self._announce(link, self._clocks(), whole=True)
 
+    def send_last(self) -> None:
+        """Send a heartbeat before the node closes, since nothing else tells a peer that a pull has arrived."""
+        self.star.begin_round()
+        clocks = self._clocks()
+        for link in self.ctx.ready_links():
+            self._announce(link, clocks, whole=False)
+
     def _clocks(self) -> Clocks:
         """Return the vectors of all buckets: empty ones for corrupt buckets, and no buckets during bootstrap."""
         ctx = self.ctx
