@@ -51,6 +51,11 @@ class Site:
 
     def start(self, flows, *, entities="[entities.items]\n", systems="", nodes="a"):
         """Start a hub on each node, in place of any that runs.  `systems` are further keys of every system."""
+        self.launch(flows, entities=entities, systems=systems, nodes=nodes)
+        self.wait(3 if len(nodes) == 1 else 8)
+
+    def launch(self, flows, *, entities, systems="", nodes="a"):
+        """Do the same as `start`, but let no time pass."""
         self.stop()
         self.cluster = self.cluster or SimulatedCluster(self.time, list(nodes))
         used = {name: server for name, server in self.network.servers.items() if f'system = "{name}"' in flows}
@@ -58,7 +63,6 @@ class Site:
         for name in nodes:
             config = crdtsync.hub.parse(text + flows, self.network.folder / "hub.toml")
             self.hubs[name] = crdtsync.hub.run(self.cluster.node(name), config, scheduler=self.time)
-        self.wait(3 if len(nodes) == 1 else 8)
 
     def stop(self):
         while self.hubs:

@@ -3,6 +3,9 @@ from contextlib import closing
 
 import pytest
 
+from crdtsync.devtools.hub_sim.systems import Network
+from crdtsync.devtools.hub_sim.virtual import VirtualTime
+from tests.hub.ordering.pair import Pair
 from tests.hub.servers import mysql
 from tests.hub.servers.postgres import execute
 
@@ -78,3 +81,10 @@ def database(request, tmp_path):
 @pytest.fixture(params=[pytest.param("postgres", marks=pytest.mark.long), "sqlite"])
 def target(request, database):
     return database(request.param)
+
+
+@pytest.fixture
+def pair(tmp_path):
+    time = VirtualTime()
+    with Network(tmp_path, time.clock()) as network, closing(Pair(time, network)) as made:
+        yield made

@@ -1,0 +1,109 @@
+"""Each reason for which a parent's deletion waits, since its cascade would reach a row that is to stay."""
+
+import pytest
+
+from crdtsync.hub.runtime import requests
+from tests.hub.losses.site import rows
+
+TABLES = {
+    "blogs": "id text PRIMARY KEY",
+    "posts": "id text PRIMARY KEY, blog text REFERENCES blogs ON DELETE CASCADE, slug text",
+}
+ROWS = "INSERT INTO blogs VALUES ('old'), ('new'), ('other'), ('empty'); INSERT INTO posts VALUES ('p', 'old', 'a')"
+CHECKS = {"posts": "CHECK (slug != 'bad')"}
+MOVE, DELETE = "UPDATE posts SET blog = 'new'", "DELETE FROM blogs WHERE id IN ('old', 'empty')"
+both_ways = pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
+
+
+def assert_post_survives(pair, slug="a"):
+    pair.agree()
+    assert rows(pair.copy, "posts") == [("p", "new", slug)] and not pair.cascades()
+
+
+@both_ways
+@pytest.mark.parametrize("is_earlier", [False, True], ids=["same turn", "earlier turn"])
+def test_it_waits_for_a_refused_move_and_holds_up_no_other_deletion(pair, two_way, is_earlier):
+    pair.connect(TABLES, ROWS, two_way=two_way, checks=CHECKS)
+    pair.run(f"{MOVE}, slug = 'bad'")
+    if is_earlier:
+        pair.until(pair.letters)
+    pair.run(DELETE)
+    pair.until(lambda: ("empty",) not in rows(pair.copy, "blogs"))
+    assert pair.refused() == ["blogs:old", "posts:p"]
+    pair.run("UPDATE posts SET slug = 'good'")
+    pair.wait(0.3)
+    pair.replay()
+    assert_post_survives(pair, "good")
+
+
+@both_ways
+def test_it_waits_for_a_paused_flow_until_that_has_caught_up(pair, two_way):
+    pair.connect(TABLES, ROWS, two_way=two_way)
+    pair.pause("posts")
+    pair.run(f"{MOVE}; {DELETE}")
+    pair.wait(1)
+    assert ("old",) in rows(pair.copy, "blogs")
+    pair.resume("posts")
+    assert_post_survives(pair)
+
+
+def test_an_erasure_waits_for_nothing(pair):
+    pair.connect(TABLES, ROWS, two_way=False)
+    pair.pause("posts")
+    requests.erase(pair.hubs["a"].pipeline, "blogs", "empty")
+    pair.until(lambda: ("empty",) not in rows(pair.copy, "blogs"), 2)
+
+
+def test_it_waits_for_a_conflict_about_the_move(pair):
+    pair.connect(TABLES, ROWS, entities={"posts": 'fields = { blog = "manual", slug = "lww" }'})
+    pair.run(MOVE)
+    pair.run("UPDATE posts SET blog = 'other'", pair.copy)
+    pair.question()
+    pair.run("DELETE FROM blogs WHERE id = 'other'")
+    pair.until(lambda: pair.refused() == ["blogs:other"])
+    pair.answer("erp")
+    assert_post_survives(pair)
+
+
+def test_a_move_overwrites_an_unread_one_to_the_parent_that_goes_with_it(pair):
+    pair.connect(TABLES, ROWS)
+    pair.stall("stream/copy")
+    pair.run("UPDATE posts SET blog = 'other'", pair.copy)
+    pair.wait(0.01)
+    pair.run(f"{MOVE}; DELETE FROM blogs WHERE id = 'other'")
+    pair.until(lambda: ("other",) not in rows(pair.copy, "blogs"))
+    pair.stall()
+    assert_post_survives(pair)
+
+
+def test_it_waits_for_the_verification_of_a_table_whose_move_is_in_a_gap(pair):
+    pair.connect(TABLES, ROWS, two_way=False)
+    pair.stall(*(task.name for task in pair.time.tasks if task.name.startswith("verif")))
+    pair.run(MOVE)
+    pair.erp.lose_log()
+    pair.until(lambda: "erp" in pair.erp.lineage.slots)
+    pair.run(DELETE)
+    pair.until(lambda: ("empty",) not in rows(pair.copy, "blogs"))
+    assert pair.refused() == ["blogs:old"]
+    pair.stall()
+    assert_post_survives(pair)
+
+
+def test_in_a_tree_a_deletion_that_waits_keeps_its_own_parents(pair):
+    tree = {"posts": "id text PRIMARY KEY, parent text REFERENCES posts ON DELETE CASCADE, slug text"}
+    chain = "INSERT INTO posts VALUES ('a', NULL, ''), ('b', 'a', ''), ('c', 'b', ''), ('d', 'c', '')"
+    pair.connect(tree, chain, checks=CHECKS)
+    pair.run("UPDATE posts SET parent = NULL, slug = 'bad' WHERE id = 'd'")
+    pair.until(pair.letters)
+    pair.run("DELETE FROM posts WHERE id = 'a'")
+    pair.until(lambda: len(pair.letters()) == 4)
+    assert not pair.copy.journal
+
+
+def test_a_deletion_that_is_repeated_takes_no_row_whose_move_has_come_since_its_turn_began(pair):
+    pair.connect(TABLES, ROWS, keys={"blogs": 'backoff = "2s"'})
+    pair.run("INSERT INTO blogs VALUES ('late')")
+    pair.copy.defer_writes(2)
+    pair.wait(0.4)
+    pair.run("UPDATE posts SET blog = 'new'; DELETE FROM blogs WHERE id IN ('old', 'late')")
+    assert_post_survives(pair)

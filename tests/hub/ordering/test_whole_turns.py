@@ -1,0 +1,166 @@
+"""A transaction of the source arrives as one, and adds to each counter once, whatever happens during its turn."""
+
+import pytest
+
+from crdtsync.hub import Unavailable
+from crdtsync.hub.operations import actions
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.boundaries import OPEN
+from tests.hub.losses.site import rows
+
+TABLES = {
+    "items": "id text PRIMARY KEY, name text, stock integer",
+    "sales": "id text PRIMARY KEY, item text REFERENCES items ON UPDATE CASCADE",
+}
+ROWS = "INSERT INTO items VALUES ('A', 'Lamp', 10), ('B', 'Desk', 20)"
+COUNTER = {"items": 'fields = { name = "lww", stock = "sum" }'}
+both_ways = pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
+
+
+def connect(pair, tables=TABLES, **options):
+    pair.connect(tables, ROWS, entities=COUNTER, **options)
+
+
+def sale(key, item="A"):
+    return f"INSERT INTO sales VALUES ('{key}', '{item}'); UPDATE items SET stock = stock - 1 WHERE id = '{item}'"
+
+
+def assert_whole(pair, sales):
+    """In each of the copy's transactions, the stock has fallen by the number of its sales."""
+    pair.agree()
+    balances = dict.fromkeys((change.transaction for change in pair.copy.journal), 0)
+    for change in pair.copy.journal:
+        if change.table == "sales" and change.before is None:
+            balances[change.transaction] += 1
+        elif change.table == "items" and change.before and change.after:
+            balances[change.transaction] += change.after["stock"] - change.before["stock"]
+    assert set(balances.values()) == {0} and len(rows(pair.copy, "sales")) == sales
+
+
+@both_ways
+def test_nothing_of_an_unfinished_transaction_is_written_even_on_request(pair, two_way):
+    connect(pair, two_way=two_way)
+    pair.erp.page_rows = 1
+
+    def fail_after_first_page(call):
+        if call.server is pair.erp and call.method == "stream" and pair.store.rows.get(OPEN + "erp"):
+            raise Unavailable("The connection was lost.")
+
+    pair.network.before_call = fail_after_first_page
+    pair.run("UPDATE items SET stock = stock - 1 WHERE id = 'A'; INSERT INTO sales VALUES ('1', 'A')")
+    pair.until(lambda: pair.record("A")["stock"] == 9)
+    actions.deliver_again(pair.store, "copy.items", ["A"])
+    pair.wait(1)
+    assert rows(pair.copy)[0] == ("A", "Lamp", 10)
+    pair.network.before_call = lambda call: None
+    assert_whole(pair, 1)
+
+
+def test_a_row_that_needs_another_attempt_takes_its_transaction_along(pair):
+    connect(pair)
+    pair.copy.defer_writes(1)
+    pair.run(sale("1"))
+    assert_whole(pair, 1)
+
+
+def test_an_update_that_is_repeated_after_an_unread_edit_brings_no_part_of_a_later_sale(pair):
+    connect(pair)
+
+    def edit_and_sell():
+        pair.run("UPDATE items SET name = 'Own' WHERE id = 'A'", pair.copy)
+        pair.run(sale("1"))
+        pair.time.run_until(lambda: pair.record("A")["stock"] == 9, 2)
+
+    pair.before_next("write", edit_and_sell)
+    pair.run("UPDATE items SET name = 'New' WHERE id = 'A'")
+    pair.wait(0.5)
+    assert_whole(pair, 1)
+
+
+@both_ways
+@pytest.mark.parametrize("fault", ["fail_next_commit", "lose_next_response", "restart"])
+def test_a_failure_of_the_database_divides_no_sale(pair, two_way, fault):
+    connect(pair, two_way=two_way)
+    pair.before_next("write", getattr(pair.copy, fault))
+    pair.run(sale("1"))
+    pair.wait(0.1)
+    pair.run(sale("2"))
+    assert_whole(pair, 2)
+
+
+def test_rows_that_exchange_unique_values_add_to_their_counters_once(pair):
+    connect(pair, checks={"items": "UNIQUE (name)"})
+    pair.run("UPDATE items SET name = iif(id = 'A', 'Desk', 'Lamp'), stock = stock - 3")
+    pair.agree()
+    assert rows(pair.copy) == [("A", "Desk", 7), ("B", "Lamp", 17)] and len(pair.transactions()) == 1
+
+
+def test_a_detour_whose_real_write_is_refused_leaves_nothing_behind(pair):
+    connect(pair, checks={"items": "UNIQUE (name), CHECK (id != 'B' OR name != 'Lamp')"})
+    pair.run("UPDATE items SET name = iif(id = 'A', 'Desk', 'Lamp'); INSERT INTO items VALUES ('C', 'Desk', 1)")
+    pair.until(lambda: len(pair.letters()) == 3)
+    assert not pair.copy.journal
+
+
+def test_a_row_that_is_refused_only_at_the_commit_lets_the_others_count_once(pair):
+    deferred = "FOREIGN KEY (id) REFERENCES items DEFERRABLE INITIALLY DEFERRED"
+    connect(pair, checks={"sales": deferred})
+    pair.run(sale("1"))
+    pair.until(lambda: pair.refused() == ["sales:1"])
+    pair.wait(0.5)
+    assert [change.after["stock"] for change in pair.copy.journal] == [9]
+
+
+@both_ways
+def test_a_child_arrives_by_itself_once_its_paused_parent_has(pair, two_way):
+    connect(pair, two_way=two_way)
+    pair.pause("items")
+    pair.run(f"INSERT INTO items VALUES ('C', 'Shelf', 5); {sale('1', 'C')}")
+    pair.wait(0.5)
+    assert not pair.copy.journal
+    pair.resume("items")
+    pair.agree()
+
+
+def test_a_row_is_not_given_to_a_parent_that_only_has_the_same_key(pair):
+    pair.connect(TABLES, ROWS, entities={"items": 'key_clash = "conflict"'})
+    pair.stall("stream/copy")
+    pair.run("INSERT INTO items VALUES ('C', 'Own', 1)", pair.copy)
+    pair.run("INSERT INTO items VALUES ('C', 'Shelf', 5); INSERT INTO sales VALUES ('1', 'C')")
+    pair.wait(0.5)
+    pair.stall()
+    pair.question()
+    pair.run("INSERT INTO sales VALUES ('2', 'C')")
+    pair.until(lambda: pair.refused() == ["sales:1", "sales:2"])
+    assert not pair.transactions()
+
+
+@both_ways
+def test_a_sale_of_a_renamed_item_arrives_whole(pair, two_way):
+    connect(pair, two_way=two_way)
+    pair.run(f"UPDATE items SET id = 'Z' WHERE id = 'A'; {sale('1', 'Z')}")
+    pair.before_next("write", lambda: pair.run(sale("2", "Z")))
+    pair.wait(0.5)
+    assert_whole(pair, 2)
+
+
+@both_ways
+def test_a_swap_of_keys_whose_answer_is_lost_is_made_once(pair, two_way):
+    connect(pair, two_way=two_way)
+    pair.before_next("write", pair.copy.lose_next_response)
+    renames = ("A", "T"), ("B", "A"), ("T", "B")
+    pair.run(";".join(f"UPDATE items SET id = '{new}' WHERE id = '{old}'" for old, new in renames))
+    pair.agree()
+    assert rows(pair.copy) == [("A", "Desk", 20), ("B", "Lamp", 10)]
+    assert all(change.before | {"id": ""} == change.after | {"id": ""} for change in pair.copy.journal)
+
+
+def test_a_move_is_on_the_hubs_disk_before_it_is_sent(pair, monkeypatch):
+    connect(pair, two_way=False)
+    node, synced, sent = pair.hubs["a"].node, [], []
+    monkeypatch.setattr(type(node), "sync", lambda _: synced.append(dict(pair.store.rows.items(state.PLACES))))
+    pair.before_next("write", lambda: sent.append((synced[-1:], dict(pair.store.rows.items(state.PLACES)))))
+    pair.run("UPDATE items SET id = 'Z' WHERE id = 'A'")
+    pair.agree()
+    ((on_disk, stored),) = sent
+    assert stored and on_disk == [stored]
