@@ -165,3 +165,16 @@ def test_a_flow_counts_as_up_to_date_only_once_its_whole_backlog_is_delivered(hu
     assert not progress.has_reached(FLOW, changed_at + 0.01)
     until(lambda: progress.has_reached(FLOW, changed_at + 0.01))
     assert len(out.records) == 6
+
+
+def test_a_first_copy_of_several_batches_is_complete_although_the_hub_restarts_within_it(hub, systems):
+    earlier = hub("[entities.item]" + system("other") + flow("other", "out"))
+    earlier.node.update_many({f"item:{key}": {"x": 1} for key in "ABCDEFG"})
+    until(lambda: len(systems["other"].records) == 7)
+    earlier.stop()
+    attempts = answer_with(systems["out"], None, None, BUSY)
+    running = start(hub, "batch_size = 2")
+    until(lambda: len(attempts) >= 3)
+    running.stop()
+    hub(running.config)
+    until(lambda: len(systems["out"].records) == 7)

@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub.connector import Result
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from tests.hub.clock import clock
@@ -61,6 +62,13 @@ def test_an_insert_overwrites_no_unread_row_that_has_a_counter_or_may_be_another
 
 def test_an_insert_overwrites_no_row_while_the_database_may_generate_its_key(start):
     assert start(stock="lww", is_delivered=False).plan("b").write.only_new
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("Log", {"name": "Lamp"}), ("Shop", None)])
+def test_only_a_database_is_told_what_to_expect_also_in_a_table_without_counters(start, kind, expected):
+    hub = start(kind=kind, stock="lww")
+    edit(hub, name="Desk")
+    assert hub.plan("b").write.expected == expected
 
 
 def test_an_increment_without_an_echo_is_not_added_again(start):
@@ -268,6 +276,7 @@ def test_a_column_with_an_unread_edit_waits_for_the_log_and_holds_up_no_other(st
     hub = start()
     meet_edit(hub)
     assert (release(hub), hub.plan("b"), hub.letters()) == (0, None, [])
+    assert hub.missing_rows["b"].reason_to_wait() is None and hub.link("b").present("name") == "Lamp"
     edit(hub, name="Desk", colour="blue", stock=6)
     write = hub.plan("b").write
     assert (write.increments, write.expected) == ({"stock": -1}, {"name": "Lamp"})
@@ -325,6 +334,7 @@ def test_an_insert_waits_for_the_log_again_if_that_has_shown_the_key_meanwhile(s
     find_row(hub)
     item = hub.plan("b")
     hub.read("b", **ROW)
+    assert not hub.planner("b").taken_keys.has_unread_row(Work(hub.store, hub.pipeline.layouts), "K")
     hub.reach_end_of_logs()
     assert hub.answer("b", item, Result("stale")).status == "stale" and not hub.letters()
 
@@ -332,7 +342,7 @@ def test_an_insert_waits_for_the_log_again_if_that_has_shown_the_key_meanwhile(s
 def test_a_key_counts_as_taken_only_until_an_insert_has_succeeded(start):
     hub = start(is_delivered=False)
     find_row(hub)
-    assert "K" in hub.planner("b").taken_keys
+    assert hub.planner("b").taken_keys.has_unread_row(Work(hub.store, hub.pipeline.layouts), "K")
     hub.deliver("b")
     assert not hub.planner("b").taken_keys.any
 

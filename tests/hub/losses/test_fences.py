@@ -26,7 +26,7 @@ class Database:
 
     def __init__(self):
         self.number, self.stores_numbers, self.has_stream_started = 0, True, True
-        self.awaiting_log = set()
+        self.awaiting_log, self.reason = set(), None
 
     def delivery_numbers(self):
         return self
@@ -50,7 +50,7 @@ class Database:
         self.awaiting_log.add(flow.name)
 
     def reason_to_wait(self, flow):
-        return None
+        return self.reason
 
     def unread_moment(self):
         return math.inf
@@ -112,6 +112,11 @@ def test_a_start_writes_nothing_before_its_fence_which_waits_for_the_stream(writ
     writer.deliver()
 
 
+def test_a_flow_also_waits_for_the_reasons_of_its_source(writer):
+    writer.database.reason = conditions.LOG.about("db")
+    assert writer.numbers.reason_to_wait(writer.flow) == writer.database.reason
+
+
 def test_a_write_to_a_counter_is_noted_as_in_doubt_until_its_result_is_stored(writer):
     assert not writer.stored.lacks_results("item")
     writer.send()
@@ -168,7 +173,7 @@ def test_all_flows_wait_for_the_log_if_another_node_has_delivered(writer):
     writer.database.commit(is_applied=False, is_answered=False)
     writer.give_up()
     writer.database.number += PER_TERM
-    assert writer.settle() == {"item", "note"}
+    assert writer.settle() == {"item", "note"} and not writer.needs_fence
 
 
 def test_all_flows_wait_for_the_log_after_a_kill_in_a_commit(writer):

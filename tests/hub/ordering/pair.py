@@ -5,26 +5,28 @@ from operator import attrgetter
 
 from crdtsync.hub.operations import actions
 from crdtsync.hub.store.first_copies import BEGUN, COPIED
-from tests.hub.losses.site import Site, rows
+from tests.hub.losses.site import Site, flow, rows
 
 
 class Pair(Site):
-    def connect(self, tables, first_rows, *, two_way=True, checks=None, entities=None, keys=None, waits=True):
+    def connect(
+        self, tables, first_rows, *, two_way=True, checks=None, entities=None, key_columns=None, extra="", waits=True
+    ):
         """Copy `tables`, which has the columns by name.
 
-        The other dicts are by table: `checks` and `keys` are the constraints and flow settings of the copy.
+        The other dicts are by table too.  `checks` are further constraints of the copy, and `extra` is TOML for the
+        flows of the copy.
         """
-        checks, entities, keys, self.tables = checks or {}, entities or {}, keys or {}, list(tables)
+        checks, entities, key_columns, self.tables = checks or {}, entities or {}, key_columns or {}, list(tables)
         self.erp = self.database("erp", ";".join(f"CREATE TABLE {name} ({tables[name]})" for name in tables))
         own = {name: ", ".join(filter(None, [tables[name], checks.get(name)])) for name in tables}
         self.copy = self.database("copy", ";".join(f"CREATE TABLE {name} ({own[name]})" for name in tables))
         self.run(first_rows)
-        flows = "".join(
-            f'[[flows]]\nname = "{system}.{name}"\nsystem = "{system}"\nentity = "{name}"\nresource = "{name}"\n'
-            f'direction = "{"both" if two_way else direction}"\n{keys.get(name, "") if system == "copy" else ""}\n'
-            for system, direction in (("erp", "in"), ("copy", "out"))
-            for name in tables
-        )
+        flows = ""
+        for system, direction, more in ("erp", "in", ""), ("copy", "out", extra):
+            for name in tables:
+                settings = f'name = "{system}.{name}"\nkey = {key_columns.get(name, ["id"])}\n{more}'
+                flows += flow(system, "both" if two_way else direction, settings, name)
         self.launch(flows, entities="".join(f"[entities.{name}]\n{entities.get(name, '')}\n" for name in tables))
         if waits:
             self.until(lambda: all(self.store.rows.get(f"{COPIED}copy.{name}", BEGUN) != BEGUN for name in tables))

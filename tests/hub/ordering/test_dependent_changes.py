@@ -1,22 +1,26 @@
-"""Which tables and changes depend on each other, by the target's foreign keys and unique keys."""
+"""Which tables and changes depend on each other by the target's keys, and the order that follows from that."""
 
 import sqlite3
-from contextlib import closing
+from contextlib import closing, nullcontext
 from types import SimpleNamespace
 
 import pytest
 
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.connector import Write
+from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.row_locks import RowLocks
 from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.stages.outbound.batches import Part
+from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.ordered import cycles
+from crdtsync.hub.stages.outbound.ordered.at_once import AtOnce
+from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.tables import Tables, first_copy_awaited_by
 from crdtsync.hub.stages.outbound.ordered.ties import FlowTies, ties_of_lock, transaction_ties
 from crdtsync.hub.stages.outbound.ordered.waiting import Waiting
 from crdtsync.hub.store.logs.boundaries import Stamp
 from crdtsync.hub.store.logs.change_log import Change
-from tests.hub.helpers import flow
+from tests.hub.helpers import flow, worker_for
 from tests.hub.stepped import stepped_hubs
 
 SCHEMA = {
@@ -107,6 +111,80 @@ def test_only_rows_that_refer_to_each_other_are_written_together(database):
     items = {"staff": rows(("a", "x"), ("b", "x"), column="shop"), "shops": rows(("x", "a"), column="manager")}
     groups = cycles.groups_of(items, database.tables)
     assert [sorted(item.write.key for _, item in group) for group in groups] == [["a", "x"]]
+
+
+# -- one request
+
+
+class Writing:
+    """It is the `Delivery` of a flow that has had its first copy."""
+
+    def __init__(self, route):
+        self.route, self.flow, self.first_copy = route, route.flow, SimpleNamespace(has_ever_ended=True)
+        self.writer = SimpleNamespace(timed=nullcontext)
+
+    def calls(self, items):
+        return [items] if items else []
+
+    def writes_for(self, items):
+        return [item.write for item in items]
+
+
+def request_for(database, *, held=(), repeated=(), **items):
+    """Return the one request with these items by flow while an application is at work, or None if they need steps."""
+    pipeline, requests, parts = database.pipeline, [], {}
+    worker = worker_for(pipeline, flow=pipeline.routes["sales"].flow)
+    for name in sorted(items, key=database.tables.place.get):
+        parts[name] = Part(Writing(pipeline.routes[name]), Due(), {}, repeated=set(repeated), items=items[name])
+        parts[name].delivery.worker = worker
+
+    def write_at_once(request):
+        requests.append(request)
+        return [[Result() for _ in call.writes] for call in request.calls]
+
+    pipeline.applications.note_active("copy")
+    at_once = AtOnce(parts, database.tables, lambda *_: held, Locking(pipeline, worker, database.tables))
+    is_written = at_once.write(SimpleNamespace(can=bool, write_at_once=write_at_once), None)
+    return requests[0] if is_written else None
+
+
+def deletion(key):
+    return Item(Write(key, {"id": key}, {}, {}, deleted=True), {})
+
+
+def keys_in(calls):
+    return [f"{call.flow.name}:{write.key}" for call in calls for write in call.writes]
+
+
+def test_one_request_writes_parents_first_and_deletes_them_last(database):
+    people = rows(("2", 1), ("1", None), column="boss")
+    shops, staff = [deletion("x"), *rows(("y", None), column="manager")], [deletion("a")]
+    visits = [*rows(("v", 2), column="person"), deletion("w")]
+    keys = keys_in(request_for(database, people=people, visits=visits, shops=shops, staff=staff).calls)
+    assert [key for key in keys if key[0] in "pv"] == ["people:1", "people:2", "visits:w", "visits:v"]
+    assert [key for key in keys if key[0] == "s"] == ["shops:y", "staff:a", "shops:x"]
+
+
+def test_it_locks_its_rows_and_their_new_parents_each_with_the_strongest_lock_that_it_needs(database):
+    visits = [*rows(("v", 1), ("u", 2), ("new", None), column="person"), deletion("w")]
+    visits[2].write.is_new = True
+    request = request_for(database, people=rows(("1", None), column="boss"), visits=visits)
+    locks = {key: lock.purpose for lock in request.wanted for key in keys_in([lock])}
+    updated = dict.fromkeys(["people:1", "visits:v", "visits:u"], "update")
+    assert locks == updated | {"people:2": "refer", "visits:w": "delete"}
+
+
+@pytest.mark.parametrize(
+    "batch",
+    [
+        {"sales": [deletion("1")]},
+        {"sales": rows(("1", 1), column="person"), "held": ["1"]},
+        {"sales": rows(("1", 1), column="person"), "repeated": ["1"]},
+    ],
+    ids=["a cascade", "a disputed parent", "refused before"],
+)
+def test_a_write_that_depends_on_what_the_database_has_takes_the_steps(database, batch):
+    assert request_for(database, **batch) is None
 
 
 # -- changes

@@ -2,6 +2,8 @@
 
 import pytest
 
+from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnector
+from crdtsync.hub import Unavailable
 from crdtsync.hub.runtime import requests
 from tests.hub.losses.site import rows
 
@@ -100,10 +102,32 @@ def test_in_a_tree_a_deletion_that_waits_keeps_its_own_parents(pair):
     assert not pair.copy.journal
 
 
-def test_a_deletion_that_is_repeated_takes_no_row_whose_move_has_come_since_its_turn_began(pair):
-    pair.connect(TABLES, ROWS, keys={"blogs": 'backoff = "2s"'})
-    pair.run("INSERT INTO blogs VALUES ('late')")
-    pair.copy.defer_writes(2)
-    pair.wait(0.4)
-    pair.run("UPDATE posts SET blog = 'new'; DELETE FROM blogs WHERE id IN ('old', 'late')")
+def test_it_waits_for_a_flow_that_fails_and_is_set_apart_while_the_others_go_on(pair, monkeypatch):
+    pair.connect(TABLES, ROWS, two_way=False, extra='backoff = "20ms"')
+    write = DatabaseConnector.write
+
+    def fail_for_posts(connector, flow, writes):
+        if flow.entity == "posts":
+            raise Unavailable("The table is locked.")
+        return write(connector, flow, writes)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(DatabaseConnector, "write", fail_for_posts)
+        pair.run(f"{MOVE}; {DELETE}; INSERT INTO blogs VALUES ('late')")
+        pair.until(lambda: ("late",) in rows(pair.copy, "blogs"))
+        assert "blogs:old" in pair.refused()
     assert_post_survives(pair)
+    pair.wait(0.5)
+    pair.run("INSERT INTO blogs VALUES ('last'); INSERT INTO posts VALUES ('q', 'last', '')")
+    pair.agree()
+    assert pair.transactions()[-1] == ["blogs", "posts"]
+
+
+def test_it_minds_a_cascade_that_the_target_has_just_got(pair):
+    pair.connect(TABLES | {"posts": "id text PRIMARY KEY, blog text, slug text"}, ROWS, two_way=False)
+    pair.pause("posts")
+    rebuild = f"CREATE TABLE rebuilt ({TABLES['posts']}); INSERT INTO rebuilt SELECT * FROM posts; DROP TABLE posts"
+    pair.run(f"{rebuild}; ALTER TABLE rebuilt RENAME TO posts", pair.copy)
+    pair.run(f"{MOVE}; {DELETE}")
+    pair.until(lambda: "blogs:old" in pair.refused())
+    assert rows(pair.copy, "posts") == [("p", "old", "a")]

@@ -102,7 +102,7 @@ def test_a_parent_waits_while_its_child_has_to_read_first(pair):
 
 
 def test_a_scheduled_run_brings_all_tables_together_and_nothing_before_its_time(pair):
-    pair.connect(TABLES, ROWS, two_way=False, keys=dict.fromkeys(TABLES, 'schedule = "* * * * *"'))
+    pair.connect(TABLES, ROWS, two_way=False, extra='schedule = "* * * * *"')
     pair.run(SALE)
     pair.wait(5)
     assert not pair.transactions()
@@ -111,7 +111,7 @@ def test_a_scheduled_run_brings_all_tables_together_and_nothing_before_its_time(
 
 
 def test_a_request_between_scheduled_runs_brings_no_row_before_its_parent(pair):
-    pair.connect(TABLES, ROWS, two_way=False, keys=dict.fromkeys(TABLES, 'schedule = "0 0 1 6 *"'))
+    pair.connect(TABLES, ROWS, two_way=False, extra='schedule = "0 0 1 6 *"')
     pair.run(SALE)
     pair.wait(0.3)
     actions.deliver_again(pair.store, "copy.sales", ["2"])

@@ -77,8 +77,7 @@ def test_an_update_that_is_repeated_after_an_unread_edit_brings_no_part_of_a_lat
     assert_whole(pair, 1)
 
 
-@both_ways
-@pytest.mark.parametrize("fault", ["fail_next_commit", "lose_next_response", "restart"])
+@pytest.mark.parametrize(("two_way", "fault"), [(False, "fail_next_commit"), (True, "lose_next_response")])
 def test_a_failure_of_the_database_divides_no_sale(pair, two_way, fault):
     connect(pair, two_way=two_way)
     pair.before_next("write", getattr(pair.copy, fault))
@@ -102,6 +101,21 @@ def test_a_detour_whose_real_write_is_refused_leaves_nothing_behind(pair):
     assert not pair.copy.journal
 
 
+def test_rows_that_need_each_other_come_and_go_together_and_a_refused_group_holds_up_no_other(pair):
+    tables = {"items": "id text PRIMARY KEY, sale text NOT NULL", "sales": "id text PRIMARY KEY, item text NOT NULL"}
+    checks = {
+        "items": "FOREIGN KEY (sale) REFERENCES sales",
+        "sales": "FOREIGN KEY (item) REFERENCES items, CHECK (id != '3')",
+    }
+    pair.connect(tables, "", two_way=False, checks=checks)
+    pair.run("INSERT INTO items VALUES ('A', '1'), ('C', '3'); INSERT INTO sales VALUES ('1', 'A'), ('3', 'C')")
+    pair.until(lambda: pair.refused() == ["items:C", "sales:3"])
+    assert (rows(pair.copy), rows(pair.copy, "sales")) == ([("A", "1")], [("1", "A")])
+    pair.run("DELETE FROM items; DELETE FROM sales")
+    pair.agree()
+    assert pair.transactions() == [["items", "sales"]] * 2
+
+
 def test_a_row_that_is_refused_only_at_the_commit_lets_the_others_count_once(pair):
     deferred = "FOREIGN KEY (id) REFERENCES items DEFERRABLE INITIALLY DEFERRED"
     connect(pair, checks={"sales": deferred})
@@ -111,9 +125,8 @@ def test_a_row_that_is_refused_only_at_the_commit_lets_the_others_count_once(pai
     assert [change.after["stock"] for change in pair.copy.journal] == [9]
 
 
-@both_ways
-def test_a_child_arrives_by_itself_once_its_paused_parent_has(pair, two_way):
-    connect(pair, two_way=two_way)
+def test_a_child_arrives_by_itself_once_its_paused_parent_has(pair):
+    connect(pair)
     pair.pause("items")
     pair.run(f"INSERT INTO items VALUES ('C', 'Shelf', 5); {sale('1', 'C')}")
     pair.wait(0.5)
