@@ -191,7 +191,8 @@ class Brake:
         """Return the harm without the bulk that is held.  A few single deletions are never a share of the table."""
         held = page.bulk + sum(each.bulk for each in self._pages if not each.has_passed)
         are_many = page.single + sum(each.single for each in self._pages) > BRAKE_ROWS_MIN
-        return Harm("event", harm.table_rows - held, harm.rows - held if are_many else 0, reported=harm.reported - held)
+        lost = max(harm.rows, self._net + page.net)  # once the share is exceeded, the rows are not counted again
+        return Harm("event", harm.table_rows - held, lost - held if are_many else 0, reported=harm.reported - held)
 
     def _loss(self, net: int) -> tuple[int, int]:
         """(the rows that the table had, how many fewer it has now)"""
