@@ -4,6 +4,7 @@ from crdtsync.hub.safety.verification import passes, verifier
 from crdtsync.hub.safety.withheld import review
 from crdtsync.hub.tasks import budget
 from tests.hub.gate.site import Site
+from tests.hub.scripted import scripts, stages  # noqa: F401
 from tests.hub.whole_databases.conftest import database  # noqa: F401
 
 
