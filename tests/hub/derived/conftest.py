@@ -1,0 +1,1 @@
+from tests.hub.scripted import scripts, stages  # noqa: F401
