@@ -75,6 +75,55 @@ def values(sites):
     return sorted((item for _, _, each in listed(sites) for item in each.items()), key=str)
 
 
+@pytest.mark.parametrize(
+    ("kind", "layout"),
+    [
+        ("sqlite", DIRECT),
+        *(pytest.param("sqlite", each, marks=pytest.mark.long) for each in (OWN_NODE, STOPPED_HUB)),
+        *(pytest.param(each, DIRECT, marks=pytest.mark.long) for each in ("postgres", "mariadb")),
+    ],
+)
+def test_the_edits_of_a_dropped_table_are_listed(request, kind, layout):
+    sites, (office, branch) = leave(request, kind, layout, SHOP, "SELECT code FROM goods ORDER BY code")
+    branch.run(
+        "UPDATE goods SET title = 'Chai' WHERE code = 'tea'",
+        "INSERT INTO goods VALUES ('ale', NULL, 'Ale')",
+        "DELETE FROM goods WHERE code = 'oil'",
+    )
+    office.run("UPDATE goods SET title = 'Jelly' WHERE code = 'jam'", "DELETE FROM goods WHERE code = 'pie'")
+    clock.sleep(2)
+    office.run("DROP TABLE goods")
+    clock.sleep(15)
+    sites.return_again()
+    until(lambda: len(listed(sites)) == 2 and branch.rows("SELECT code FROM goods") is None, 60)
+    assert listed(sites) == [("goods", "ale", {"price": None, "title": "Ale"}), ("goods", "tea", {"title": "Chai"})]
+
+
+@pytest.mark.long
+def test_a_branch_that_has_run_while_it_was_cut_off_lists_only_the_edits_that_have_not_arrived(sites, files):
+    office, branch = both = files[:2]
+    office.run(f"CREATE TABLE items ({ITEMS})", ROWS, *SHOP, "CREATE TABLE tags (item INT REFERENCES items, word TEXT)")
+    sites.write_file(*both)
+    sites.start(*both)
+    sites.have(both, "SELECT count(*) FROM items", [(3,)])
+    branch.run("UPDATE items SET price = 9 WHERE name = 'jam'", "INSERT INTO items (name) VALUES ('gin')")
+    branch.run("INSERT INTO tags SELECT id, 'dry' FROM items WHERE name = 'gin'")
+    sites.have(both, "SELECT word FROM tags", [("dry",)])
+    sites.leave(branch, is_running=True)
+    branch.run("UPDATE items SET size = '15' WHERE name = 'tea'", NEW_ROW, "INSERT INTO tags VALUES (1, 'hot')")
+    office.run("UPDATE items SET price = 10 WHERE name = 'jam'", "DELETE FROM items WHERE name = 'pie'")
+    clock.sleep(2)
+    office.run("DROP TABLE tags", "DROP TABLE items")
+    clock.sleep(20)
+    sites.come_back(branch)
+    until(lambda: len(listed(sites)) >= 3, 60)
+    clock.sleep(10)
+    edit, new_row, new_tag = (payload for _, _, payload in listed(sites))
+    assert (new_row["name"], new_tag["word"], edit) == ("ale", "hot", {"size": "15"})
+    sites.take_reports()
+    sites.come_to_rest()
+
+
 def prices(sites):
     return {key: Decimal(str(values["price"])) for entity, key, values in listed(sites) if entity == "goods"}
 

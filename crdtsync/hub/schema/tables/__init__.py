@@ -23,6 +23,7 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `leftovers`        | the other rules that an exact copy has to lose, and renamed ones |
 | `dropped_columns`  | keeps or drops the columns that a model has dropped              |
 | `dropped_tables`   | likewise, its tables                                             |
+| `stranded_edits`   | lists the copy's edits of such a table                           |
 | `dropped_objects`  | drops the views, functions and types that a model has dropped    |
 | `drop_answers`     | whether `follow_drops` or an earlier answer covers a drop        |
 | `lost_columns`     | prepares the return of a column that only a copy has dropped     |

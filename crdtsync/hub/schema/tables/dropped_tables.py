@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from crdtsync.hub.kit.catalogue import SchemaRefused, TableDefinition
 from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.rules.migrations.models import load_model, store_models
-from crdtsync.hub.schema.tables import drop_answers, keys
+from crdtsync.hub.schema.tables import drop_answers, keys, stranded_edits
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow, RowKey
@@ -59,10 +59,12 @@ def _follow(copies: Copies, case: Case, name: str, row_key: RowKey | None) -> No
     for key in table.foreign_keys if table and not case.answer else ():  # as when its system was down until now
         copies.alterations.drop_foreign_key(name, key)
     judged = drop_answers.with_answer(copies, case)
-    case = judged or case
+    case, is_replaced = judged or case, case.entity in successions(copies.pipeline.state, case.model)
+    if table is not None and (judged or is_replaced) and case.answer != "keep" and not case.conflict:
+        stranded_edits.list_edits(copies, case)  # once, since the table is now dropped or asked about
     if case.answer == "follow" and not is_in_use:
         drop(copies, case, name)
-    elif (case.answer == "save" or case.entity in successions(copies.pipeline.state, case.model)) and not is_in_use:
+    elif (case.answer == "save" or is_replaced) and not is_in_use:
         case = replace(case, detail=_digest_if_empty(copies, name)) if table else case
         drop(copies, case, name, copies.prepare_saving(case, name, row_key))
     elif table is None:
