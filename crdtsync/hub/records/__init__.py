@@ -23,6 +23,7 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `spellings`      | a system's own spellings of keys                                             |
 | `departures`     | where the records went that have left a key, for late movements              |
 | `duplicates`     | where a merged duplicate's late edits go, and the answers about such records |
+| `held_deletions` | what the stages know of a record that another one replaces                   |
 | `joining`        | what counters had at the start, while a database is read for the first time  |
 | `returning`      | the counters of the deleted rows that an undo is putting back                |
 | `generated_keys` | which tables generate their keys                                             |

@@ -13,7 +13,6 @@ from msgspec import Struct
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.merged import TakenEdit
-from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Edit, Time
@@ -68,22 +67,8 @@ def all_forwards(store: State) -> Iterator[Forward]:
     return (decode_forward(row.value) for row in store.bucket.items(FORWARDS))
 
 
-def has_forwards(store: State, entity: str) -> bool:
-    return next(iter(store.bucket.keys(f"{FORWARDS}{entity}/")), None) is not None
-
-
-def is_duplicates_row(work: Work, record: Record, link: Link) -> bool:
-    """Return whether a system still has the row of a merged duplicate, so that its edits count despite the deletion."""
-    return not record.merged.exists and link.claims_row and forward_of(work, record.entity, record.key) is not None
-
-
 def last_edits_key(prefix: str, key: str) -> str:
     return LAST_EDITS + state.digest(prefix, key)
-
-
-def save_last_edits(record: Record, prefix: str, link: Link) -> None:
-    """Call it before a link takes the deletion of such a row, at which it forgets its edits."""
-    record.rows[last_edits_key(prefix, record.key)] = Link(edits=link.edits.copy()).pack({})
 
 
 def last_edits(work: Work, prefix: str, key: str) -> dict[str, Edit] | None:

@@ -2,8 +2,8 @@
 
 Each database refuses the other's row.  The node that merges finds the pair behind such a dead letter, and decides
 whether it is one thing, or asks.  It then merges them with ordinary edits: the older record gets the duplicate's
-counts, the children get its key, and the duplicate is deleted.  `stages/outbound/ordered/duplicates.py` sees to it that
-the duplicate's database gets all that in one transaction.
+counts, the children get its key, and the duplicate is deleted.  That deletion is held, so that
+the duplicate's database gets all that in one transaction; see `stages/outbound/ordered/held_deletions.py`.
 
 | module      | job                                                                      |
 |-------------|--------------------------------------------------------------------------|

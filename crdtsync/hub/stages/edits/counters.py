@@ -13,7 +13,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.pages import Arrival
-from crdtsync.hub.records import duplicates, returning
+from crdtsync.hub.records import held_deletions, returning
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links import corrections, counters, observation, pending_writes
@@ -33,14 +33,14 @@ class Counters:
     def prepare(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> None:
         """Call it before the link takes a snapshot."""
         link = work.link(record, self._route.link_prefix)
-        is_duplicate = record.merged.deleted_at > NEVER and duplicates.is_duplicates_row(work, record, link)
-        if is_duplicate and not snapshot[EXISTS]:
-            duplicates.save_last_edits(record, self._route.link_prefix, link)
+        is_held = record.merged.deleted_at > NEVER and held_deletions.is_held(work, record, link)
+        if is_held and not snapshot[EXISTS]:
+            held_deletions.save_last_edits(record, self._route.link_prefix, link)
         if not (self._names and self._route.exact):
             return
         if arrival.version >= link.version and not arrival.origin.attempts:
             counters.end_skipping(link)
-        if snapshot[EXISTS] and record.merged.deleted_at > NEVER and not is_duplicate:
+        if snapshot[EXISTS] and record.merged.deleted_at > NEVER and not is_held:
             self._forget_deleted_rows(work, record, link)
         if snapshot[EXISTS] and link.known and (arrival.event.type == "insert" or not link.known.get(EXISTS)):
             self._take_kept_row(work, record, link, snapshot, arrival)

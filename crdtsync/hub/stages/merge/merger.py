@@ -11,7 +11,7 @@ from crdtsync.hub.kit.equality import equal, equal_fields
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.validation import threshold
 from crdtsync.hub.mapping.values import plain
-from crdtsync.hub.records.duplicates import is_duplicates_row
+from crdtsync.hub.records.held_deletions import has_void_edits
 from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key, next_version
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -274,8 +274,7 @@ class Merger:
             if (
                 layout.settles
                 and route.link_prefix not in layout.branches
-                and link.created_at <= record.merged.deleted_at
-                and not is_duplicates_row(work, record, link)
+                and has_void_edits(work, record, link)
                 and (shares := self._counters & link.edits.keys())
             ):
                 corrections.drop_edits(link, shares)

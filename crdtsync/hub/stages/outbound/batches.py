@@ -14,6 +14,7 @@ from typing import Protocol
 from crdtsync.hub.connector import Connector, Result
 from crdtsync.hub.kit.single_requests import DeferredLook
 from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.records.held_deletions import replacements_of
 from crdtsync.hub.stages.outbound.delivery import Delivery, Postponement
 from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.giving_way import GivingWay
@@ -72,6 +73,18 @@ class Part:
         """The keys of the rows that it takes out of a two-way system's subset."""
         items = self.items if self.delivery.flow.has_subset else ()
         return [item.write.key for item in items if item.intent and item.intent.times.get(EXISTS) == REMOVED]
+
+    @property
+    def replacements(self) -> dict[str, str]:
+        """By the key of a row that it deletes in favour of another, the key of that one."""
+        deleted = [item.write.key for item in self.items if item.write.deleted]
+        store, entity = self.delivery.worker.context.store, self.delivery.flow.entity
+        return replacements_of(store, entity, deleted) if deleted else {}
+
+    @property
+    def has_own_deletions(self) -> bool:
+        """Whether it deletes rows that no application has deleted, so that their cascades must reach no new row."""
+        return bool(self.removals or self.replacements)
 
     def add(self, keys: Sequence[str], *, force: bool = False, is_repeat: bool = False) -> Postponement | None:
         """Plan records that are due.  After a postponement, call it again."""

@@ -18,13 +18,13 @@
 | `waiting`          | the groups of records that wait for such rows                         |
 | `log_places`       | where the changes of a two-way turn begin in the change log           |
 | `late_plans`       | keeps later transactions out of a turn's retries                      |
-| `cascades`         | holds back a deletion whose cascade would reach rows that are to stay |
+| `held_deletions`   | which deletions wait, and with which other writes they can go         |
+| `cascades`         | which deletions would reach rows that are to stay                     |
 | `moving_parents`   | which rows go before a parent's change of key, and which after it     |
 | `disputed_parents` | holds back a row whose parent's key may be another row's there        |
 | `moving_turns`     | whether a turn changes keys, or writes its records                    |
 | `detours`          | the preliminary writes that break a cycle                             |
 | `cycles`           | the rows that need each other, and are written together               |
-| `duplicates`       | the writes that replace a merged duplicate's row with the kept one    |
 | `joint`            | one transaction for all partitions, in the main hub                   |
 | `rounds`           | a partition's side of that                                            |
 

@@ -6,29 +6,28 @@ written step by step; see `transaction.py`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 
-from crdtsync.hub.connector import Connector, Result
+from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.row_locks import Locked
 from crdtsync.hub.kit.single_requests import Call, DeferredLook
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.stages.outbound.batches import Part
-from crdtsync.hub.stages.outbound.ordered.duplicates import may_delete_duplicate
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 
 UNDISTURBED_ROWS_MAX = 200  # where no application is at work.  For more, the bulk statements of the steps are cheaper
 UNEXPLAINED_LOCKS_MAX = 4  # then the steps show which table is locked
 
-Held = Callable[[str, Sequence[Item]], Mapping[str, Result]]  # gives the items of a flow that wait for their parents
+Awaits = Callable[[str], bool]  # says whether some writes of a flow may have to wait for other rows
 
 
 class AtOnce:
     """Serves all attempts at one batch."""
 
-    def __init__(self, parts: Mapping[str, Part], tables: Tables, held: Held, locking: Locking) -> None:
-        self._parts, self._tables, self._held, self._locking = parts, tables, held, locking
+    def __init__(self, parts: Mapping[str, Part], tables: Tables, awaits: Awaits, locking: Locking) -> None:
+        self._parts, self._tables, self._awaits, self._locking = parts, tables, awaits, locking
         self._needs_steps, self._unexplained_locks = False, 0
 
     def may_try(self, connector: Connector) -> bool:
@@ -41,7 +40,7 @@ class AtOnce:
 
     def write(self, connector: Connector, look: DeferredLook | None) -> bool:
         """Give each item its result, or return False and change nothing.  Raises Unavailable."""
-        if not self.may_try(connector) or any(self._awaits_others(*each) for each in self._parts.items()):
+        if not self.may_try(connector) or any(map(self._awaits, self._parts)):
             return False
         try:
             self._needs_steps = not self._send(connector, look)
@@ -49,11 +48,6 @@ class AtOnce:
             self._unexplained_locks = 0 if lock.rows else self._unexplained_locks + 1
             raise
         return not self._needs_steps
-
-    def _awaits_others(self, flow: str, part: Part) -> bool:
-        """What a cascade destroys shows only under its parent's lock, and once the children's changes are written."""
-        cascades = self._tables[flow].cascades and any(item.write.deleted for item in part.items)
-        return bool(cascades or may_delete_duplicate(part) or self._held(flow, part.items))
 
     def _send(self, connector: Connector, look: DeferredLook | None) -> bool:
         batches, calls = self._in_order(), []

@@ -17,9 +17,7 @@ from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.kit.whole_rows import WholeRow
-from crdtsync.hub.mapping.pages import Invalid, Item
-from crdtsync.hub.records.duplicates import forward_of, has_forwards
-from crdtsync.hub.records.work import Work
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
@@ -27,11 +25,6 @@ from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables, texts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import fields_of
 from crdtsync.hub.store.logs import verifications
-
-UNMOVED = (
-    "rows of {} that have yet to follow the row with which this one was merged. If the hub does not read such a table, "
-    "give this row another unique value, wait for the other row, and make those rows refer to that"
-)
 
 Parts = Mapping[str, Part]  # of a transaction so far, by flow
 
@@ -57,12 +50,10 @@ class Cascades:
                         if expected := item.write.expected:
                             item.write.expected = {n: had for n, had in expected.items() if n not in reference.columns}
 
-    def held(self, flow: str, items: Sequence[Item], parts: Parts) -> dict[str, Result]:
-        """By key, the refusals of those deletions among the items that have to wait.  An erasure never waits."""
-        children = self._tables[flow].cascades
-        deletions = [item.write for item in items if item.write.deleted and not item.write.erase]
-        held: dict[str, Result] = {}
-        for name, reference in children if deletions else ():
+    def held(self, flow: str, deletions: list[Write], parts: Parts, refused: dict[str, Result]) -> dict[str, Result]:
+        """Return by key the refusals of the deletions that have to wait, including those that are `refused` already."""
+        children, held = self._tables[flow].cascades, dict[str, Result]()
+        for name, reference in children:
             child = self._deliveries[name]
             if _is_behind(child, self._deliveries[flow], takes_part=name in parts):
                 refusal = _refusal(f"rows of {name}, which is paused or failing. Resume or repair that flow")
@@ -72,8 +63,7 @@ class Cascades:
             waiting = [*_unwritten(child, results), *self._disputed(child, reference)]
             if unwritten := [key for key in waiting if key not in going]:
                 held |= self._referred_to(flow, deletions, child, reference, unwritten)
-        if deletions:
-            held |= (self._in_doubt(flow, deletions, parts) if children else {}) | self._of_duplicates(flow, deletions)
+        held |= (self._in_doubt(flow, deletions, parts) if children else {}) | refused
         newly_held = list(held)
         while newly_held:  # in a table that refers to itself, they keep their own parents
             deletions, found = [write for write in deletions if write.key not in held], dict[str, Result]()
@@ -102,21 +92,13 @@ class Cascades:
             deletions = [
                 each for each in deletions if parent.route.two_way and each.version / 1e6 > parts[flow].due.began
             ]
-        rows = zip(deletions, _look_up(parent, deletions), strict=False)
-        return {write.key: _refusal(reached) for write, row in rows if row is not None and any(row.cascade.values())}
+        return self.reaching_rows(flow, deletions, reached)
 
-    def _of_duplicates(self, flow: str, deletions: list[Write]) -> dict[str, Result]:
-        """Nobody has deleted a merged duplicate, so its children have to follow the kept row first.
-
-        The hub moves a child once it has read it.  One in a table that no flow reads needs a person.
-        """
-        parent, work = self._deliveries[flow], Work(self._pipeline.state)
-        if not has_forwards(work.state, parent.flow.entity):
-            return {}
-        deletions = [write for write in deletions if forward_of(work, parent.flow.entity, write.key)]
-        rows = zip(deletions, _look_up(parent, deletions), strict=False)
-        reached = ((write, [name for name, count in row.cascade.items() if count]) for write, row in rows if row)
-        return {write.key: _refusal(UNMOVED.format(listed(sorted(tables)))) for write, tables in reached if tables}
+    def reaching_rows(self, flow: str, deletions: list[Write], reached: str) -> dict[str, Result]:
+        """Refuse the deletions whose cascades would reach any row.  In `reached`, {} stands for those rows' tables."""
+        rows = zip(deletions, _look_up(self._deliveries[flow], deletions), strict=False)
+        found = {write.key: sorted(name for name, count in row.cascade.items() if count) for write, row in rows if row}
+        return {key: _refusal(reached.replace("{}", listed(tables))) for key, tables in found.items() if tables}
 
     def _reached(self, flow: str) -> list[Delivery]:
         """By the cascades of its deletions, at any depth."""

@@ -19,7 +19,6 @@ from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import FlowUnavailable
 from crdtsync.hub.stages.outbound.giving_way import GivingWay
-from crdtsync.hub.stages.outbound.ordered.duplicates import may_delete_duplicate
 from crdtsync.hub.stages.outbound.ordered.tables import Tables, texts_of
 
 PURPOSES: tuple[Purpose, ...] = ("delete", "update", "refer")  # the strongest lock first
@@ -42,9 +41,7 @@ class Locking:
         return self._applications.is_active(self._system.name)
 
     def locks_first(self, parts: Parts) -> bool:
-        if self.is_felt or any(part.removals for part in parts.values()):  # whose cascades must reach no new row
-            return True
-        if any(map(may_delete_duplicate, parts.values())):  # likewise
+        if self.is_felt or any(part.has_own_deletions for part in parts.values()):
             return True
         is_two_way = any(part.delivery.route.two_way for part in parts.values())
         return is_two_way and connector_class(self._system.type).ends_deadlocks_at_once

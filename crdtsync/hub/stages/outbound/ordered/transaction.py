@@ -5,11 +5,11 @@ An ordinary batch is one request; see `at_once.py`.  Any other takes these steps
 1. Rows are created and updated, parents first.  If one is refused, the rows that it refers to are added.
    Rows that need each other are written together; see `cycles.py`.  A row waits while another record's row has
    its parent's key; see `moving_parents.py` and `disputed_parents.py`.
-2. Rows are deleted, children first, unless their cascade would reach too far; see `cascades.py`.
+2. Rows are deleted, children first, unless their deletions are held; see `held_deletions.py`.
 3. What was refused is repeated for as long as that helps.
 4. Rows that are still in each other's way take a detour; see `detours.py`.  If the real write of one fails after all,
-   the transaction starts again without that detour.  The row of a merged duplicate is replaced in this step too; see
-   `duplicates.py`.
+   the transaction starts again without that detour.
+5. The deletions that are still held are written together with what they wait for.
 """
 
 from __future__ import annotations
@@ -27,10 +27,11 @@ from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.giving_way import forbid_waits, send_or_queue
-from crdtsync.hub.stages.outbound.ordered import cycles, detours, duplicates
+from crdtsync.hub.stages.outbound.ordered import cycles, detours
 from crdtsync.hub.stages.outbound.ordered.at_once import AtOnce
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
 from crdtsync.hub.stages.outbound.ordered.disputed_parents import DisputedParents
+from crdtsync.hub.stages.outbound.ordered.held_deletions import HeldDeletions
 from crdtsync.hub.stages.outbound.ordered.late_plans import LatePlans
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
@@ -81,7 +82,8 @@ class Transaction(Batch):
         super().__init__(dues, attempts)
         self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
         self._moving_parents, self._disputes, self._locking, self._subset = parents, disputes, locking, subset
-        self._at_once = AtOnce(self.parts, tables, self._held_for_parents, locking)
+        self._deletions = HeldDeletions(self.parts, tables, cascades)
+        self._at_once = AtOnce(self.parts, tables, self._may_wait, locking)
         self._late_plans = late_plans
         self._has_retried = False  # it has started again for a row that needed another attempt
         self._written = 0  # items
@@ -136,9 +138,9 @@ class Transaction(Batch):
             return part.plan(unchanged, rows, force=part.delivery.route.two_way)
 
     def _add_waiting(self, refused: Items) -> None:
-        """Plan the dead letters that wait for a merged duplicate.  Raises _DeadEnd, so that their rows get locked."""
+        """Plan the dead letters that held deletions wait for.  Raises _DeadEnd, so that their rows get locked."""
         added = []
-        for flow, keys in duplicates.waiting_keys(self.parts, self._tables, refused).items():
+        for flow, keys in self._deletions.awaited_letters(refused).items():
             self.parts[flow].keys.difference_update(keys)  # a plan that is not forced gives a refused write no item
             added += self._plan_again(self.parts[flow], keys)
         if added:
@@ -269,8 +271,7 @@ class Transaction(Batch):
         if takes_detours:
             self._add_waiting(self._refused())
             self._take_detours()
-            self._replace_duplicates()
-        self._delete_cycles()
+        self._delete_together()
         self._check_removals()
         self._check_detours()
         self._check_retries()
@@ -316,7 +317,7 @@ class Transaction(Batch):
         flow = part.delivery.flow.name
         if known := part.results:
             items = [item for item in items if not (item.write.key in known and known[item.write.key].is_written)]
-        if held := self._cascades.held(flow, items, self.parts) | self._held_for_parents(flow, items):
+        if held := self._deletions.held(flow, items) | self._held_for_parents(flow, items):
             part.results |= held
             items = [item for item in items if item.write.key not in held]
         # The gate does not count a cascade among the rows of one call, and the log would show it as an edit.
@@ -327,6 +328,9 @@ class Transaction(Batch):
             self._written += sum([result.is_written for result in results])
             if self._disputes.note(flow, batch, results) and self._is_atomic:
                 raise _DeadEnd
+
+    def _may_wait(self, flow: str) -> bool:
+        return self._deletions.may_hold(flow) or bool(self._held_for_parents(flow, self.parts[flow].items))
 
     def _held_for_parents(self, flow: str, items: Sequence[Item]) -> dict[str, Result]:
         return self._disputes.held(flow, items) | self._moving_parents.held(flow, items)
@@ -372,21 +376,10 @@ class Transaction(Batch):
         live = {flow: [item for item in items if not item.write.deleted] for flow, items in unwritten.items()}
         cycles.write_groups(cycles.groups_of(live, self._tables), self._write_together)
 
-    def _delete_cycles(self) -> None:
-        """A deletion does not say what its row refers to, so all that were refused in a cycle of tables go together."""
-        groups: dict[str, cycles.Group] = defaultdict(list)
-        for flow, items in self._refused().items():
-            if cycle := self._tables[flow].cycle:
-                groups[cycle[0]] += [(flow, item) for item in items if item.write.deleted]
+    def _delete_together(self) -> None:
+        """The groups are tried one by one, since a deletion can be in two of them."""
         written = self._written
-        cycles.write_groups([group for group in groups.values() if len(group) > 1], self._write_together)
-        if self._written > written:
-            self._repeat()
-
-    def _replace_duplicates(self) -> None:
-        """A unique key that consists only of references has no spare value for a detour."""
-        written = self._written
-        for group in duplicates.replacements(self.parts, self._tables, self._refused()):
+        for group in self._deletions.groups(self._refused()):
             self._write_together(group)
         if self._written > written:
             self._repeat()
