@@ -94,7 +94,12 @@ class Expectations:
         results = [self._rows(lambda pair, at=at: scripts_of(self._setting, pair)[at]) for at in (0, -1)]
         if self._setting.overlaps:
             sides = self.at_start(), self.alone(FIRST), self.alone(SECOND)
-            results = [{n: self._combined(rows[n], *(side[n] for side in sides)) for n in rows} for rows in results]
+            # After an incident the hub may not know which of two rows without a key is the older.
+            orders = sides, (sides[0], sides[2], sides[1]) if self._setting.incident in RECOVERIES else sides
+            results = [
+                {n: self._combined(rows[n], *(side[n] for side in order)) for n in rows}
+                for rows, order in zip(results, orders, strict=True)
+            ]
         return {pair.number: [rows[pair.number] for rows in results] for pair in self._pairs}
 
     def _combined(self, merged, start, first, second):
@@ -104,7 +109,13 @@ class Expectations:
             # A row without a key is known only by its values.  The removals and additions of both sites count.
             both = first + [row for row in second if row not in first]
             merged = [row for row in both if row not in start or (row in first and row in second)]
+            merged = self._with_unique_codes(merged)
         return in_order([*(row for row in merged if row["table"] != "audit"), *audit])
+
+    def _with_unique_codes(self, rows):
+        """Of two rows with one unique value, the earlier one stays."""
+        codes = [row.get("code") if self._setting.extra == "unique" else None for row in rows]
+        return [row for at, row in enumerate(rows) if codes[at] is None or codes[at] not in codes[:at]]
 
     def amounts(self):
         """Return by pair the values that its counters have with neither operation, with one, and with both.

@@ -47,17 +47,6 @@ def in_lost_log(setting, pair):
     return {"before": None, "between": pair[0], "after": pair[1]}[setting.moment]
 
 
-OF_TWO_SITES = [
-    Fault(
-        "same-unique-value-without-key",
-        "Without a key, two sites' new rows or versions of a row with one unique value stay apart, as dead letters.",
-        "keyless-unique,childless,unseen-12 note/note",
-        lambda setting, pair: setting.key == "keyless" and has_one_unique_value_twice(setting, pair),
-        {1: {"unique letter", "items missing", "items surplus", "items.name", "items.note"}}
-        | {2: {"items missing"}, 3: {"items missing", "unlogged edit"}, 4: {"items missing"}},
-    ),
-]
-
 OF_RECOVERY = [
     Fault(
         "lost-change-of-key-counts-as-later",
@@ -67,7 +56,7 @@ OF_RECOVERY = [
         {4: {"items.id"}},
     ),
 ]
-FAULTS = [*OF_TWO_SITES, *OF_RECOVERY]
+FAULTS = [*OF_RECOVERY]
 
 # The reason of each is the first cell of its row in docs/limits.md.
 INVISIBLE = [

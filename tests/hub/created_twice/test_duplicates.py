@@ -227,3 +227,60 @@ def test_children_in_a_table_that_the_hub_does_not_read_survive_a_merger(busines
     business.run(BRANCH, "UPDATE notes SET user_id = (SELECT id FROM users WHERE name = 'Anna')")
     ends_with(business, "SELECT name FROM users", [("Anna",)])
     assert len(business.sites[BRANCH].run("SELECT * FROM notes JOIN users ON id = user_id")) == 1
+
+
+KEYS = {  # the columns of the key, and each site's values for them
+    "natural": ({"sku": "TEXT"}, "'{site}'"),
+    "composite": ({"shelf": "INTEGER", "sku": "TEXT"}, "1, '{site}'"),
+    "of-references": ({"shelf": "INTEGER", "user_id": "INTEGER"}, "1, (SELECT id FROM users WHERE name = '{site}')"),
+}
+
+
+@pytest.mark.parametrize(
+    ("key", "on_delete"),
+    [
+        ("natural", "CASCADE"),
+        pytest.param("composite", "RESTRICT", marks=long),
+        pytest.param("of-references", "CASCADE", marks=long),
+    ],
+)
+def test_rows_with_keys_of_their_own_become_one_after_the_answer(business, key, on_delete):
+    columns, values = KEYS[key]
+    names, declared = ", ".join(columns), ", ".join(f"{name} {type} NOT NULL" for name, type in columns.items())
+    unique = "shelf, code" if "shelf" in columns else "code"
+    owner = f", {rows.reference('user_id', 'users')}" if "user_id" in columns else ""
+    reference = f"FOREIGN KEY ({names}) REFERENCES items ({names}) ON DELETE {on_delete}"
+    business.start(
+        USERS,
+        f"CREATE TABLE items ({declared}, code TEXT, quantity INT, PRIMARY KEY ({names}), UNIQUE ({unique}){owner})",
+        f"CREATE TABLE sales (id INTEGER PRIMARY KEY, {declared}, site TEXT, {reference})",
+    )
+
+    def stock(site):
+        yield f"INSERT INTO users (name) VALUES ('{site}')"
+        yield f"INSERT INTO items VALUES ({values.format(site=site)}, 'tea', {3 if site == OFFICE else 4})"
+        yield f"INSERT INTO sales ({names}, site) SELECT {names}, '{site}' FROM items"
+
+    at_both_sites(business, stock, heard_first=BRANCH)
+    assert "The newer row's key no longer finds a row." in question(business)["sides"][0]["value"]
+    answer(business, "same")
+    kept = f"SELECT quantity, site FROM items JOIN sales USING ({names}) WHERE ({names}) = ({values})"
+    ends_with(business, kept.format(site=OFFICE), [(7, BRANCH), (7, OFFICE)])
+    assert business.rows("SELECT count(*) FROM items") == [[(1,)]] * 2
+
+
+@long
+def test_equal_rows_are_not_merged_on_a_guess_if_their_keys_mean_something(business):
+    business.start("CREATE TABLE lands (code TEXT PRIMARY KEY, name TEXT UNIQUE)")
+    at_both_sites(business, lambda site: [f"INSERT INTO lands VALUES ('{site}', 'Peru')"])
+    assert question(business)["kind"] == "duplicates"
+
+
+@long
+def test_without_a_key_the_older_row_stays_whole_and_the_other_values_are_logged(business):
+    business.start("CREATE TABLE customers (email text UNIQUE, name text, phone text)")
+    at_both_sites(business, sign_up("a@example.com"))
+    answer(business, "same")
+    ends_with(business, "SELECT * FROM customers", [("a@example.com", "Ada", None)])
+    logged = (each for each in views.conflict_log(business.hubs.store, status="merged") if each["field"])
+    assert {each["field"]: each["sides"][1]["value"] for each in logged} == {"name": "Ben", "phone": "555"}

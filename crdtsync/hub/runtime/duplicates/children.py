@@ -83,11 +83,16 @@ class Children:
             forward, merging = forwards.get(join.values_in(row) or ()), Merging(self._pipeline, work, join.parent)
             if forward is not None and not merging.is_reused(forward):
                 parent = row_of(self._references.key_fields(join.parent), merging.present_key(forward), {})
-                is_local = self._pipeline.config.entities[join.parent].ids == "local"
                 for name, theirs in zip(join.fields, join.referenced, strict=True):
                     if theirs in parent and key_text(row[name]) != parent[theirs]:
-                        changes[name] = _like(row[name], parent[theirs], is_local=is_local)
+                        changes[name] = _like(row[name], parent[theirs], is_local=self._is_local(join.parent, theirs))
         return changes
+
+    def _is_local(self, entity: str, name: str) -> bool:
+        """Return whether a part of an entity's key is a local id, which may be that of another entity."""
+        entities = self._pipeline.config.entities
+        owner = entities[entity].foreign_keys.get(name, entity)
+        return owner in entities and entities[owner].ids == "local"
 
     def _apply(self, work: Work, record: Record, row: Row, changes: dict[str, Any]) -> None:
         merger, key = self._pipeline.mergers[record.entity], self._new_key(record, row, changes)

@@ -1,7 +1,8 @@
 """Merges a duplicate into the record that is kept, and forwards what its application does until its row is gone.
 
 The kept record gets the duplicate's counts.  In any other field it keeps its value, unless that is empty or somebody
-has since changed the duplicate's.  A value that is given up goes into the conflict log.
+has since changed the duplicate's.  A value that is given up goes into the conflict log.  A row without a key
+is known by its values, so it keeps them all.
 """
 
 from __future__ import annotations
@@ -93,13 +94,14 @@ class Merging:
     def _offer(self, kept: Record, name: str, side: Candidate, *, is_change: bool) -> None:
         """Give the kept record a value of the duplicate's if that wins, and log the one that loses."""
         merged, value = kept.merged, self._form(kept, name, side.value)
-        present, winner = merged.values.get(name), merged.winners.get(name)
+        present, winner = merged.values.get(name), merged.winners.get(name) or merged.winners.get(EXISTS)
         if same(present, value):
             return
         wins = (present is None or (is_change and side.time > merged.time_of(name))) and not merged.held(name)
+        wins = wins and not self._flow.is_keyless
         if wins:  # it is dated as the edit was, so that a later one still wins against it
             self._merger.overrule(self._work, kept, name, value, side.time)
-        if winner is not None and present is not None and not is_stamp(name, value):
+        if winner is not None and (present is not None or not wins) and not is_stamp(name, value):
             ours = Candidate(winner.system, kept.key, winner.time, present, None, NEVER)
             sides = [ours, side._replace(value=value)]
             self._log(kept, name, sides, sides[wins], "Two rows have become one.")

@@ -50,10 +50,10 @@ def can_have_pairs(pipeline: Pipeline, entity: str) -> bool:
     routes = [pipeline.routes[flow.name] for flow in pipeline.config.flows_about(entity)]
     flows = [route.flow for route in routes if route.two_way]
     is_whole = all(flow.deletes and flow.creates and holds_rows(pipeline.config, flow) for flow in flows)
-    has_ids = len(key_fields(flows)) == 1 and not any(flow.is_keyless or flow.dry_run for flow in flows)
+    has_key = bool(key_fields(flows)) and not any(flow.dry_run for flow in flows)
     are_all_written = all(route.two_way for route in routes if route.flow.inbound)
     is_shared = len({flow.system for flow in flows}) > 1
-    return is_shared and is_whole and has_ids and are_all_written and not pipeline.mergers[entity].fields.ledgers
+    return is_shared and is_whole and has_key and are_all_written and not pipeline.mergers[entity].fields.ledgers
 
 
 class Pairs:
@@ -62,7 +62,7 @@ class Pairs:
     def __init__(self, pipeline: Pipeline, entity: str) -> None:
         self._pipeline, self.entity, self._fields = pipeline, entity, pipeline.mergers[entity].fields
         self.flows = [flow for flow in pipeline.config.flows_about(entity) if flow.inbound]
-        self._key_fields = key_fields(self.flows)
+        self._key_fields, self.is_keyless = key_fields(self.flows), any(flow.is_keyless for flow in self.flows)
 
     def search(self, refused: Sequence[str]) -> Steps[list[Pair]]:
         """Read all records, and return the pairs that those with the keys `refused` may belong to."""
@@ -100,7 +100,7 @@ class Pairs:
                 for key in model.table.unique_keys:
                     keys.append(tuple(field_of(flow, column) for column in key))
                     stuck |= set() if _can_be_handed_over(key, model.table, tables) else {frozenset(keys[-1])}
-        usable = (key for key in keys if key and all(key) and self._key_fields[0] not in key)
+        usable = (key for key in keys if key and all(key) and not set(key) >= set(self._key_fields))
         return list({frozenset(key): key for key in usable if frozenset(key) not in stuck}.values())
 
     def _values(self, row: Row, fields: Sequence[str]) -> Texts | None:
@@ -121,22 +121,30 @@ class Pairs:
     def holds(self, work: Work, pair: Pair) -> bool:
         """Return whether the records are a pair now.  Rows from before the hub are left to the first pairing."""
         kept, duplicate = records = work.records(self.entity, [pair.kept, pair.duplicate])
-        if not all(self._can_be_merged(record) for record in records) or duplicate.merged.time_of(EXISTS) <= INITIAL:
+        if not all(map(_can_be_merged, records)) or duplicate.merged.time_of(EXISTS) <= INITIAL:
             return False
-        ours, theirs = (list(self._folded_values(each.merged.values, [pair.fields])) for each in records)
+        ours, theirs = (list(self._folded_values(self.row_of(each), [pair.fields])) for each in records)
         here, there = self.systems_with(work, kept), self.systems_with(work, duplicate)
         return bool(ours and here and there) and ours == theirs and set(here).isdisjoint(there)
 
-    def _can_be_merged(self, record: Record) -> bool:
-        """A key that means something, such as an article's number, must not vanish."""
+    def row_of(self, record: Record) -> Row:
+        """A unique key may include a part of the primary key, such as a tenant."""
+        return row_of(self._key_fields, record.key, record.merged.values)
+
+    def is_mere_id(self, key: str) -> bool:
+        """Return whether a key means nothing.  Any other, such as an article's number, tells two rows apart."""
         is_generated = any(has_generated_key(self._pipeline.state, flow) for flow in self.flows)
-        is_id = is_generated or self._fields.entity.ids != "shared" or _UUID.fullmatch(record.key) is not None
-        return is_id and record.merged.exists and not any(mark.kind for mark in record.merged.conflicts.values())
+        is_id = is_generated or self._fields.entity.ids != "shared" or _UUID.fullmatch(key) is not None
+        return is_id and len(self._key_fields) == 1 and not self.is_keyless
 
     def systems_with(self, work: Work, record: Record) -> list[str]:
         """Return the systems that have the record's row."""
         links = ((flow, work.link(record, self._pipeline.routes[flow.name].link_prefix)) for flow in self.flows)
         return [flow.system for flow, link in links if link.known.get(EXISTS)]
+
+
+def _can_be_merged(record: Record) -> bool:
+    return record.merged.exists and not any(mark.kind for mark in record.merged.conflicts.values())
 
 
 def _can_be_handed_over(key: Sequence[str], table: TableDefinition, tables: Iterable[TableDefinition]) -> bool:
@@ -147,7 +155,7 @@ def _can_be_handed_over(key: Sequence[str], table: TableDefinition, tables: Iter
     to_table = [each for child in tables for each in child.foreign_keys if each.table == table.name]
     nullable = {column.name for column in table.columns if column.nullable}
     fixed = {name for each in table.foreign_keys for name in each.columns} - nullable
-    fixed.update(name for each in to_table for name in each.referenced)
+    fixed.update(table.primary_key, (name for each in to_table for name in each.referenced))
     return not fixed.issuperset(key) or all(each.on_delete in REFUSING for each in to_table)
 
 

@@ -66,7 +66,7 @@ class Questions:
         answer = self._answer(pair.fields, pair[1:]) or self._answer(pair.fields)
         if answer:
             return f"{answer.by} has said that they are one thing" if answer.side == SAME else ""
-        are_equal = self._likeness.are_equal(one, other, pair.fields)
+        are_equal = all(map(self._pairs.is_mere_id, pair[1:])) and self._likeness.are_equal(one, other, pair.fields)
         return "they differ only in their ids and time stamps" if are_equal else ""
 
     def _answer(self, fields: Sequence[str], keys: Sequence[str] = ()) -> Answer | None:
@@ -118,12 +118,12 @@ class Questions:
         return f"{one}, {other}, and a database cannot have both."
 
     def _row(self, work: Work, pairs: Sequence[Pair], cause: str, answers: dict[str, str]) -> Row:
-        answers = answers | {SAME: f"{answers[SAME]} {MERGER} {self._about_values()}"}
+        answers = answers | {SAME: f"{answers[SAME]} {MERGER} {self._about_values(pairs[0])}"}
         row = flow_conflicts.new_row(self._store, self._pairs.flows[0], KIND, cause, answers)
         effects = {flow.system: Effect(flow.system, flow.resource, "delete") for flow in self._pairs.flows}
         for pair in pairs:
             duplicate = work.record(self._entity, pair.duplicate)
-            values = ", ".join(self._shown(name, duplicate.merged.values[name]) for name in pair.fields)
+            values = ", ".join(self._shown(name, self._pairs.row_of(duplicate)[name]) for name in pair.fields)
             for system in self._pairs.systems_with(work, duplicate):
                 effects[system].add(f"{pair.duplicate}: it becomes one row with {pair.kept}, which also has {values}")
         return row | {
@@ -131,7 +131,16 @@ class Questions:
             "keys": [key for pair in pairs for key in pair[1:]][:KEYS_MAX],
         }
 
-    def _about_values(self) -> str:
+    def _about_values(self, pair: Pair) -> str:
+        if self._pairs.is_keyless:
+            return (
+                "The table has no key, so the older row keeps all its values, and the conflict log gets those of the "
+                "newer one. If a column is a total, correct it afterwards."
+            )
+        lost_key = "" if self._pairs.is_mere_id(pair.duplicate) else "The newer row's key no longer finds a row. "
+        return lost_key + self._about_counters()
+
+    def _about_counters(self) -> str:
         """Say which values add up, since a total that the file does not call a counter loses one site's part."""
         if counters := [name for name, field in self._fields.entity.fields.items() if field.merge == "sum"]:
             return f"Only the values of {listed(counters)} add up. Any other column keeps one of its two values."

@@ -18,6 +18,7 @@ from crdtsync.hub.runtime.duplicates.likeness import Likeness
 from crdtsync.hub.runtime.duplicates.merging import Merging
 from crdtsync.hub.runtime.duplicates.pairs import Pair, Pairs, can_have_pairs, is_about_unique_value
 from crdtsync.hub.runtime.duplicates.questions import Questions, end_others, take_answers
+from crdtsync.hub.spec import COPIES
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import REST, Worker
 from crdtsync.hub.store import state
@@ -121,8 +122,8 @@ class Duplicates:
             work.flush()
             if pairs.holds(work, pair) and (reason := questions.reason_to_merge(work, pair)):
                 work.atomic = True
-                merging = Merging(self._pipeline, work, pairs.entity)
-                merging.merge(pair.duplicate, pair.kept, dict.fromkeys(pair.fields), reason)
+                merging = Merging(self._pipeline, work, pairs.entity)  # a unique row has one copy
+                merging.merge(pair.duplicate, pair.kept, dict.fromkeys([*pair.fields, COPIES]), reason)
                 log.info("%s:%s is merged into %s, since %s", pairs.entity, pair.duplicate, pair.kept, reason)
 
     def _relations(self) -> Relations:
