@@ -8,6 +8,9 @@ from crdtsync.hub.operations import actions, remembered, views
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.records.duplicates import FORWARDS, LAST_EDITS
 from tests.hub.cases.dimensions import BRANCH, OFFICE, THIRD, Setting
+from tests.hub.cases.operations import pairs_of
+from tests.hub.cases.reports import check
+from tests.hub.cases.run import run_on_sqlite
 from tests.hub.clock import clock
 from tests.hub.created_twice import duplicate_rows as rows
 from tests.hub.created_twice.business import Business
@@ -284,3 +287,9 @@ def test_without_a_key_the_older_row_stays_whole_and_the_other_values_are_logged
     ends_with(business, "SELECT * FROM customers", [("a@example.com", "Ada", None)])
     logged = (each for each in views.conflict_log(business.hubs.store, status="merged") if each["field"])
     assert {each["field"]: each["sides"][1]["value"] for each in logged} == {"name": "Ben", "phone": "555"}
+
+
+@long
+def test_a_row_that_has_left_its_branch_and_is_refused_by_the_office_is_asked_about():
+    setting = Setting.parse("keyless-unique,childless,unseen-12,subsets")
+    check(run_on_sqlite(setting, [pair for pair in pairs_of(setting) if str(pair) == "note/leave"]))

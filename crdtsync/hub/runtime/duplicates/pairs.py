@@ -125,7 +125,13 @@ class Pairs:
             return False
         ours, theirs = (list(self._folded_values(self.row_of(each), [pair.fields])) for each in records)
         here, there = self.systems_with(work, kept), self.systems_with(work, duplicate)
-        return bool(ours and here and there) and ours == theirs and set(here).isdisjoint(there)
+        are_rows = (here or self._has_left_subset(kept)) and (there or self._has_left_subset(duplicate))
+        return bool(ours and are_rows) and ours == theirs and set(here).isdisjoint(there)
+
+    def _has_left_subset(self, record: Record) -> bool:
+        """Call it for a record without a row.  A branch loses one that is not its own, even if all others refuse it."""
+        flows = self._pipeline.config.flows_about(self.entity)
+        return any(flow.has_subset and flow.system == record.merged.winners[EXISTS].system for flow in flows)
 
     def row_of(self, record: Record) -> Row:
         """A unique key may include a part of the primary key, such as a tenant."""

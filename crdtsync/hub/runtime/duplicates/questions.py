@@ -114,7 +114,8 @@ class Questions:
 
     def _told(self, work: Work, pair: Pair) -> str:
         records = work.records(self._entity, list(pair[1:]))
-        one, other = (f"{each.name} is in {listed(self._pairs.systems_with(work, each))}" for each in records)
+        places = {each.name: self._pairs.systems_with(work, each) or ["the hub"] for each in records}
+        one, other = (f"{name} is in {listed(systems)}" for name, systems in places.items())
         return f"{one}, {other}, and a database cannot have both."
 
     def _row(self, work: Work, pairs: Sequence[Pair], cause: str, answers: dict[str, str]) -> Row:
