@@ -142,7 +142,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     links_max: int = 2048  # incoming links: two for every member that members_max allows
     connections_max: int = 4096  # incoming connections; at most a third of the open file limit
     frame_batch_bytes: int = 64 * KIB  # small messages queued on one link are combined into frames up to this size
-    compression: str = "auto"  # auto | off: zstd for the large chunks of a transfer between nodes
+    compression: str = "auto"  # auto | off: zstd between nodes, for large transfers and on slow lines
     keepalive_interval: float = 5.0  # s of silence after which a link is probed
     keepalive_timeout: float = 20.0  # s without a reply to a probe before the link is closed
     link_drain_timeout: float = 1.0  # s that a link may take to send its queue when it closes gracefully

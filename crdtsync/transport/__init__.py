@@ -5,6 +5,7 @@
     memory      an in-memory transport without sockets or threads, driven by a scheduler
     link        the read and write loops of one gRPC link; `outbox` is its send queue
     pieces      splits and paces large frames, so that a slow line is not taken for a dead one
+    history     compresses the pieces on a slow line, so that repeated bytes cross it once
     calls       calls between members over gRPC, which use connections of their own
     encryption  mutual TLS and peer identity
     loop        the event loop thread that the whole process shares

@@ -1,6 +1,6 @@
 """zstd compression of a chunk's row columns, used when both nodes advertise it in their Hello.
 
-Only responses to anti-entropy requests are compressed, because pushes are small and latency-sensitive. Each zstd frame
+Only responses to anti-entropy requests are compressed here, because pushes are latency-sensitive. Each zstd frame
 declares its decompressed size, which is checked before memory is allocated. The decompressed columns of one gRPC
 message together must fit in `message_bytes_max`. A node without the `zstandard` package does not advertise compression
 and receives plain columns.

@@ -40,9 +40,8 @@ from crdtsync.transport.link import Link, Stream
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_mailbox
 from crdtsync.transport.outages import Outages
 from crdtsync.transport.pb import replication_pb2 as pb
-from crdtsync.transport.pieces import OFFER
 from crdtsync.transport.resolver import Resolver, grpc_target, is_name
-from crdtsync.transport.streams import Incoming, Outgoing, ascii_text, describe_error, plain_address
+from crdtsync.transport.streams import Incoming, Outgoing, ascii_text, describe_error, offers, plain_address
 from crdtsync.transport.wire import encode
 
 aio: Any = grpc.aio  # the published type stubs do not match the API
@@ -126,7 +125,9 @@ class GrpcTransport(BaseTransport):
         frame = self.encode_frame(message)
         if frame is None:
             return False
-        if self._zstd and active.accepts_zstd and isinstance(message, Part) and compression.should_compress(message):
+        # A link that compresses finds more repeats in plain columns.
+        takes_columns = self._zstd and active.accepts_zstd and not active.is_compressing
+        if takes_columns and isinstance(message, Part) and compression.should_compress(message):
             return active.post(self._compressed(message, frame), len(frame))
         return active.post(frame)
 
@@ -240,9 +241,11 @@ class GrpcTransport(BaseTransport):
             if self._state == "stopped":
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "the node is stopping")
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"the node has reached {limit}")
-        await context.send_initial_metadata((OFFER,))
+        ours = offers(self._zstd and not edge)  # a history takes too much memory for thousands of devices
+        await context.send_initial_metadata(ours)
         certificate = node_certificate(context) if node else None
-        await self._run_link(plain_address(context.peer()), False, Incoming(context), node, certificate, edge_role)
+        stream = Incoming(context, ours)
+        await self._run_link(plain_address(context.peer()), False, stream, node, certificate, edge_role)
 
     async def _run_link(
         self, address: str, outgoing: bool, stream: Stream, node: str, certificate: NodeCertificate | None,
@@ -349,12 +352,14 @@ class GrpcTransport(BaseTransport):
                 return f"UNAVAILABLE: {error}"
             if refusal := self._tls.refusal(certificate):
                 return refusal
-            call = channel.stream_stream(EXCHANGE)(metadata=(OFFER,))
+            ours = offers(self._zstd and not self._config.is_edge)
+            call = channel.stream_stream(EXCHANGE)(metadata=ours)
             reason = await self._wait_accepted(call)
             if not reason:
                 self._tls.reached(address, node, host)
                 self._outages.reached(address)
-                await self._run_link(address, True, Outgoing(call, await call.initial_metadata()), node, certificate)
+                stream = Outgoing(call, ours, await call.initial_metadata())
+                await self._run_link(address, True, stream, node, certificate)
             return reason
         finally:
             await channel.close()

@@ -22,7 +22,7 @@ from crdtsync.transport.base import NOT_READING, PREFIX_BYTES, SILENT, Traffic, 
 from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.loop import shared_mailbox
 from crdtsync.transport.outbox import Outbox
-from crdtsync.transport.pieces import MARK, PIECE_BYTES_MIN, RECEIPT, Joiner, Splitter
+from crdtsync.transport.pieces import FORGET, MARK, PIECE_BYTES_MIN, RECEIPT, Joiner, Splitter
 from crdtsync.transport.wire import decode_all
 
 log = logging.getLogger("crdtsync.transport")
@@ -43,6 +43,7 @@ class Stream(Protocol):
     """Either end of a gRPC stream. `read` and `write` raise StreamLost if it breaks."""
 
     takes_pieces: bool  # whether both ends have offered to send large frames in pieces
+    keeps_history: bool  # whether both have also offered to compress the pieces on a slow line
 
     async def read(self) -> bytes | None: ...  # None: the peer has finished sending
     async def write(self, frame: bytes) -> None: ...
@@ -51,7 +52,7 @@ class Stream(Protocol):
 
 
 class Link:
-    """One link. Only `post`, `request_close` and the statistics may be used outside the loop thread."""
+    """One link. Only its first three methods and the statistics may be used outside the loop thread."""
 
     def __init__(
         self, number: int, address: str, outgoing: bool, stream: Stream, config: Config, events: TransportEvents,
@@ -68,7 +69,8 @@ class Link:
         self.outbox = Outbox(config.send_queue_bytes_max, config.frame_batch_bytes)
         self._stream, self._config, self._events, self._count = stream, config, events, count
         self._limits = Limits.of(config)
-        self._splitter, self._joiner = Splitter(), Joiner(config.message_bytes_max)
+        self._splitter = Splitter(stream.keeps_history)
+        self._joiner = Joiner(config.message_bytes_max, stream.keeps_history)
         self._moved_at = float("-inf")
         self._loop = asyncio.get_running_loop()
         self._loop_thread, self._mailbox = threading.get_ident(), shared_mailbox()
@@ -80,6 +82,11 @@ class Link:
         self._orderly = False  # whether the stream finished normally
 
     # -- from any thread
+    @property
+    def is_compressing(self) -> bool:
+        """Whether the link now compresses all large frames itself."""
+        return self._splitter.is_compressing
+
     def post(self, frame: bytes, expanded: int = 0) -> bool:
         """Queue a frame. Return False if the link is closing. A full queue ends the link.
 
@@ -173,12 +180,14 @@ class Link:
         while True:
             while self._joiner.receipts_owed:
                 await self._stream.write(self._joiner.take_receipts())
+            if self._splitter.stop_compressing(self._loop.time()):  # heartbeats bring an idle link here too
+                await self._stream.write(FORGET)
             frame, messages = self.outbox.take()
             self._check_accepted()
             if messages:
                 in_pieces = len(frame) > PIECE_BYTES_MIN and self._stream.takes_pieces
                 await (self._write_pieces(frame) if in_pieces else self._stream.write(frame))
-                self._sent(frame, messages)
+                self._sent(frame, messages, self._splitter.frame_bytes if in_pieces else len(frame))
             # A receipt that is written to a finished call fails, and gRPC then discards what its sender has not read.
             elif self._closing and not self._splitter.unconfirmed_bytes:
                 await self._stream.finish()
@@ -202,6 +211,9 @@ class Link:
             else:
                 await self._wake.wait()
                 self._wake.clear()
+        if splitter.is_compressing:
+            self._count("bytes_before_compression", len(frame))
+            self._count("bytes_after_compression", splitter.frame_bytes)
 
     async def _read(self) -> None:
         while True:
@@ -212,11 +224,12 @@ class Link:
                 self._orderly = True
                 self.end(self._closing or "closed by the other side")
                 return
+            size = len(frame)
             if frame.startswith(MARK) and self._stream.takes_pieces:
-                frame = self._receive_piece(frame)
+                frame, size = self._receive_piece(frame), self._joiner.frame_bytes
             if frame is not None and not self._closing:
                 self._check_accepted()
-                self._received(frame)
+                self._received(frame, size)
 
     def _receive_piece(self, data: bytes) -> bytes | None:
         """Handle a piece or receipts, and return the frame that is now complete, if any."""
@@ -236,8 +249,8 @@ class Link:
         if reason := self._refusal():
             raise StreamLost(reason)
 
-    def _received(self, frame: bytes) -> None:
-        size, traffic = len(frame) + PREFIX_BYTES, self.traffic
+    def _received(self, frame: bytes, bytes_on_line: int) -> None:
+        size, traffic = bytes_on_line + PREFIX_BYTES, self.traffic
         traffic.bytes_received += size
         traffic.frames_received += 1
         self._count("bytes_received", size)
@@ -249,8 +262,8 @@ class Link:
                 self.accepts_zstd = message.zstd
             self._events.message(self.number, message)
 
-    def _sent(self, frame: bytes, messages: int) -> None:
-        size, traffic = len(frame) + PREFIX_BYTES, self.traffic
+    def _sent(self, frame: bytes, messages: int, bytes_on_line: int) -> None:
+        size, traffic = bytes_on_line + PREFIX_BYTES, self.traffic
         traffic.bytes_sent += size
         traffic.frames_sent += 1
         traffic.messages_sent += messages

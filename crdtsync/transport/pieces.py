@@ -7,6 +7,8 @@ line, one large frame would therefore look like a dead peer to both ends. Two ru
 - The window, which limits the unconfirmed bytes, is what the line has carried in the last round trip plus
   QUEUE_SECONDS. It grows exponentially on a fast line, until frames fit into one piece, and shrinks on an idle one.
 
+While the line is slow, the pieces are also compressed, if both ends have offered that; see `history`.
+
 A piece or a receipt begins with a zero byte, which no protobuf message does. Both ends must have sent OFFER.
 """
 
@@ -17,14 +19,21 @@ from collections import deque
 from typing import NamedTuple
 
 from crdtsync.errors import BadFrame, OversizedFrame
+from crdtsync.transport.history import Compressor, Expander, new_compressor
 
 OFFER = ("crdtsync-pieces", "1")  # in the metadata of the call, and in that of its response
 MARK = b"\0"
 MORE, LAST, RECEIPT = MARK + b"m", MARK + b"l", MARK + b"r"
+COMPRESSED = {MORE: MARK + b"M", LAST: MARK + b"L"}  # the kinds of compressed pieces, by those of plain ones
+PLAIN = {compressed: plain for plain, compressed in COMPRESSED.items()}
+FORGET = MARK + b"f"  # ends a stream of compressed pieces, so that the receiver frees its history
 PIECE_BYTES_MIN = 4096  # a frame up to this size is sent as it is, and gets no receipt
 PIECES_PER_WINDOW = 4
 QUEUE_SECONDS = 0.5  # how long the data in flight may delay a ping, or other traffic on the line
 SLOW_SECONDS = 0.25  # a frame that has been under way for longer delays the messages behind it noticeably
+COMPRESS_SECONDS = 10.0  # how long pieces are compressed after a slow frame
+FAST_RATE = 8_000_000  # bytes a second; on such a line, a slow frame only shows that a node is busy
+FAST_SECONDS = 60.0  # how long a line counts as fast after it has reached that rate
 
 
 class Unconfirmed(NamedTuple):
@@ -33,13 +42,18 @@ class Unconfirmed(NamedTuple):
     size: int
     sent_at: float
     frame_began_at: float
+    bytes_in_flight: int  # when it was sent, including its own
 
 
 class Splitter:
     """The sending end, which cuts one frame at a time into pieces."""
 
-    def __init__(self) -> None:
+    def __init__(self, may_compress: bool = False) -> None:
         self.unconfirmed_bytes = 0
+        self.frame_bytes = 0  # what the pieces of the latest frame have taken on the line, without their kinds
+        self._may_compress = may_compress
+        self._compressor: Compressor | None = None
+        self._slow_at = self._fast_at = -math.inf
         self._unconfirmed: deque[Unconfirmed] = deque()
         self._confirmed: deque[tuple[float, int]] = deque()  # the time and the bytes of each recent receipt
         self._confirmed_bytes = 0
@@ -51,9 +65,21 @@ class Splitter:
         """Whether a part of the frame has not been taken yet."""
         return bool(self._rest)
 
+    @property
+    def is_compressing(self) -> bool:
+        """Whether the next piece will be compressed."""
+        return self._compressor is not None
+
     def begin(self, frame: bytes, now: float) -> None:
         """Start on the next frame."""
-        self._rest, self._began_at = memoryview(frame), now
+        self._rest, self._began_at, self.frame_bytes = memoryview(frame), now, 0
+
+    def stop_compressing(self, now: float) -> bool:
+        """Free the history if the line is no longer slow. Return whether FORGET must be sent now."""
+        if self._compressor is None or self._is_worth_compressing(now):
+            return False
+        self._compressor = None
+        return True
 
     def has_room(self, now: float) -> bool:
         """Return whether the window allows another piece. If not, a receipt is due."""
@@ -63,9 +89,13 @@ class Splitter:
         """Return the next piece of the frame."""
         size = self._window(now) // PIECES_PER_WINDOW
         content, self._rest = self._rest[:size], self._rest[size:] or memoryview(b"")  # an empty slice keeps the frame
-        self._unconfirmed.append(Unconfirmed(len(content), now, self._began_at))
+        kind = MORE if self._rest else LAST
+        if self._compressor is not None:
+            kind, content = COMPRESSED[kind], memoryview(self._compressor.compress(content))
+        self.frame_bytes += len(content)
         self.unconfirmed_bytes += len(content)
-        return b"".join((MORE if self._rest else LAST, content))
+        self._unconfirmed.append(Unconfirmed(len(content), now, self._began_at, self.unconfirmed_bytes))
+        return b"".join((kind, content))
 
     def confirm(self, receipts: bytes, now: float) -> bool:
         """Note the receipts in one gRPC message, and return whether the line is slow. Raises BadFrame."""
@@ -78,7 +108,16 @@ class Splitter:
         self._confirmed.append((now, size))
         self._confirmed_bytes += size
         self._round_trip = min(self._round_trip, now - pieces[-1].sent_at)
-        return now - pieces[0].frame_began_at - self._round_trip >= SLOW_SECONDS
+        if pieces[-1].bytes_in_flight >= FAST_RATE * (now - pieces[-1].sent_at):
+            self._fast_at = now
+        if is_slow := now - pieces[0].frame_began_at - self._round_trip >= SLOW_SECONDS:
+            self._slow_at = now
+            if self._compressor is None and self._is_worth_compressing(now):
+                self._compressor = new_compressor()
+        return is_slow
+
+    def _is_worth_compressing(self, now: float) -> bool:
+        return self._may_compress and now - self._slow_at < COMPRESS_SECONDS and now - self._fast_at > FAST_SECONDS
 
     def _window(self, now: float) -> int:
         while self._confirmed and self._confirmed[0][0] < now - self._round_trip - QUEUE_SECONDS:
@@ -89,9 +128,11 @@ class Splitter:
 class Joiner:
     """The receiving end, which puts a frame of at most `bytes_max` together."""
 
-    def __init__(self, bytes_max: int) -> None:
+    def __init__(self, bytes_max: int, may_expand: bool = False) -> None:
         self.receipts_owed = 0
-        self._bytes_max = bytes_max
+        self.frame_bytes = 0  # what the pieces of the latest frame have taken on the line, without their kinds
+        self._bytes_max, self._may_expand = bytes_max, may_expand
+        self._expander: Expander | None = None
         self._contents: list[memoryview] = []
         self._size, self._began_at = 0, 0.0
 
@@ -101,11 +142,18 @@ class Joiner:
 
     def add(self, piece: bytes, now: float) -> bytes | None:
         """Keep a piece, and return the frame if that is complete. Raises BadFrame."""
+        if piece == FORGET and self._expander is not None:
+            self._expander = None
+            return None
+        if not self._contents:
+            self._size, self._began_at, self.frame_bytes = 0, now, 0
         kind, content = piece[: len(MORE)], memoryview(piece)[len(MORE) :]
+        self.frame_bytes += len(content)
+        if kind in PLAIN and self._may_expand:
+            self._expander = self._expander or Expander()
+            kind, content = PLAIN[kind], memoryview(self._expander.expand(content, self._bytes_max - self._size))
         if kind != LAST and (kind != MORE or len(content) < PIECE_BYTES_MIN):
             raise BadFrame(f"A piece of {len(piece)} bytes is too short, or of an unknown kind.")
-        if not self._contents:
-            self._size, self._began_at = 0, now
         self._size += len(content)
         if self._size > self._bytes_max:
             raise OversizedFrame(f"The frame has at least {self._size} bytes; message_bytes_max is {self._bytes_max}.")

@@ -9,18 +9,30 @@ from typing import Any
 import grpc
 import grpc.aio
 
+from crdtsync.transport import history, pieces
 from crdtsync.transport.link import StreamLost
-from crdtsync.transport.pieces import OFFER
 
 aio: Any = grpc.aio
+Offers = tuple[tuple[str, str], ...]
+
+
+def offers(compresses: bool) -> Offers:
+    """Return the metadata by which one end says what it can do."""
+    return (pieces.OFFER, history.OFFER) if compresses else (pieces.OFFER,)
+
+
+def _agreed(ours: Offers, metadata: Any) -> tuple[bool, bool]:
+    """Return whether both ends have offered pieces, and whether both have offered a history."""
+    both = [offer for offer in ours if offer in tuple(metadata or ())]
+    return pieces.OFFER in both, history.OFFER in both
 
 
 class Incoming:
     """The server end of a stream. The stream ends when its handler returns."""
 
-    def __init__(self, context: Any) -> None:
+    def __init__(self, context: Any, ours: Offers) -> None:
         self._context = context
-        self.takes_pieces = OFFER in tuple(context.invocation_metadata() or ())
+        self.takes_pieces, self.keeps_history = _agreed(ours, context.invocation_metadata())
 
     async def read(self) -> bytes | None:
         try:
@@ -47,10 +59,10 @@ class Incoming:
 class Outgoing:
     """The client end of a stream."""
 
-    def __init__(self, call: Any, metadata: Any) -> None:
+    def __init__(self, call: Any, ours: Offers, metadata: Any) -> None:
         """`metadata` is that of the server's response."""
         self._call = call
-        self.takes_pieces = OFFER in tuple(metadata or ())
+        self.takes_pieces, self.keeps_history = _agreed(ours, metadata)
 
     async def read(self) -> bytes | None:
         try:

@@ -22,10 +22,12 @@ def net() -> Iterator[Net]:
     made.close()
 
 
-def cross(frame: bytes, rate: float, round_trip: float) -> tuple[float, float]:
-    """Send a frame at `rate` bytes a second of virtual time. Return how long that takes, and the longest queue."""
-    splitter, joiner, under_way = Splitter(), Joiner(len(frame)), deque[tuple[float, bytes]]()
-    now = free_at = longest_queue = 0.0
+def cross(
+    frame: bytes, rate: float, round_trip: float, ends: tuple[Splitter, Joiner] | None = None, now: float = 0.0
+) -> tuple[float, float]:
+    """Send a frame at `rate` bytes a second of virtual time. Return when it has arrived, and the longest queue."""
+    (splitter, joiner), under_way = ends or (Splitter(), Joiner(len(frame))), deque[tuple[float, bytes]]()
+    free_at = longest_queue = 0.0
     splitter.begin(frame, now)
     while True:
         while splitter.has_more and splitter.has_room(now):
@@ -34,10 +36,11 @@ def cross(frame: bytes, rate: float, round_trip: float) -> tuple[float, float]:
             longest_queue = max(longest_queue, free_at - now)
             under_way.append((free_at + round_trip, piece))
         now, piece = under_way.popleft()
-        if (joined := joiner.add(piece, now)) is not None:
+        joined = joiner.add(piece, now)
+        splitter.confirm(joiner.take_receipts(), now)
+        if joined is not None:
             assert joined == frame
             return now, longest_queue
-        splitter.confirm(joiner.take_receipts(), now)
 
 
 @pytest.mark.parametrize("round_trip", [0.001, 0.08, 0.6, 1.5])
