@@ -6,8 +6,11 @@ from contextlib import ExitStack
 import pytest
 
 from tests.hub.servers import mysql, postgres
+from tests.hub.servers.mysql import mysql9_server
 from tests.hub.triggers.shops import MySQLShop, PostgresShop, SQLiteShop
 from tests.hub.whole_databases.databases import init
+
+__all__ = ["mysql9_server"]
 
 numbers = itertools.count()
 

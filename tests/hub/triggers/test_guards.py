@@ -1,5 +1,7 @@
 """Each database reads its triggers, and replaces them without losing anything."""
 
+from contextlib import suppress
+
 import pytest
 
 from crdtsync.hub.config import parse
@@ -199,6 +201,31 @@ def test_mysql_keeps_order_definer_mode_and_text(database, triggers_of, kind):
 
 class Killed(BaseException):
     pass
+
+
+@long
+@pytest.mark.parametrize("drops_before_kill", [0, 1, 2, None])
+def test_mysql_9_replaces_a_trigger_that_leads_back_to_its_table(database, triggers_of, monkeypatch, drops_before_kill):
+    (shop,) = shops(database, "mysql9")
+    counting = "UPDATE product SET name = concat(name, '{}', (SELECT count(*) FROM sale))"
+    shop.run(*(f"CREATE TRIGGER {name} AFTER INSERT ON sale FOR EACH ROW {counting.format(name)}" for name in "ab"))
+    triggers, before, drop, dropped = triggers_of(shop), shop.definitions(), Replacer._drop, []
+
+    def drop_or_die(replacer, name):
+        if len(dropped) == drops_before_kill:
+            raise Killed
+        drop(replacer, name)
+        dropped.append(name)
+
+    with monkeypatch.context() as patch, suppress(Killed):
+        patch.setattr(Replacer, "_drop", drop_or_die)
+        set_all(triggers, is_wanted=True)
+    sell(shop, 1)
+    assert shop.run("SELECT name FROM product") == [("Lampa1b1",)] and sorted(read(triggers)) == ["a", "b"]
+    triggers.recover()
+    set_all(triggers, is_wanted=True)
+    set_all(triggers, is_wanted=False)
+    assert shop.definitions() == before
 
 
 @long

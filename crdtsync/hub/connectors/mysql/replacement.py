@@ -32,7 +32,7 @@ from crdtsync.hub.kit.triggers import GuardRefused
 
 LOCK_SECONDS = 2  # the application's statements queue behind the hub while it waits for a table
 LISTINGS_MAX = 10  # of the triggers in one reading, while another session replaces them
-NO_DEFINER_PRIVILEGE, NO_SUCH_TRIGGER, UNTRUSTED_CREATOR = 1227, 1360, 1419  # error numbers
+NO_DEFINER_PRIVILEGE, NO_SUCH_TRIGGER, UNTRUSTED_CREATOR, NO_TRIGGER_TO_FOLLOW = 1227, 1360, 1419, 3011  # error numbers
 SPARE = (
     "BEGIN IF NOT EXISTS (SELECT 1 FROM information_schema.triggers WHERE event_object_schema = DATABASE() "
     "AND HEX(trigger_name) = '{name}') THEN\n"
@@ -174,9 +174,27 @@ class Replacer:
         modes = f"sql_mode = {text_literal(like.sql_mode)}, collation_connection = {text_literal(like.collation)}"
         saving = "SET @crdtsync_mode = @@sql_mode, @crdtsync_collation = @@collation_connection"
         self._db.run([saving, f"SET {modes}, character_set_client = {charset}"])
-        self._db.query(statement)
+        try:
+            self._db.query(statement)
+        except pymysql.MySQLError as error:
+            if error_number(error) != NO_TRIGGER_TO_FOLLOW:
+                raise
+            self._reload_triggers(like.table)
+            self._db.query(statement)
         restoring = "SET sql_mode = @crdtsync_mode, collation_connection = @crdtsync_collation"
         self._db.run([restoring, "SET character_set_client = utf8mb4"])
+
+    def _reload_triggers(self, table: str) -> None:
+        """Make the server load the triggers of the locked table, by creating and dropping an empty spare.
+
+        If a trigger leads back to its table, by a query or a foreign key, the lock opens that table twice.  MySQL 9
+        loads no triggers for the second handle, but looks there for the one to follow.  FLUSH TABLES would also help,
+        but takes a global privilege.
+        """
+        name = f"{guards.SPARE_PREFIX}for_{xxh3_64_hexdigest(table.encode())}"
+        self._db.query(f"DROP TRIGGER IF EXISTS {quote(name)}")
+        self._db.query(f"CREATE TRIGGER {quote(name)} AFTER INSERT ON {quote(table)} FOR EACH ROW BEGIN END")
+        self._drop(name)
 
     def _drop(self, name: str) -> None:
         self._db.query(f"DROP TRIGGER {quote(name)}")
