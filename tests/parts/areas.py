@@ -36,7 +36,9 @@ AREAS = {
         ),
         servers="mariadb11 mysql mysql9 oscar postgis",
     ),
-    "mistakes": Area(under("tests/hub", "careless gate identity kept losses mistakes plan"), servers="mysql"),
+    "mistakes": Area(
+        under("tests/hub", "careless gate identity kept losses mistakes plan"), servers="mariadb11 mysql mysql9"
+    ),
     "applications": Area(
         ["tests/hub/applications"],
         servers="bugsink drf gitea ledger mediawiki mlflow oscar pocketbase tryton wagtail wordpress",

@@ -27,6 +27,8 @@ MARIADB = (
     """SELECT 'trigger', trigger_name, action_statement FROM information_schema.triggers
         WHERE trigger_schema = database()""",
     "SELECT lower(routine_type), routine_name, '' FROM information_schema.routines WHERE routine_schema = database()",
+    """SELECT 'column', concat(table_name, '.', column_name), '' FROM information_schema.columns
+        WHERE table_schema = database() AND column_name = 'crdtsync_row'""",
 )
 SQLITE = (
     "SELECT type, name, sql FROM sqlite_master WHERE type != 'index' AND name NOT LIKE 'sqlite%'",

@@ -50,7 +50,7 @@ def everything_in(database):
         queries += [f'SELECT xmin::text, t::text FROM "{name}" t ORDER BY 2' for name in tables_of(database)]
         return [database.run(query) for query in queries]
     if isinstance(database, MariaDB):
-        return database.run("SHOW MASTER STATUS")
+        return database.run("SHOW BINARY LOGS")
     return database.path.read_bytes() if database.path.exists() else None
 
 

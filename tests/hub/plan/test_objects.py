@@ -10,6 +10,7 @@ from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.leaving.removing import allow_pauses
 from tests.hub.plan.catalogues import catalogue, differences, listed
+from tests.hub.servers import mysql
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, has, status_of
 
 STOCK = "CREATE TABLE stock (id {id}, sku varchar(20) NOT NULL UNIQUE, quantity int NOT NULL{more})"
@@ -37,6 +38,7 @@ SCHEMAS = {
         f"{TRIGGER} BEGIN {TAKE} END",
     ),
 }
+HOSTED = ("hosted_mysql", "hosted_mariadb")  # they want a primary key in every table
 ROWS = (
     "INSERT INTO stock (sku, quantity) VALUES ('A', 10)",
     "INSERT INTO sales (stock_id, units) VALUES (1, 3)",
@@ -55,6 +57,9 @@ def new_database(request, tmp_path):
         server = request.getfixturevalue(f"{kind}_server")
         created = server.create_database()
         request.addfinalizer(lambda: server.drop_database(created))
+        if kind in HOSTED:
+            mysql.execute(server.url(), "SET GLOBAL log_bin_trust_function_creators = ON")  # other tests turn it off
+            return MariaDB(server.customer_of(created))
         return Postgres(server.dsn(created)) if kind == "postgres" else MariaDB(server.url(created))
 
     return make
@@ -74,13 +79,17 @@ def case(source, target, options=TWO_WAY, *, has_tables=False):
         case("mariadb", "postgres"),
         case("mariadb", "sqlite"),
         case("postgres", "mariadb"),
+        case("hosted_mysql", "hosted_mysql"),
+        case("mariadb", "hosted_mysql"),
+        case("sqlite", "hosted_mysql"),
+        case("mariadb", "hosted_mariadb"),
     ],
 )
 def test_a_start_changes_in_each_catalogue_what_the_plan_has_listed(
     new_database, site, hub, source, target, options, has_tables
 ):
     office, branch = new_database(source, "office"), new_database(target, "branch")
-    office.run(*SCHEMAS[source], *ROWS)
+    office.run(*SCHEMAS["mariadb" if source in HOSTED else source], *ROWS)
     if has_tables:
         branch.run(*SCHEMAS[target])
     site.init(office, branch, options=options)
@@ -106,6 +115,17 @@ def test_a_start_changes_in_each_catalogue_what_the_plan_has_listed(
     assert all(("table", "crdtsync_hubs") in each for each in planned.values())
     allow_pauses()
     assert [each["objects"] for each in plan(running.config, running.node)["systems"]] == [[], []]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", HOSTED)
+def test_the_text_says_whether_an_invisible_key_changes_the_last_insert_id(new_database, site, kind):
+    office = new_database("sqlite", "office")
+    office.run(*SCHEMAS["sqlite"], *ROWS)
+    site.init(office, new_database(kind, "branch"))
+    (line,) = (each for each in site.call().out.splitlines() if each.startswith("  column: "))
+    assert "visits.crdtsync_row (an invisible primary key" in line
+    assert ("LAST_INSERT_ID()" in line) == (kind == "hosted_mysql")
 
 
 def test_the_text_names_the_objects_to_create_alter_and_drop(new_database, site):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from crdtsync.hub.connectors.mysql.database import Database, table_name, unavailable_on_error
 from crdtsync.hub.connectors.mysql.guards import lexicon_of
@@ -24,14 +25,19 @@ LINE = re.compile(rf"^  `{COLUMN}` [^\n]* INVISIBLE\b[^\n]*,\n", re.MULTILINE)
 KEY_LINE = re.compile(rf",\n  PRIMARY KEY \((?:`[^\n]*`,)?`{COLUMN}`\)[^,\n]*")
 
 
+class InvisibleKey(NamedTuple):
+    columns: str  # in SQL
+    is_auto_increment: bool  # whether `COLUMN` is
+
+
 def are_wanted(db: Database) -> bool:
     """Return whether the server refuses or changes a new table that has no primary key."""
     with unavailable_on_error():
         return "ON" in dict(db.texts(KEY_SETTINGS)).values()
 
 
-def with_key(db: Database, creation: str) -> str:
-    """Add the invisible key to a CREATE TABLE that needs it.
+def key_for(db: Database, creation: str) -> InvisibleKey | None:
+    """Return the invisible key that a CREATE TABLE needs, if any.
 
     AUTO_INCREMENT would change the application's LAST_INSERT_ID(), so the column has a computed default where that
     works.  But MySQL stores 0 in its place for an INSERT without column names.  There, the key needs an AUTO_INCREMENT
@@ -39,14 +45,20 @@ def with_key(db: Database, creation: str) -> str:
     """
     found = tokens(creation, lexicon_of(""))
     if any(token.word == "PRIMARY" for token in found) or not are_wanted(db):
+        return None
+    if db.server.is_mariadb:
+        return InvisibleKey(COLUMN, is_auto_increment=False)
+    if numbered := _numbered_column(creation, found):
+        return InvisibleKey(f"{numbered}, {COLUMN}", is_auto_increment=False)
+    return InvisibleKey(COLUMN, is_auto_increment=True)
+
+
+def with_key(db: Database, creation: str) -> str:
+    """Add the invisible key to a CREATE TABLE that needs it."""
+    if (key := key_for(db, creation)) is None:
         return creation
-    numbering, key = "DEFAULT (UUID_SHORT())", COLUMN
-    if not db.server.is_mariadb:
-        if numbered := _numbered_column(creation, found):
-            key = f"{numbered}, {COLUMN}"
-        else:
-            numbering = "AUTO_INCREMENT"
-    lines = f"  {COLUMN} BIGINT UNSIGNED NOT NULL {numbering} INVISIBLE,\n  PRIMARY KEY ({key}),\n"
+    numbering = "AUTO_INCREMENT" if key.is_auto_increment else "DEFAULT (UUID_SHORT())"
+    lines = f"  {COLUMN} BIGINT UNSIGNED NOT NULL {numbering} INVISIBLE,\n  PRIMARY KEY ({key.columns}),\n"
     return creation.replace(" (\n", f" (\n{lines}", 1)
 
 
