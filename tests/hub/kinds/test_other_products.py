@@ -1,11 +1,13 @@
 """Exact copies on a server of the other product, or of an older version, which lacks something that the source has."""
 
+import re
 import struct
 
 import pytest
 
 from crdtsync.hub.connectors.mysql.catalogue import MySQLDialect
 from crdtsync.hub.connectors.mysql.exact.collations import nearest
+from crdtsync.hub.connectors.mysql.tables import Tables
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
 from tests.hub.helpers import until
 from tests.hub.kinds.test_closest import is_healthy
@@ -137,6 +139,30 @@ def test_constraints_whose_names_other_tables_have_are_copied_and_follow_their_m
     until(lambda: all("`n` > 5" in definition(target, table) for table in "ab"))
     source.run('ALTER TABLE b DROP FOREIGN KEY "1", DROP CONSTRAINT sane')
     until(lambda: "CONSTRAINT" not in definition(target, "b"))
+    until(lambda: is_healthy(running))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["mariadb", "mysql9"])
+def test_foreign_keys_that_are_numbered_in_each_table_are_all_copied(database, connect, monkeypatch, kind):
+    """The source describes its tables as MariaDB 12.1 does, which no registry of the tests has."""
+    described = Tables._definition
+    monkeypatch.setattr(
+        Tables, "_definition", lambda *args: (text := described(*args)) and re.sub(r"`\w+_as_(\d)`", r"`\1`", text)
+    )
+    source, target, children = database("mariadb"), database(kind), ("b", "c", "d")
+    source.run("CREATE TABLE a (id int PRIMARY KEY)")
+    for name in children:
+        keys = (f"CONSTRAINT {name}_as_{n} FOREIGN KEY (a{n}) REFERENCES a (id)" for n in (1, 2))
+        source.run(f"CREATE TABLE {name} (id int PRIMARY KEY, a1 int, a2 int, KEY (a1), KEY (a2), {', '.join(keys)})")
+    running = connect(source, target)
+    names = """SELECT table_name, left(constraint_name, 1) FROM information_schema.referential_constraints
+        WHERE constraint_schema = database() ORDER BY 1, 2"""
+    has(target, names, [(name, number) for name in children for number in "12"])
+    until(lambda: is_healthy(running))
+
+    source.run("ALTER TABLE b DROP FOREIGN KEY b_as_1", "ALTER TABLE d DROP FOREIGN KEY d_as_2")
+    has(target, names, [("b", "2"), ("c", "1"), ("c", "2"), ("d", "1")])
     until(lambda: is_healthy(running))
 
 
