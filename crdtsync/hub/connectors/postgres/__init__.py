@@ -154,6 +154,7 @@ class Postgres(
         self._was_refused = False  # the last transaction was, at its commit
         self._defers = True  # the open transaction does
         self._held: HeldRows | None = None  # within `deferring`
+        self._seen: list[tuple[Flow, str]] = []  # by the last `check`
 
     @classmethod
     def takes_packed_writes(cls, flow: Flow) -> bool:
@@ -161,7 +162,11 @@ class Postgres(
 
     def check(self) -> list[Problem]:
         with unavailable_on_error(), self.db.catalog.one_look():
+            self._seen = checks.logged_values(self.db, self.flows)
             return [*capacity.problems(self.db), *checks.check(self.db, self.publication, self.flows)]
+
+    def seen_by_check(self) -> list[tuple[Flow, str]]:
+        return self._seen
 
     def check_fence(self) -> list[Problem]:
         with unavailable_on_error(), self.db.held():

@@ -17,6 +17,7 @@ from crdtsync.hub.connectors.postgres.fence import grant_for_own_table
 from crdtsync.hub.connectors.postgres.ids import sequence_problems
 from crdtsync.hub.connectors.postgres.publication import Publication, identity_advice, identity_fixes, obstacles
 from crdtsync.hub.connectors.postgres.relations import Relation, table_name
+from crdtsync.hub.connectors.postgres.sessions import IS_NOT_CHOSEN, QUIET_LOG
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
 from crdtsync.hub.connectors.sql import checks, hub_marks, quote, quoted
 from crdtsync.hub.connectors.sql.delivery_numbers import unnumbered, writes_counters
@@ -30,6 +31,10 @@ REPLICATION = """
         rolsuper OR rolreplication
             OR EXISTS (SELECT FROM pg_roles r WHERE r.rolname = 'rds_replication' AND pg_has_role(r.oid, 'USAGE'))
     FROM pg_roles WHERE rolname = current_user
+"""
+LOGS_ERRORS = f"""
+    SELECT current_setting('log_min_messages') NOT IN ('log', 'fatal', 'panic')
+        AND {IS_NOT_CHOSEN.format("log_min_messages")}
 """
 
 
@@ -61,6 +66,20 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
                 yield Problem(needing(advisor.owner("publication", publication.name), obstacle), flow, "resource")
     yield from _publication(db, publication, list(published.values()), advisor, expects_more=expects_more)
     yield from _delivery_numbers(db) if writes_counters(flows) else ()
+
+
+def logged_values(db: Database, flows: Sequence[Flow]) -> list[tuple[Flow, str]]:
+    """Return a note if the server logs the hub's failed writes.  It is no warning: a service may allow no remedy."""
+    written = next((flow for flow in flows if flow.outbound and not flow.dry_run), None)
+    if written is None or not db.one(LOGS_ERRORS):
+        return []
+    advisor = Advisor(db.catalog)
+    if db.session.server.version >= 15_0000:
+        fix = f"GRANT SET ON PARAMETER {', '.join(QUIET_LOG)} TO {advisor.user};"
+    else:
+        fix = " ".join(f"ALTER ROLE {advisor.user} SET {name} = '{value}';" for name, value in QUIET_LOG.items())
+    text = "When the server refuses a write of the hub, it logs the values of those rows, including personal data."
+    return [(written, needing(advisor.administrator, f"{text} To end that at the hub's next start, run: {fix}"))]
 
 
 def _delivery_numbers(db: Database) -> Iterator[Problem]:

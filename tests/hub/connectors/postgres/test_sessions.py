@@ -66,6 +66,27 @@ def test_a_refused_row_is_not_logged_unless_the_administrator_wants_that(db, pos
     assert (value in (postgres_server.folder / "server.log").read_text()) == is_chosen
 
 
+def test_the_check_says_that_refused_rows_are_logged_until_its_advice_is_followed(db, postgres_server):
+    _, dsn = new_role(db)
+
+    def notes(direction="out"):
+        connector = db.connector(dsn, direction=direction)
+        connector.check()
+        return [text for _, text in connector.seen_by_check()]
+
+    def is_logged():
+        value = str(uuid.uuid4())
+        assert db.write(put("A", price=value), dsn=dsn)[0].status == "rejected"
+        return value in (postgres_server.folder / "server.log").read_text()
+
+    (note,) = notes()
+    assert "logs the values" in note and "superuser" in note and is_logged() and notes("in") == []
+    db.run(note[note.index("GRANT") :])
+    for connector in db.opened:  # as at a restart of the hub
+        connector.close()
+    assert notes() == [] and not is_logged()
+
+
 @pytest.mark.parametrize("code", ["U0001", "45000", "PT402", "5Z001", "42501", "0A000", "55000", "XX000"])
 def test_a_trigger_refuses_a_row_with_any_sqlstate(db, code):
     db.run(REFUSING.format(code=code, deferral=""))
