@@ -107,7 +107,7 @@ class Reception:
             make_room(file, self._store, site, highest_ids)
         except Unavailable as error:
             text = f"The office cannot move its ids past those of this database. {file.redact(str(error))}"
-            raise InvitationRefused(text, hint=f"Repeat this command once that is mended. {STILL_VALID}") from None
+            raise InvitationRefused(text, hint=f"Repeat this command once that is fixed. {STILL_VALID}") from None
 
     def _admitted(self, invited: Site, request: Request) -> tuple[Site, Arrival | None]:
         """Return the site's entry as it would be once it has joined.  Raises InvitationRefused."""

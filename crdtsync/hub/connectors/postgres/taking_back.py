@@ -80,7 +80,9 @@ def withdraw_tables(db: Database, added: Collection[int], read: Collection[int])
         reason = f"The server refuses updates of {name} while it is published."
         if oid not in unread or not is_refused:
             remarks.pop(oid, None)
-        elif not _run(db, statement, f"{reason} The hub cannot read its changes until its replica identity is mended."):
+        elif not _run(
+            db, statement, f"{reason} The hub cannot read its changes until it has a valid replica identity."
+        ):
             remarks[oid] = f"{reason} The hub has not been able to end that with: {statement}"
     return remarks
 
