@@ -16,7 +16,8 @@ import tempfile
 import venv
 from pathlib import Path
 
-GENERATOR = "grpcio-tools==1.72.2"  # generates code for protobuf 6.30, which 6.30 to 7.x can load
+# The first release with a wheel for Python 3.14.  Its code needs protobuf 6.31.1 to 7.x, as pyproject.toml says.
+GENERATOR = "grpcio-tools==1.75.1"
 ROOT = Path(__file__).resolve().parent.parent
 PROTO = ROOT / "proto"
 PACKAGE = Path("crdtsync/transport/pb")
@@ -31,7 +32,8 @@ def generator_python() -> Path:
     if not (python.exists() and stamp.exists() and stamp.read_text() == GENERATOR):
         venv.create(ENVIRONMENT, clear=True)
         pip = [sys.executable, "-m", "pip", "--python", str(python), "--disable-pip-version-check"]
-        subprocess.run([*pip, "install", "--quiet", "--no-compile", "--no-deps", GENERATOR], check=True)
+        options = ["--quiet", "--no-compile", "--no-deps", "--only-binary=:all:"]  # its C++ takes very long to compile
+        subprocess.run([*pip, "install", *options, GENERATOR], check=True)
         stamp.write_text(GENERATOR)
     return python
 
