@@ -72,6 +72,7 @@ def extensions() -> list[Extension]:
     modules: list[Extension] = cythonize(
         declared,
         include_path=["native"],
+        nthreads=len(SOURCES),
         annotate=is_enabled("CRDTSYNC_ANNOTATE"),
         emit_linenums=debug,
         force=debug or sanitize or is_enabled("CRDTSYNC_ANNOTATE"),
@@ -79,4 +80,5 @@ def extensions() -> list[Extension]:
     return modules
 
 
-setup(ext_modules=extensions(), options={"build_ext": {"parallel": len(SOURCES)}})
+if __name__ == "__main__":  # Cython's worker processes import this file, unless they are forked
+    setup(ext_modules=extensions(), options={"build_ext": {"parallel": len(SOURCES)}})
