@@ -1,6 +1,15 @@
 # Start with `make demo` and `make test`; `make check` is the quick one. Each sets up what it needs in .venv.
+# PYTHON chooses the interpreter.  If .venv has another version, the chosen one gets a folder such as .venv-3.14.
+version_of = $(shell $1 -c 'import sys; print("%d.%d" % sys.version_info[:2])')
+ifdef PYTHON
+VERSION := $(or $(call version_of,$(PYTHON)),$(error PYTHON=$(PYTHON) cannot be run. Name an installed interpreter))
+endif
+other_version_in = $(and $(VERSION),$(wildcard $1/bin/python),$(filter-out $(VERSION),$(call version_of,$1/bin/python)))
+VENV := .venv$(if $(call other_version_in,.venv),-$(VERSION))
+ifneq ($(call other_version_in,$(VENV)),)
+$(error $(VENV) has Python $(call other_version_in,$(VENV)), but $(PYTHON) is $(VERSION). Remove it, or set VENV to another folder)
+endif
 PYTHON ?= python3
-VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check -q
 # Compiling the kernels takes one core for minutes; packages are installed and checkers run on another.
@@ -15,7 +24,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights check test test-client test-alone test-long test-sanitized long-pure long-sanitized long-postgres18 durations bench bench-publish bench-everyday bench-quick bench-large bench-micro lint mypy stubs types docs proto-check proto lock build env clean
+.PHONY: demo demo-flights check test test-client test-alone test-long test-sanitized long-pure long-sanitized long-postgres18 durations bench bench-publish bench-everyday bench-quick bench-large bench-micro lint mypy stubs types docs proto-check proto lock wheels env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.groceries
@@ -73,8 +82,8 @@ lock: $(VENV)/.uv
 	$(BIN)/uv pip compile -q --universal --python-version 3.11 --extra dev --no-annotate \
 		--custom-compile-command 'make lock' -o $(LOCK) $(LOCK_ARGS) pyproject.toml
 
-build: env
-	$(BIN)/python -m build
+wheels: $(VENV)/.packages
+	$(BIN)/python deploy/build_wheels.py dist
 
 lint: $(VENV)/.packages
 	$(BIN)/ruff check .
@@ -204,9 +213,9 @@ long-sanitized: env
 	rm -rf $(SANITIZED) && mkdir -p $(SANITIZED)
 	cp -r crdtsync native tests setup.py pyproject.toml README.md LICENSE $(SANITIZED)
 	rm -f $(SANITIZED)/crdtsync/_native*.so $(SANITIZED)/crdtsync/*/_native*.so $(SANITIZED)/native/*.c
-	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
+	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(abspath $(BIN)/python) setup.py -q build_ext --inplace
 	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
-		$(CURDIR)/$(BIN)/python -m pytest -q $(STORE) -n 2 --dist worksteal tests/kernels tests/rows tests/datatypes \
+		$(abspath $(BIN)/python) -m pytest -q $(STORE) -n 2 --dist worksteal tests/kernels tests/rows tests/datatypes \
 		tests/system/fuzz tests/system/hostile $(PAGES) $(HUB_ROUTINES) $(REDIS_ROUTINES) --timeout 3600
 
 # Run tests and store their durations, on an otherwise idle machine.  OF chooses, as in OF='quick-hub long-hub'.
@@ -248,5 +257,5 @@ bench-micro: env
 	$(BIN)/python -m benchmarks.micro.instructions
 
 clean:
-	rm -rf $(VENV) .proto-venv $(SANITIZED) build dist site *.egg-info crdtsync/_native*.so crdtsync/*/_native*.so native/*.c native/*.html .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf $(VENV) .venv-* .proto-venv $(SANITIZED) build dist site *.egg-info crdtsync/_native*.so crdtsync/*/_native*.so native/*.c native/*.html .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	rm -rf $(addprefix $(CLIENT)/,node_modules build dist)

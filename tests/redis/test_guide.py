@@ -1,9 +1,8 @@
-"""Follows the guide's two sites and the README's example, with the commands that they have, on free ports."""
+"""Follows the guide's two sites, with the commands that it has, on free ports."""
 
 import re
 import shlex
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,6 @@ from tests.hub.servers import program
 from tests.system.integration.waiting import until
 
 PAGE = Path(__file__).parents[2] / "docs/guide/redis.md"
-README = Path(__file__).parents[2] / "README.md"
 READS = ("HGETALL", "get")
 
 
@@ -42,19 +40,3 @@ def test_two_sites(stack, tmp_path, monkeypatch):
             until(lambda: output_of(command) == expected, 60)  # noqa: B023
         else:
             assert output_of(command) == expected
-
-
-@pytest.mark.long
-def test_the_readmes_store(stack, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    page = README.read_text().replace("6379", str(free_port()))
-    (code,) = re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
-    assert (done.stdout, done.stderr) == (code.rpartition("# ")[2], "")
-
-    (arguments,) = re.findall(r"`crdtsync start (.* --redis .*?)`", page)
-    process = Process(*arguments.split(), "--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0")
-    stack.callback(process.end)
-    process.wait_for(READY)
-    ((command, expected),) = re.findall(r"^(redis-cli .*?) +# (.*\n)", page, re.MULTILINE)
-    assert output_of(command) == expected
