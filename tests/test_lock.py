@@ -7,6 +7,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tests.parts.pythons import SUPPORTED
+
 ROOT = Path(__file__).parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 
@@ -21,7 +23,7 @@ def expanded(texts):
                 yield from expanded(PROJECT["optional-dependencies"][extra])
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13"])
+@pytest.mark.parametrize("python", SUPPORTED)
 def test_the_lock_has_a_fitting_version_of_every_requirement(python):
     lines = (ROOT / "requirements.lock").read_text().splitlines()
     environment = {"python_version": python, "python_full_version": f"{python}.4"}

@@ -6,6 +6,7 @@
 - `division` cuts an area into as many parts as its stored durations require.  A test without a stored duration
   belongs to the part of its neighbours, so none is left out.
 - `plugin` gives pytest the options `--part` and `--store-durations`.
+- `pythons` finds the supported versions of Python that the machine has.
 - `python -m tests.parts` answers the questions of the Makefile and of `.ci/run`.
 
 All but `plugin` use only the standard library, since they run before anything is installed.
