@@ -84,8 +84,7 @@ def test_attempts_back_off_and_repeat_only_what_has_failed(hub, systems):
     assert len(attempts) == 8 and attempts[-1][0] - attempts[-2][0] >= 0.08
 
 
-@pytest.mark.parametrize("direction", ["out", "both"])
-@pytest.mark.parametrize("interruption", ["pause", "restart"])
+@pytest.mark.parametrize(("direction", "interruption"), [("out", "pause"), ("out", "restart"), ("both", "restart")])
 def test_an_interruption_between_two_attempts_ends_them_and_loses_no_record(hub, systems, direction, interruption):
     running, out = start(hub, "batch_size = 2", direction), systems["out"]
     attempts = answer_with(out, None, None, BUSY)

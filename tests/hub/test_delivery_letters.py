@@ -23,12 +23,15 @@ def stepped():
         yield make
 
 
+def hub_file(keys=""):
+    """The flow of b is one-way and has the `keys`.  That of c is two-way."""
+    flows = flow("a", "in") + flow("b", "out", keys) + flow("c", "both")
+    return '[entities.item.fields]\nx = "manual"' + system("a") + system("b") + system("c") + flows
+
+
 @pytest.fixture
 def hub(stepped):
-    """The flow of b is one-way, and that of c two-way."""
-    systems = system("a") + system("b") + system("c")
-    flows = flow("a", "in") + flow("b", "out") + flow("c", "both")
-    hub = stepped(f'[entities.item.fields]\nx = "manual"{systems}{flows}')
+    hub = stepped(hub_file())
     hub.read("a", x=1)
     hub.planner("b").failures.keep_trying()
     return hub
@@ -81,6 +84,13 @@ def test_a_letter_counts_all_attempts_and_has_the_last_values(hub, result):
     assert [(letter["attempts"], letter["payload"]) for letter in hub.letters()] == [(3, {"x": 2})]
 
 
+def test_a_letter_is_filed_under_the_key_that_its_record_has_got_during_the_write(hub):
+    item = hub.plan("b")
+    item.renamed_to = "L"
+    hub.answer("b", item, FOR_GOOD)
+    assert hub.planner("b").failures.lettered() == ["L"]
+
+
 @pytest.mark.parametrize("was_refused", [False, True])
 def test_the_letter_of_a_repair_says_that_it_has_to_be_forced_again(hub, was_refused):
     if was_refused:
@@ -99,7 +109,8 @@ def test_only_a_letter_whose_cause_can_pass_is_tried_again(hub, restarts):
         hub.restart()
         hub.planner("b").failures.keep_trying()
     delivery = Flow(hub)
-    assert Retries(hub.pipeline, has_quota=False).take([delivery]) == {delivery: ["L"]}
+    for _ in range(2):
+        assert Retries(hub.pipeline, has_quota=False).take([delivery]) == {delivery: ["L"]}
 
 
 @pytest.mark.parametrize("is_watched", [True, False])
@@ -133,6 +144,16 @@ def test_a_field_that_is_ignored_in_every_record_gets_only_a_few_letters(hub, mo
         with hub.pipeline.work() as work:
             hub.planner("b").failures.note_ignored(work, item, FOR_GOOD, [name])
     assert sorted(letter["key"] for letter in hub.letters()) == ["1", "2", "4"]
+
+
+@pytest.mark.parametrize(("names", "due"), [(["x"], ["K"]), (["x", "y"], [])])
+def test_a_letter_is_tried_again_once_all_its_ignored_fields_may_differ(hub, names, due):
+    item = hub.plan("b")
+    with hub.pipeline.work() as work:
+        hub.planner("b").failures.note_ignored(work, item, FOR_GOOD, names)
+    assert not list(hub.planner("b").failures.curable())
+    hub.restart(hub_file('may_differ = ["x"]'))
+    assert list(hub.planner("b").failures.curable()) == due
 
 
 def test_a_sweep_reaches_every_letter_in_bounded_batches(hub, monkeypatch):

@@ -35,8 +35,13 @@ def start(stepped):
     return start
 
 
-def test_a_change_of_a_field_that_is_not_sent_needs_no_write_unless_it_is_forced(start):
-    hub = start(MAP)
+def only_name(data, record):
+    return {"title": data["name"]}
+
+
+@pytest.mark.parametrize("keys", [MAP, f'transform = "{__name__}:only_name"'], ids=["map", "transform"])
+def test_a_change_of_a_field_that_is_not_sent_needs_no_write_unless_it_is_forced(start, keys):
+    hub = start(keys)
     hub.deliver("b")
     hub.read("a", other=1)
     assert hub.plan("b") is None

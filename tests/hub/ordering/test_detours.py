@@ -43,10 +43,11 @@ def test_the_detour_of_a_two_way_insert_overwrites_no_unread_row(is_two_way):
     assert detours.detour(insert, {"code": None}).write.only_new == is_two_way
 
 
-def test_the_outcome_has_the_final_row_at_the_detours_place_in_the_log():
+@pytest.mark.parametrize("guard", [{"expected": {"name": "old"}}, {"increments": {"stock": -3}}], ids=min)
+def test_the_outcome_has_the_final_row_at_the_detours_place_in_the_log(guard):
     first = Result("stale", event=Event("", {"code": None}, version=1), left_alone=["name"])
     last, refusal = Result(event=Event("", ROW, version=2)), Result("rejected", "No.")
-    both = detours.outcome(guarded(), first, last)
+    both = detours.outcome(item(**guard), first, last)
     assert (both.event.data, both.event.version, both.left_alone) == (ROW, 1, ["name"])
     assert detours.outcome(guarded(), first, refusal) is refusal
     assert detours.outcome(guarded(), first, Result()).left_alone == ["name"]

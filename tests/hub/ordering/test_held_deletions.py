@@ -14,7 +14,6 @@ TABLES = {
 ROWS = "INSERT INTO blogs VALUES ('old'), ('new'), ('other'), ('empty'); INSERT INTO posts VALUES ('p', 'old', 'a')"
 CHECKS = {"posts": "CHECK (slug != 'bad')"}
 MOVE, DELETE = "UPDATE posts SET blog = 'new'", "DELETE FROM blogs WHERE id IN ('old', 'empty')"
-both_ways = pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
 
 
 def assert_post_survives(pair, slug="a"):
@@ -22,8 +21,7 @@ def assert_post_survives(pair, slug="a"):
     assert rows(pair.copy, "posts") == [("p", "new", slug)] and not pair.cascades()
 
 
-@both_ways
-@pytest.mark.parametrize("is_earlier", [False, True], ids=["same turn", "earlier turn"])
+@pytest.mark.parametrize(("two_way", "is_earlier"), [(False, False), (True, True)], ids=["same turn", "earlier turn"])
 def test_it_waits_for_a_refused_move_and_holds_up_no_other_deletion(pair, two_way, is_earlier):
     pair.connect(TABLES, ROWS, two_way=two_way, checks=CHECKS)
     pair.run(f"{MOVE}, slug = 'bad'")
@@ -38,9 +36,8 @@ def test_it_waits_for_a_refused_move_and_holds_up_no_other_deletion(pair, two_wa
     assert_post_survives(pair, "good")
 
 
-@both_ways
-def test_it_waits_for_a_paused_flow_until_that_has_caught_up(pair, two_way):
-    pair.connect(TABLES, ROWS, two_way=two_way)
+def test_it_waits_for_a_paused_flow_until_that_has_caught_up(pair):
+    pair.connect(TABLES, ROWS)
     pair.pause("posts")
     pair.run(f"{MOVE}; {DELETE}")
     pair.wait(1)

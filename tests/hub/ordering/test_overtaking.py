@@ -87,6 +87,12 @@ def test_nothing_overtakes_if_the_dependencies_are_unknown(target, monkeypatch, 
     assert not target.give_way()
 
 
+def test_a_held_row_is_not_forgotten_within_a_transaction_of_the_source(target):
+    target.give_way()
+    target.turn("ABC", is_between_transactions=False, has_unknown_ties=True)
+    assert target.turn() == ("", "", False)
+
+
 def test_nothing_waits_for_the_row_of_a_flow_that_is_paused(target):
     target.give_way()
     target.overtaking.keep_only([])

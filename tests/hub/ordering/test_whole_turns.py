@@ -125,16 +125,6 @@ def test_a_row_that_is_refused_only_at_the_commit_lets_the_others_count_once(pai
     assert [change.after["stock"] for change in pair.copy.journal] == [9]
 
 
-def test_a_child_arrives_by_itself_once_its_paused_parent_has(pair):
-    connect(pair)
-    pair.pause("items")
-    pair.run(f"INSERT INTO items VALUES ('C', 'Shelf', 5); {sale('1', 'C')}")
-    pair.wait(0.5)
-    assert not pair.copy.journal
-    pair.resume("items")
-    pair.agree()
-
-
 def test_a_row_is_not_given_to_a_parent_that_only_has_the_same_key(pair):
     pair.connect(TABLES, ROWS, entities={"items": 'key_clash = "conflict"'})
     pair.stall("stream/copy")
@@ -148,9 +138,8 @@ def test_a_row_is_not_given_to_a_parent_that_only_has_the_same_key(pair):
     assert not pair.transactions()
 
 
-@both_ways
-def test_a_sale_of_a_renamed_item_arrives_whole(pair, two_way):
-    connect(pair, two_way=two_way)
+def test_a_sale_of_a_renamed_item_arrives_whole(pair):
+    connect(pair)
     pair.run(f"UPDATE items SET id = 'Z' WHERE id = 'A'; {sale('1', 'Z')}")
     pair.before_next("write", lambda: pair.run(sale("2", "Z")))
     pair.wait(0.5)

@@ -54,7 +54,7 @@ def test_a_window_has_nothing_of_an_open_span_and_then_all_of_it(hub):
     end_span(hub)
     read_pages(hub, "D")
     second = take(hub, 1, first.cursor)
-    assert list(second.shares[""].versions) == ["B", "C"] and second.is_full
+    assert (list(second.shares[""].versions), second.spans, second.is_full) == (["B", "C"], 1, True)
     assert not take(hub, 1, second.shares[""].cursor).is_full
 
 
@@ -121,6 +121,21 @@ def test_a_later_record_is_absent_unless_a_row_needs_it_as_its_parent(hub):
     read_pages(hub, "AK")
     reader = rewinder(hub, take(hub, 1).shares[""])
     assert reader.rows(["K"]) == [None] and state_in(reader.rows_of_parents(["K"]))[1] == {"x": 1}
+
+
+def test_a_record_whose_key_has_changed_since_is_not_put_back_under_the_old_one(hub):
+    hub.read("a", x=1)
+    share, rename = take(hub).shares[""], hub.event("L", x=2)
+    rename.previous = {"id": "K"}
+    hub.show("a", rename)
+    assert state_in(rewinder(hub, share).rows(["K"]))[1] is None
+
+
+def test_records_that_were_loaded_with_the_window_serve_no_other_keys(hub):
+    read_pages(hub, "A")
+    hub.read("a", x=2)
+    (reader := rewinder(hub, take(hub).shares[""])).load(["A"])
+    assert state_in(reader.rows(["K"]))[1] == {"x": 2}
 
 
 def test_a_window_that_was_taken_before_an_erasure_brings_no_values_back(hub):

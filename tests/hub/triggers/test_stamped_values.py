@@ -1,5 +1,7 @@
 """Which values in a written row count as set by the system's trigger, with the write's answer and without it."""
 
+import copy
+
 import pytest
 
 from crdtsync.hub.stages.outbound import stamps
@@ -27,6 +29,13 @@ def test_a_stamp_is_an_edit_just_after_the_write_and_after_the_value_that_it_rep
         assert link.edits["slug"].value == "desk" and earliest < link.edits["slug"].time < earliest + 0.001
 
 
+@pytest.mark.parametrize("shown", ["lamp", "desk"], ids=["an edit of another field", "the echo"])
+def test_a_stamp_counts_although_the_log_has_overtaken_the_answer_and_is_not_written_back(shown):
+    link, intent = Link(2, BEFORE | {"slug": shown}), rename()
+    assert stamps.take_stamps(link, RULES, intent, PLANNED, PLANNED | {"slug": "desk"}, STAMPED) == ["slug"]
+    assert intent.values["slug"] == "desk"
+
+
 @pytest.mark.parametrize(
     ("link", "row"),
     [
@@ -50,8 +59,17 @@ def without_answer(before, shown, **after):
     return {name: later.edits[name].value for name in stamps.take_unanswered_stamps(later, link.stamped_write)}
 
 
-def test_the_log_shows_the_stamp_of_a_write_without_an_answer():
-    assert without_answer({}, "desk") == {"slug": "desk"}
+@pytest.mark.parametrize(
+    "after",
+    [
+        {},
+        {"edits": {"slug": Edit(50.0, "lamp", None, NEVER)}},
+        {"edits": {"slug": Edit(50.0, "desk", None, NEVER)}, "written": {"slug": Written("lamp", "lamp", 60.0, 60.0)}},
+    ],
+    ids=["no edit", "an edit to another value", "an edit that was overwritten"],
+)
+def test_the_log_shows_the_stamp_of_a_write_without_an_answer(after):
+    assert without_answer({}, "desk", **copy.deepcopy(after)) == {"slug": "desk"}
 
 
 @pytest.mark.parametrize(
