@@ -130,7 +130,7 @@ class Writing:
         return [item.write for item in items]
 
 
-def request_for(database, *, held=(), repeated=(), **items):
+def request_for(database, *, awaits=False, repeated=(), **items):
     """Return the one request with these items by flow while an application is at work, or None if they need steps."""
     pipeline, requests, parts = database.pipeline, [], {}
     worker = worker_for(pipeline, flow=pipeline.routes["sales"].flow)
@@ -143,7 +143,7 @@ def request_for(database, *, held=(), repeated=(), **items):
         return [[Result() for _ in call.writes] for call in request.calls]
 
     pipeline.applications.note_active("copy")
-    at_once = AtOnce(parts, database.tables, lambda *_: held, Locking(pipeline, worker, database.tables))
+    at_once = AtOnce(parts, database.tables, lambda flow: awaits, Locking(pipeline, worker, database.tables))
     is_written = at_once.write(SimpleNamespace(can=bool, write_at_once=write_at_once), None)
     return requests[0] if is_written else None
 
@@ -177,11 +177,10 @@ def test_it_locks_its_rows_and_their_new_parents_each_with_the_strongest_lock_th
 @pytest.mark.parametrize(
     "batch",
     [
-        {"sales": [deletion("1")]},
-        {"sales": rows(("1", 1), column="person"), "held": ["1"]},
+        {"sales": rows(("1", 1), column="person"), "awaits": True},
         {"sales": rows(("1", 1), column="person"), "repeated": ["1"]},
     ],
-    ids=["a cascade", "a disputed parent", "refused before"],
+    ids=["awaits other rows", "refused before"],
 )
 def test_a_write_that_depends_on_what_the_database_has_takes_the_steps(database, batch):
     assert request_for(database, **batch) is None
