@@ -27,6 +27,7 @@ from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.keys import KeyReader
 from crdtsync.hub.stages.edits.overlaps import Overlaps
 from crdtsync.hub.stages.edits.refusals import Refusals
+from crdtsync.hub.stages.edits.returning_fields import formerly_mapped
 from crdtsync.hub.stages.edits.settled import SettledEdits
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot
 from crdtsync.hub.store.links.observation import observe
@@ -76,7 +77,11 @@ class RecordReader:
 
     def shortcut(self, work: Work, origin: Origin) -> SettledReader | None:
         """Return the compiled routine for a page, if it can take the page's events."""
-        return None if not origin.baseline and self.finder.openings.needs_changes(work) else self.settled.reader(work)
+        if origin.baseline:
+            return self.settled.reader(work)
+        # It would take an echo's value of a returning field for the hub's own, if the hub has ever written that field.
+        may_hide_edits = self._flow.name in origin.filling and formerly_mapped(work, self.route)
+        return None if may_hide_edits or self.finder.openings.needs_changes(work) else self.settled.reader(work)
 
     def _follows_unmerged_edit(self, work: Work, reading: Reading) -> bool:
         """Return whether the record has an edit that needs a merge, and so an entry in the change log, of its own.

@@ -41,7 +41,13 @@ def note_mapped_fields(store: State, route: Route) -> None:
         store.rows.put(_key(route), Mapped(route.fingerprint, fields, last.fields if last else []))
 
 
+def formerly_mapped(work: Work, route: Route) -> list[str]:
+    """Return the fields that the flow read before its last change, or none if it has left out no field."""
+    mapped: Mapped | None = work.cached(_key(route), _decode)
+    return mapped.before if mapped else []
+
+
 def returning_fields(work: Work, route: Route, link: Link) -> set[str]:
     """Return the link's fields that the flow did not read before its last change."""
-    mapped: Mapped | None = work.cached(_key(route), _decode)
-    return fields_of(link.known).keys() - mapped.before if mapped and mapped.before else set()
+    before = formerly_mapped(work, route)
+    return fields_of(link.known).keys() - before if before else set()
