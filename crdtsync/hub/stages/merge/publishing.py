@@ -33,7 +33,7 @@ def publish(record: Record, earlier: Earlier | None, levels: Sequence[LevelChang
     merged, cause = record.merged, record.cause
     merged.version = next_version(merged.version, record.clock.time())
     merged.time = cause.time or record.clock.time()
-    merged.correlation = cause.correlation or _remote_correlation(record) or record.clock.unique_id()[5:]
+    merged.correlation = cause.correlation or record.clock.unique_id()[5:]
     record.merged_changed = True
     changes = _changes(record, earlier, levels)
     if changes and cause.transactions:
@@ -132,9 +132,3 @@ def _source(record: Record, name: str) -> Source:
 
 def _part(values: Values, names: list[str]) -> Values:
     return {name: values[name] for name in names if name in values}
-
-
-def _remote_correlation(record: Record) -> str:
-    """Of the event behind a change that another node has read."""
-    newest = max(record.links.values(), key=lambda link: link.synced, default=None)
-    return newest.correlation if newest and record.edited is None and newest.synced > record.merged.time else ""

@@ -49,6 +49,7 @@ def take_remote_edits(work: Work, record: Record, routes: Sequence[Route]) -> Re
             found.lack_steps |= is_news
         if is_news:
             found.are_found, record.merged_changed, record.edited = True, True, None
+            record.cause.correlation = record.cause.correlation or link.correlation
             work.remote_systems.add(route.flow.system)
     merged.taken = taken if branches else None
     record.merged_changed |= bool(taken) and taken != before
