@@ -8,6 +8,7 @@ from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
 from crdtsync.devtools.hub_sim.virtual import VirtualClock
 from tests.hub import fakes
 from tests.hub.clock import clock
+from tests.hub.driven import DrivenHub, hub_file
 
 # Only here: each further import of a fixture would be another fixture to pytest, with a server of its own.
 from tests.hub.servers.minio import bucket, minio_server  # noqa: F401
@@ -59,6 +60,25 @@ def virtual_cluster():
         def start(size):
             names = [f"node{number}" for number in range(size)]
             return cleanup.enter_context(Cluster(clock.virtual, names, skews=dict.fromkeys(names, clock.skew)))
+
+        yield start
+
+
+@pytest.fixture
+def driven():
+    """`driven(...)` returns a `DrivenHub` on a node of its own, for the arguments of `hub_file` and `more` lines.
+
+    The first system has inserted the `rows`, and the others have got them.
+    """
+    with clock.made_virtual(seed=1), ExitStack() as cleanup:
+
+        def start(*entity, rows=None, more="", **flows):
+            hub = DrivenHub(cleanup.enter_context(clock.open_node()), hub_file(*entity, **flows) + more)
+            for key, row in (rows or {}).items():
+                next(iter(hub.tables.values())).put(key, **row)
+            if rows:
+                hub.sync()
+            return hub
 
         yield start
 

@@ -1,0 +1,144 @@
+"""A column's default loses to what a user has written in another database, and fills only what nobody has."""
+
+import pytest
+
+from crdtsync.hub.kit.catalogue import Column
+from crdtsync.hub.stages.edits.defaults import is_constant_default
+from tests.hub.clock import clock
+
+orders = pytest.mark.parametrize("order", ["ab", "ba"])
+ALL_COLUMNS = {"a": "both\nall_columns = true", "b": "both\nall_columns = true"}
+
+
+def column(default="", **details):
+    return Column("y", "text", default=default, has_default=bool(default), **details)
+
+
+@pytest.mark.parametrize(
+    ("default", "size", "value", "is_default"),
+    [
+        ("'it''s'", None, "it's", True),
+        ("'ab'", 4, "ab  ", True),
+        ("'ab'", None, "ab  ", False),
+        ("'ab'", None, "abc", False),
+        ("''", None, "", True),
+        ("", None, "", False),
+        ("0", None, 0, True),
+        ("0", None, 1, False),
+        ("0", None, None, False),
+        ("TRUE", None, True, True),
+        ("FALSE", None, True, False),
+    ],
+)
+def test_a_value_is_recognised_as_the_default(default, size, value, is_default):
+    assert is_constant_default(column(default, size=size), value) == is_default
+
+
+def backfill(hub, order, **values):
+    for name in order:
+        getattr(hub, name).backfill(K={"x": 1, "y": values[name]})
+
+
+@orders
+@pytest.mark.parametrize(
+    ("definition", "original", "copy", "result"),
+    [
+        (column("'plain'"), "gold", "plain", "gold"),
+        (column("'plain'"), None, "plain", None),
+        (column("'plain'"), "plain", "gold", "gold"),
+        (column("'plain'", nullable=False), "gold", "plain", "gold"),
+        (column("gen_random_uuid()"), "0a", "0b", "0a"),
+        (column(), "gold", None, "gold"),
+    ],
+)
+def test_a_column_that_the_file_had_left_out_keeps_the_users_value(driven, order, definition, original, copy, result):
+    hub = driven(b="both", a="both")  # so that a tie would go to the copy
+    hub.a.put("K", x=1)
+    hub.sync()
+    for table in hub.a, hub.b:
+        table.migrate(definition)
+    backfill(hub, order, a=original, b=copy)
+    assert hub.records["K"]["y"] == result
+
+
+@orders
+@pytest.mark.parametrize("inserter", "ab")
+@pytest.mark.parametrize(("other", "result"), [("gold", "gold"), (None, "plain")])
+def test_a_migrations_default_fills_a_null_and_loses_to_a_value(driven, order, inserter, other, result):
+    hub = driven()
+    getattr(hub, inserter).put("K", x=1)
+    hub.sync()
+    hub.b.migrate(column(), added_at={"y": clock.time()})
+    clock.sleep(1)
+    hub.a.migrate(column("'plain'"), added_at={"y": clock.time()})
+    backfill(hub, order, a="plain", b=other)
+    assert hub.records["K"]["y"] == result
+
+
+def test_what_the_later_migration_has_filled_in_loses_even_if_it_has_dropped_the_default(driven):
+    hub = driven(b="both", a="both")
+    hub.a.put("K", x=1)
+    hub.sync()
+    for table in hub.a, hub.b:
+        clock.sleep(1)
+        table.migrate(column(), added_at={"y": clock.time()})
+    backfill(hub, "ab", a="gold", b="plain")
+    assert hub.records["K"]["y"] == "gold"
+
+
+@pytest.mark.parametrize(("value", "result"), [("plain", "gold"), ("tin", "tin")])
+def test_the_default_that_a_later_update_shows_is_no_edit(driven, value, result):
+    hub = driven(rows={"K": {"x": 1}})
+    hub.a.read(hub.a.put("K", y="gold"))
+    hub.b.migrate(column("'plain'"), added_at={"y": clock.time()})
+    hub.b.read(hub.b.put("K", x=2, y=value))
+    assert hub.records["K"] == {"x": 2, "y": result}
+
+
+def test_a_user_can_set_a_column_back_to_its_default(driven):
+    hub = driven(rows={"K": {"x": 1}})
+    hub.b.migrate(column("'plain'"), added_at={"y": clock.time()})
+    hub.b.read(hub.b.put("K", y="tin"))
+    hub.a.read(hub.a.put("K", y="gold"))
+    hub.b.read(hub.b.put("K", y="plain"))
+    assert hub.records["K"]["y"] == "plain"
+
+
+def test_a_value_that_equals_the_default_of_an_old_column_is_an_edit(driven):
+    hub = driven(rows={"K": {"x": 1}})
+    hub.b.migrate(column("'plain'"))
+    hub.a.read(hub.a.put("K", y="gold"))
+    hub.b.read(hub.b.put("K", y="plain"))
+    assert hub.records["K"]["y"] == "plain"
+
+
+@pytest.mark.parametrize(("value", "result"), [("gold", "gold"), (None, "plain")])
+def test_the_default_that_an_echo_shows_first_only_fills_a_null(driven, value, result):
+    hub = driven(**ALL_COLUMNS, rows={"K": {"x": 1}})
+    hub.b.migrate(column("'plain'"), added_at={"y": clock.time()})
+    hub.a.put("K", x=2)
+    hub.a.read()
+    hub.b.rows["K"]["y"] = "plain"
+    hub.b.deliver()
+    hub.a.backfill(K={"x": 2, "y": value})
+    hub.assert_everywhere(K={"x": 2, "y": result})
+
+
+def test_a_default_in_a_record_that_was_created_again_is_not_void(driven):
+    hub = driven(rows={"K": {"x": 1}})
+    hub.a.delete("K")
+    hub.sync()
+    hub.a.put("K", x=1)
+    hub.sync()
+    hub.b.migrate(column("'plain'"), added_at={"y": clock.time()})
+    backfill(hub, "b", b="plain")
+    assert hub.records["K"] == {"x": 1, "y": "plain"}
+
+
+@pytest.mark.parametrize(("dialect", "result"), [("sqlite", None), ("postgres", "plain")])
+def test_a_null_that_a_user_has_put_in_place_of_sqlites_default_stays(driven, dialect, result):
+    hub = driven(rows={"K": {"x": 1}})
+    hub.a.migrate(column("'plain'", dialect=dialect), added_at={"y": clock.time()})
+    hub.b.migrate(column("'plain'"))
+    backfill(hub, "ab", a=None, b="plain")
+    assert hub.records["K"]["y"] == result

@@ -1,0 +1,333 @@
+"""A change of key follows its record, whatever the other system does meanwhile and wherever the hub is killed."""
+
+from itertools import count
+
+import pytest
+
+from crdtsync.hub.runtime import requests
+from tests.hub import fakes
+from tests.hub.driven import as_echo, in_transaction
+
+LAMP, DESK, RUG = {"x": "lamp"}, {"x": "desk"}, {"x": "rug"}
+
+
+@pytest.fixture
+def hub(driven):
+    return driven(rows={"K": LAMP, "L": DESK})
+
+
+def rename(hub, old_key="K", key="M"):
+    hub.a.move(old_key, key)
+    hub.a.read()
+
+
+def test_an_edit_under_the_old_key_reaches_the_renamed_record(hub):
+    rename(hub)
+    hub.b.put("K", x="red")
+    hub.b.read()
+    assert (hub.records, hub.b.key_of("M")) == ({"M": {"x": "red"}, "L": DESK}, "K")
+    hub.b.follow_rename("K", "M")
+    hub.assert_everywhere(M={"x": "red"}, L=DESK)
+    assert hub.b.key_of("M") == "M"
+
+
+def test_a_rename_is_logged_under_both_keys(hub):
+    rename(hub)
+    logged = [(each.kind, each.key, each.other_key, each.values) for each in hub.changes[2:]]
+    assert logged == [("rename", "M", "K", LAMP), ("vacate", "K", "M", None)]
+
+
+def test_the_same_rename_in_both_systems_is_one(hub):
+    rename(hub)
+    hub.b.move("K", "M")
+    hub.assert_everywhere(M=LAMP, L=DESK)
+    assert (hub.letters, len(hub.changes), hub.b.key_of("M")) == ([], 4, "M")
+
+
+@pytest.mark.parametrize("order", ["ab", "ba"])
+def test_the_later_of_two_renames_wins_in_either_order(hub, order):
+    hub.a.move("K", "M")
+    hub.b.move("K", "N")
+    for name in order:
+        getattr(hub, name).read()
+    assert (hub.records, hub.a.key_of("N"), hub.b.key_of("N")) == ({"N": LAMP, "L": DESK}, "M", "N")
+
+
+@pytest.mark.parametrize("order", ["ab", "ba"])
+@pytest.mark.parametrize("is_deleted_first", [False, True])
+def test_a_deletion_reaches_a_row_that_has_changed_its_key(hub, order, is_deleted_first):
+    changes = [lambda: hub.a.move("K", "M"), lambda: hub.b.delete("K")]
+    for change in changes[::-1] if is_deleted_first else changes:
+        change()
+    for name in order:
+        getattr(hub, name).read()
+    assert hub.records == {"L": DESK}
+    (record,) = hub.a.places.records_at("M")
+    assert hub.a.link(record).exists
+
+
+def test_a_deletion_that_has_missed_the_moved_row_is_due_again(hub):
+    hub.b.delete("K")
+    hub.b.read()
+    hub.a.move("K", "M")
+    assert [write.deleted for write in hub.a.deliver()] == [True]
+    hub.a.read()
+    assert (hub.records, hub.a.key_of("K"), hub.a.link("K").exists) == ({"L": DESK}, "M", True)
+
+
+def test_a_moved_row_that_gets_no_deletions_is_a_new_record(driven):
+    hub = driven(a="both", b="both\ndeletes = false", rows={"K": LAMP})
+    hub.a.delete("K")
+    hub.a.read()
+    hub.b.move("K", "M")
+    hub.assert_everywhere(M=LAMP)
+
+
+def test_a_rename_that_another_source_has_made_as_a_deletion_and_a_creation_loses_no_row(hub):
+    hub.b.delete("K")
+    hub.b.put("M", **LAMP)
+    hub.b.read()
+    hub.a.move("K", "M")
+    hub.assert_everywhere(M=LAMP, L=DESK)
+
+
+def test_a_row_that_is_inserted_again_under_the_old_key_is_the_renamed_records(hub):
+    rename(hub)
+    hub.b.read(hub.b.delete("K"))
+    hub.b.read(hub.b.put("K", x="red"))
+    assert (hub.records, hub.b.key_of("M")) == ({"M": {"x": "red"}, "L": DESK}, "K")
+
+
+def test_a_rename_to_another_systems_key_overwrites_nothing_until_that_is_free(hub):
+    hub.b.read(hub.b.put("M", **RUG))
+    moved = hub.a.move("K", "M")
+    hub.a.read()
+    assert (hub.records, hub.a.key_of("K")) == ({"K": LAMP, "L": DESK, "M": RUG}, "M")
+    assert ["belongs to a record of another system" in letter for letter in hub.letters] == [True]
+    hub.b.read(hub.b.delete("M"))
+    hub.a.read(moved, attempts=1)
+    assert hub.records == {"M": LAMP, "L": DESK}
+
+
+def test_a_new_row_under_the_key_that_another_row_is_about_to_get_is_refused(hub):
+    rename(hub)
+    hub.b.read(hub.b.put("M", **RUG))
+    assert hub.records == {"M": LAMP, "L": DESK}
+    assert ["has a row of its own under the key 'M'" in letter for letter in hub.letters] == [True]
+
+
+@pytest.mark.parametrize("deleter", "ab")
+def test_a_new_row_gets_the_key_of_a_renamed_record_that_was_deleted(hub, deleter):
+    rename(hub)
+    getattr(hub, deleter).read(hub.a.delete("M") if deleter == "a" else hub.b.delete("K"))
+    hub.b.read(hub.b.put("M", **RUG))
+    assert (hub.records, hub.letters, hub.b.key_of("M")) == ({"M": RUG, "L": DESK}, [], "M")
+    assert hub.b.places.get("K").doomed == (deleter == "a")
+
+
+def test_a_row_that_a_rename_overwrites_is_deleted_first(hub):
+    hub.a.move("K", "L").replaces = True
+    hub.a.read()
+    assert hub.records == {"L": LAMP}
+    assert [(each.kind, each.system) for each in hub.changes[2:]] == [("delete", "a"), ("rename", "a"), ("vacate", "a")]
+    assert hub.b.places.get("L").doomed
+
+
+@pytest.fixture
+def doomed(hub):
+    """Lamp has the key of Desk, which is deleted.  System b has both rows under their old keys."""
+    hub.a.delete("L")
+    rename(hub, "K", "L")
+    return hub
+
+
+def test_an_edit_of_a_deleted_records_row_does_not_reach_the_keys_next_record(doomed):
+    doomed.b.read(doomed.b.put("L", x="red"))
+    assert (doomed.records, doomed.letters) == ({"L": LAMP}, [])
+
+
+def test_the_deletion_of_such_a_row_only_frees_its_key(doomed):
+    deletion = doomed.b.delete("L")
+    for _ in range(2):
+        doomed.b.read(deletion)
+        assert (doomed.records, doomed.b.places.get("L").doomed) == ({"L": LAMP}, False)
+
+
+def test_such_a_row_still_has_to_go_after_a_change_of_its_key(doomed):
+    moved = doomed.b.move("L", "N")
+    for _ in range(2):
+        doomed.b.read(moved)
+        assert doomed.records == {"L": LAMP}
+        assert [doomed.b.places.get(key).doomed for key in "LN"] == [False, True]
+
+
+def test_a_page_that_is_read_again_does_not_edit_the_row_that_the_hub_has_moved_in(doomed):
+    page = [doomed.b.put("L", x="red"), doomed.b.delete("L")]
+    doomed.b.read()
+    page.append(doomed.b.follow_rename("K", "L"))
+    doomed.b.read()
+    doomed.b.read(*page)
+    doomed.assert_everywhere(L=LAMP)
+
+
+def test_a_page_that_is_read_again_does_not_edit_a_record_that_has_got_the_old_key(hub):
+    page = [hub.a.put("K", x="red"), hub.a.move("K", "M")]
+    hub.a.read()
+    hub.b.read(hub.b.follow_rename("K", "M"))
+    hub.b.read(hub.b.put("K", **RUG))
+    hub.a.read(*page)
+    hub.assert_everywhere(K=RUG, L=DESK, M={"x": "red"})
+
+
+def test_no_record_gets_the_key_of_an_erased_one(hub):
+    requests.erase(hub.pipeline, "item", "L")
+    hub.sync()
+    rename(hub, "K", "L")
+    assert hub.merged("L").erased
+    assert "L" not in hub.records
+
+
+def test_a_services_unmerged_edit_moves_with_its_record(hub):
+    hub.node.map("item:K")["x"] = "red"
+    rename(hub)
+    assert hub.records == {"M": {"x": "red"}, "L": DESK}
+
+
+def test_a_services_unmerged_record_is_not_overwritten_by_a_rename(hub):
+    hub.node.map("item:M")["x"] = "rug"
+    rename(hub)
+    assert (hub.records, len(hub.letters)) == ({"K": LAMP, "L": DESK, "M": RUG}, 1)
+
+
+def test_an_open_conflict_moves_with_its_record(driven):
+    hub = driven("fields = { x = 'manual' }", rows={"K": LAMP})
+    hub.a.put("K", x="red")
+    hub.b.put("K", x="blue")
+    hub.sync()
+    rename(hub)
+    assert [row["key"] for row in hub.open_conflicts] == ["M"]
+    hub.resolve(side="b")
+    assert hub.records == {"M": {"x": "blue"}}
+
+
+def test_the_shares_of_a_counter_move_with_their_record(driven):
+    hub = driven("fields = { n = 'sum' }", rows={"K": {"n": 10}})
+    hub.b.read(hub.b.put("K", n=13))
+    hub.a.move("K", "M", n=9)
+    hub.a.read()
+    hub.b.put("K", n=14)
+    hub.b.follow_rename("K", "M")
+    hub.assert_everywhere(M={"n": 13})
+
+
+def test_a_system_that_cannot_move_rows_gets_a_deletion_and_a_creation(driven):
+    hub = driven(kinds={"b": fakes.Log}, rows={"K": LAMP})
+    hub.b.put("K", x="red")
+    hub.sync()
+    hub.a.move("K", "M")
+    hub.assert_everywhere(M={"x": "red"})
+
+
+@pytest.mark.parametrize("is_deleted_first", [False, True])
+def test_a_source_that_follows_a_rename_by_a_deletion_and_a_creation_deletes_no_record(driven, is_deleted_first):
+    hub = driven(a="in", b="in", kinds={"b": fakes.Shop}, rows={"K": LAMP})
+    hub.b.read(hub.b.put("K", **LAMP))
+    rename(hub)
+    hub.a.read(hub.a.put("K", **RUG))
+    changes = [lambda: hub.b.put("M", x="red"), lambda: hub.b.delete("K")]
+    for change in changes[::-1] if is_deleted_first else changes:
+        hub.b.read(change())
+    assert (hub.records, hub.letters) == ({"M": {"x": "red"}, "K": RUG}, [])
+
+
+def test_a_dry_run_renames_nothing(driven):
+    hub = driven(a="both", b="in\ndry_run = true", rows={"K": LAMP})
+    hub.b.read(hub.b.put("K", **LAMP))
+    hub.b.read(hub.b.move("K", "M"))
+    assert (hub.records, hub.letters) == ({"K": LAMP}, [])
+
+
+def test_a_change_of_key_that_a_backfill_has_overtaken_leaves_one_record(hub):
+    moved = hub.a.move("K", "M")
+    hub.a.backfill()
+    hub.a.read(moved)
+    assert (hub.records, hub.letters) == ({"M": LAMP, "L": DESK}, [])
+
+
+def test_the_echo_of_a_forgotten_move_renames_the_record(hub):
+    hub.a.move("K", "M")
+    hub.b.read(as_echo(hub.b.move("K", "M")), follows_failure=True)
+    assert hub.records == {"M": LAMP, "L": DESK}
+    hub.assert_everywhere(M=LAMP, L=DESK)
+
+
+def test_a_move_of_the_hub_that_has_met_another_row_renames_nothing(hub):
+    hub.b.read(as_echo(hub.b.move("K", "M")))
+    assert (hub.records, hub.b.key_of("K")) == ({"K": LAMP, "L": DESK}, "M")
+
+
+def test_a_change_of_key_does_not_collide_with_its_own_forgotten_copy(driven):
+    hub = driven(kinds={"b": fakes.Log}, rows={"K": LAMP})
+    hub.a.move("K", "M")
+    hub.b.read(as_echo(hub.b.put("M", **LAMP)), follows_failure=True)
+    hub.a.read(follows_failure=True)
+    hub.assert_everywhere(M=LAMP)
+    assert hub.letters == []
+
+
+def test_a_verification_sees_a_row_that_has_only_changed_its_key(hub):
+    moved = hub.a.move("K", "M")
+    hub.a.read()
+    assert hub.a.link("M").synced >= moved.time
+
+
+# Each change is (old key, new key, value), of one transaction.  Then come the records' values, and their keys in b.
+STATEMENTS = {
+    "one": ([("K", "M", "lamp")], {"M": ("lamp", "K"), "L": ("desk", "L")}),
+    "with an edit": ([("K", "M", "red")], {"M": ("red", "K"), "L": ("desk", "L")}),
+    "there and back": ([("K", "M", "lamp"), ("M", "K", "lamp")], {"K": ("lamp", "K"), "L": ("desk", "L")}),
+    "shift": ([("K", "L", "lamp"), ("L", "M", "desk")], {"L": ("lamp", "K"), "M": ("desk", "L")}),
+    "swap": ([("K", "L", "lamp"), ("L", "K", "desk")], {"L": ("lamp", "K"), "K": ("desk", "L")}),
+    "passing": ([("K", "L", "lamp"), ("L", "M", "lamp")], {"M": ("lamp", "K"), "L": ("desk", "L")}),
+    "earlier row goes": ([("K", "L", "lamp"), ("L", None, "desk")], {"L": ("lamp", "K")}),
+    "later row goes": ([("K", "L", "lamp"), ("L", None, "lamp")], {"L": ("desk", "L")}),
+    "makes room": (
+        [(None, "K", "rug"), ("K", "M", "lamp")],
+        {"K": ("rug", None), "L": ("desk", "L"), "M": ("lamp", "K")},
+    ),
+}
+
+
+@pytest.mark.parametrize("name", STATEMENTS)
+def test_each_record_keeps_its_copy_wherever_a_statement_is_interrupted(driven, name):
+    changes, expected = STATEMENTS[name]
+    for batches in count():
+        hub = driven(rows={"K": LAMP, "L": DESK})
+        page = in_transaction(
+            *(
+                hub.a.emit(new or old, {"x": x}, deleted=not new, previous=new and {"id": old})
+                for old, new, x in changes
+            )
+        )
+        is_killed = hub.is_killed(hub.a.read, after_batches=batches)
+        hub.a.read(*page)
+        assert {key: (row["x"], hub.b.key_of(key)) for key, row in hub.records.items()} == expected, batches
+        assert not (hub.letters or [key for key in hub.all_keys() if key.startswith("~")])
+        if not is_killed:
+            return
+
+
+def test_a_newcomer_that_leaves_again_has_edited_nothing(hub):
+    hub.b.put("K", x="red")
+    page = in_transaction(
+        hub.a.emit("K", RUG, previous={"id": None}), hub.a.emit("K", RUG, deleted=True, type="delete")
+    )
+    hub.a.read(*page)
+    hub.a.read(*page)
+    hub.assert_everywhere(K={"x": "red"}, L=DESK)
+
+
+def test_a_new_row_under_a_used_key_hides_no_deletion_of_a_later_transaction(hub):
+    hub.a.read(*in_transaction(hub.a.emit("K", RUG, previous={"id": None})))
+    hub.a.read(*in_transaction(hub.a.delete("K")))
+    assert hub.records == {"L": DESK}
