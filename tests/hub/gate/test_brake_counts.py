@@ -183,3 +183,19 @@ def test_only_a_row_that_was_inserted_just_before_is_short_lived(table, id, age,
     table.held(table.insert(["new"]))
     routine = RoutineDeletions(table.stages.store, table.route)
     assert routine.count_short_lived([deletion(id, "item", time=clock.time() + age)]) == count
+
+
+def test_inserts_make_up_for_the_deletions_that_follow_them_in_their_page_unless_they_are_the_hubs(table):
+    table = table(HALF + FILTERED)
+    assert table.held(table.insert(range(40, 70)) + table.delete(range(30))) == 0
+    echoes = [replace(event, own=True) for event in table.insert(range(70, 100))]
+    assert table.held(echoes + table.delete(range(40, 70))) == 30
+
+
+def test_deletions_that_were_decided_make_no_room_when_their_window_ends(table, monkeypatch):
+    monkeypatch.setattr(brakes, "WINDOW_SECONDS", 1)
+    table = table(AT_MOST_THREE)
+    table.held(table.delete(range(10)))
+    table.brake.release(was_asked=True)
+    clock.sleep(2)
+    assert table.held(table.delete(range(10, 14))) == 4

@@ -186,6 +186,7 @@ def test_an_update_of_a_claimed_row(target, keys, setup, write, fate):
     [
         ("", FOREIGN, {}, Fate("sent", "first copy")),
         ("", FOREIGN, {"erase": True}, SENT),
+        ("", FOREIGN, {"erase": True, "correlation": CHANGED_QUERY}, SENT),
         ("", FOREIGN, {"version": 1}, Fate("ok", claim="foreign")),  # the record was deleted before the survey
         ("", FOREIGN, {"correlation": UNDO}, Fate("ok", claim="foreign")),
         (ASK, FOREIGN, {}, HELD),

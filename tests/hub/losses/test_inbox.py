@@ -14,7 +14,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, until
-from tests.hub.scripted import deletion, fail_once, row, system
+from tests.hub.scripted import Api, deletion, fail_once, row, system
 
 FILE = "[entities.item]" + system("a", "Api") + flow("a", "in", 'backoff = "10ms"\nverify = false')
 
@@ -113,3 +113,11 @@ def test_a_poll_reads_the_requested_records_again(hub, scripts):
     running.pipeline.state.rows.put(f"{state.REREADS}a/1", ["a.item", "1", "first"])
     queues.put(running.pipeline.state, queues.inbox("a"), {"poll": True})
     until(lambda: "item:1" in running.node, 2)
+
+
+def test_an_incomplete_webhook_is_completed_by_its_connector(hub, scripts, monkeypatch):
+    monkeypatch.setattr(Api, "complete_webhooks", lambda _, events: [row(each.ref, size=2) for each in events])
+    running = ready(hub(FILE))
+    receive(running, row("1"))
+    drain(running)
+    assert running.node.get("item:1") == {"size": 2}

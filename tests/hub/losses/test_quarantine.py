@@ -59,10 +59,10 @@ def test_a_letter_ends_only_with_a_whole_later_state_of_its_record(stages, later
     assert sizes_in_letters(stages) == ([] if ends else ["large"])
 
 
-@pytest.mark.parametrize(("current", "ends"), [(False, False), (True, True)])
-def test_with_coarse_versions_an_equal_one_is_later_only_if_it_was_just_read(stages, current, ends):
+@pytest.mark.parametrize(("version", "current", "ends"), [(10, False, False), (10, True, True), (11, False, True)])
+def test_with_coarse_versions_an_equal_one_is_later_only_if_it_was_just_read(stages, version, current, ends):
     start(stages, kind="Api").read("a", bad())
-    stages.read("a", good(version=10, current=current))
+    stages.read("a", good(version=version, current=current))
     assert bool(stages.letters()) != ends
 
 
