@@ -1,9 +1,14 @@
 """A column's default loses to what a user has written in another database, and fills only what nobody has."""
 
+import dataclasses
+from datetime import UTC, datetime
+
 import pytest
+from msgspec.structs import replace
 
 from crdtsync.hub.kit.catalogue import Column
-from crdtsync.hub.stages.edits.defaults import is_constant_default
+from crdtsync.hub.stages.edits.defaults import Defaults, is_constant_default
+from crdtsync.hub.store.links import assumptions
 from tests.hub.clock import clock
 
 orders = pytest.mark.parametrize("order", ["ab", "ba"])
@@ -142,3 +147,56 @@ def test_a_null_that_a_user_has_put_in_place_of_sqlites_default_stays(driven, di
     hub.b.migrate(column("'plain'"))
     backfill(hub, "ab", a=None, b="plain")
     assert hub.records["K"]["y"] == result
+
+
+def test_the_present_time_that_a_copy_has_got_loses_to_the_originals(driven):
+    hub = driven(b="both", a="both")
+    hub.a.put("K", x=1)
+    hub.sync()
+    for table in hub.a, hub.b:
+        table.migrate(column("CURRENT_TIMESTAMP"))
+    now = datetime.fromtimestamp(clock.time(), UTC).strftime("%Y-%m-%d %H:%M:%S")
+    backfill(hub, "ab", a="2001-01-01 00:00:00", b=now)
+    assert hub.records["K"]["y"] == "2001-01-01 00:00:00"
+
+
+def test_a_copy_without_a_default_does_not_clear_another_copys(driven):
+    hub = driven(a="both", b="both", c="both")
+    hub.c.put("K", x=1)
+    hub.sync()
+    for table, default in (hub.a, ""), (hub.b, "'plain'"), (hub.c, ""):
+        table.migrate(column(default))
+    backfill(hub, "ab", a=None, b="plain")
+    assert hub.records["K"]["y"] == "plain"
+
+
+def test_the_default_in_the_original_row_loses_to_a_first_value_of_a_third_system(driven):
+    hub = driven(a="both", b="in", rows={"K": {"x": 1}})
+    hub.a.migrate(column("'plain'"))
+    backfill(hub, "ab", a="plain", b="gold")
+    assert hub.records["K"]["y"] == "gold"
+
+
+@pytest.mark.parametrize(("value", "result"), [("plain", "gold"), ("tin", "tin")])
+def test_the_default_of_a_lost_column_that_is_added_again_replaces_no_value(driven, value, result):
+    hub = driven(rows={"K": {"y": "gold"}})
+    hub.b.migrate(column("'plain'"), added_at={"y": clock.time()}, returned_columns=["y"])
+    route = dataclasses.replace(hub.b.route, flow=replace(hub.b.flow, table_like="a"))
+    with hub.pipeline.work() as work:
+        record = work.record("item", "K")
+        link = work.link(record, route.link_prefix)
+        assumptions.assume(link, "y", None)
+        Defaults(route, [route], route).assume_in_returned_columns(work, record, link, {"y": value})
+        record.dirty[route.link_prefix] = route.rules
+    hub.b.read(hub.b.put("K", y=value))
+    assert hub.records["K"]["y"] == result
+
+
+def test_a_new_column_that_only_an_echo_has_shown_loses_to_an_edit_that_is_read_later(driven):
+    hub = driven(**ALL_COLUMNS, rows={"K": {"x": 1}})
+    hub.a.read(hub.a.put("K", x=2))
+    hub.a.put("K", y="gold")
+    hub.b.rows["K"]["y"] = "plain"
+    hub.b.deliver()
+    hub.b.read()
+    hub.assert_everywhere(K={"x": 2, "y": "gold"})

@@ -7,12 +7,14 @@ import pytest
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.runtime import requests
 from crdtsync.hub.stages.commit import batches, followers
 from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower, PageRoom
 from crdtsync.hub.stages.commit.rows import Part
 from crdtsync.hub.store.pieces import ids_in
 from crdtsync.hub.tasks.steps import Signal
 from tests.hub.clock import clock
+from tests.hub.driven import hub_file
 from tests.hub.helpers import flow
 
 PREFIXES = {"maps": "item:", "due": "~hub/e/item/"}
@@ -250,3 +252,24 @@ def test_a_full_follower_reads_the_batch_itself_until_it_has_room_again():
     assert (follower.may_ignore(batch), held_by(follower)) == (False, ([], "KL"))
     hand_over(follower, unit(due="N"))
     assert follower.may_ignore(batch)
+
+
+def test_a_record_is_not_settled_without_a_link_that_only_another_nodes_file_has(driven):
+    hub = driven(a="both", b="both", c="both", rows={"K": {"x": 1}})
+    hub.c.put("K", x=2)
+    hub.sync()
+    text = hub_file(a="both", b="both", c="both")
+    hub.restart(hub_file())
+    hub.a.read(hub.a.put("K", y=1))
+    hub.restart(text)
+    assert hub.c.link("K").edits["x"].value == 2
+
+
+def test_an_erasure_removes_the_copies_of_the_records_rows(driven):
+    hub = driven(a="in")
+    hub.stand(systems="a")
+    hub.a.read(hub.a.put("K", x="secret"))
+    requests.erase(hub.pipeline, "item", "K")
+    copies = list(hub.pipeline.committer.copies.read(hub.node.name, ""))
+    assert copies
+    assert "secret" not in str(copies)

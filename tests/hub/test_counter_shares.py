@@ -31,15 +31,16 @@ def test_a_record_that_is_created_again_starts_from_nothing(hub, creator):
     hub.assert_everywhere(K={"x": 1, "n": 5})
 
 
-@pytest.mark.parametrize("is_changed_before", [False, True])
-def test_the_old_share_of_a_row_that_never_got_the_deletion_does_not_return(hub, is_changed_before):
+@pytest.mark.parametrize(("is_changed_before", "systems"), [(False, "b"), (True, "ab")])
+def test_the_old_share_of_a_row_that_never_got_the_deletion_does_not_return(hub, is_changed_before, systems):
+    hub.stand(systems=systems)
     hub.b.put("K", n=13)
     hub.sync()
     hub.a.read(hub.a.delete("K"))
     if is_changed_before:
         hub.b.read(hub.b.put("K", n=14))
     hub.a.put("K", x=1, n=5)
-    hub.sync()
+    hub.assert_everywhere(K={"x": 1, "n": 5})
     hub.b.put("K", n=6)
     hub.assert_everywhere(K={"x": 1, "n": 6})
 

@@ -4,7 +4,10 @@ from itertools import count
 
 import pytest
 
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.runtime import requests
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import dead_letters
 from tests.hub import fakes
 from tests.hub.driven import as_echo, in_transaction
 
@@ -331,3 +334,77 @@ def test_a_new_row_under_a_used_key_hides_no_deletion_of_a_later_transaction(hub
     hub.a.read(*in_transaction(hub.a.emit("K", RUG, previous={"id": None})))
     hub.a.read(*in_transaction(hub.a.delete("K")))
     assert hub.records == {"L": DESK}
+
+
+def test_a_row_that_has_to_go_is_not_doomed_under_the_key_of_a_living_record(doomed):
+    doomed.a.read(doomed.a.put("N", **RUG))
+    doomed.b.read(doomed.b.move("L", "N"))
+    assert [doomed.b.places.get(key).doomed for key in "LN"] == [False, False]
+    assert doomed.records["L"] == LAMP
+
+
+def test_the_place_of_a_row_ends_with_the_hubs_deletion_of_it(hub):
+    rename(hub)
+    hub.a.read(hub.a.delete("M"))
+    hub.b.read(as_echo(hub.b.delete("K")))
+    assert hub.b.key_of("M") == "M"
+    hub.a.put("M", **RUG)
+    hub.assert_everywhere(L=DESK, M=RUG)
+
+
+def test_a_move_that_finds_its_row_deleted_is_given_up(hub):
+    rename(hub)
+    with hub.pipeline.work() as work:
+        Places(work, hub.b.route).start_move("K", "M")
+    hub.b.read(hub.b.delete("K"))
+    assert (hub.b.places.get("K").move, hub.b.places.get("M").awaits) == (None, "")
+
+
+def test_the_hubs_move_ends_with_any_later_event_of_the_row(hub):
+    rename(hub)
+    hub.b.follow_rename("K", "M")
+    hub.b.read(hub.b.put("M", x="red"))
+    assert (hub.records["M"], hub.b.key_of("M"), hub.letters) == ({"x": "red"}, "M", [])
+
+
+def test_a_rename_after_the_row_of_a_deleted_record_has_left_takes_the_key(hub):
+    rename(hub)
+    hub.b.read(hub.b.delete("K"))
+    hub.b.read(hub.b.move("L", "K"))
+    assert (hub.records, hub.b.places.records_at("K")) == ({"K": DESK}, ["K"])
+
+
+def test_a_node_that_cannot_rename_follows_a_row_that_is_behind(hub):
+    rename(hub)
+    hub.stand(systems="b")
+    hub.b.read(hub.b.move("K", "N"))
+    assert (hub.records, hub.b.key_of("M")) == ({"M": LAMP, "L": DESK}, "N")
+
+
+def test_a_newcomer_is_not_kept_for_a_rename_that_is_refused(hub):
+    hub.b.read(hub.b.put("M", **RUG))
+    inserted = hub.a.emit("K", {"x": "mat"}, previous={"id": None})
+    hub.a.read(*in_transaction(inserted, hub.a.move("K", "M")))
+    assert (hub.records["M"], len(hub.letters)) == (RUG, 1)
+    assert not [key for key in hub.store.bucket.keys(state.OVERLAPS) if key.endswith("newcomer")]
+
+
+def test_the_dead_letter_of_a_delivery_moves_with_its_record(hub):
+    old, new = (dead_letters.delivery_id(hub.b.flow, key) for key in "KM")
+    hub.store.rows.put(state.DEAD_LETTERS + old, {"id": old, "key": "K"})
+    rename(hub)
+    assert dict(hub.store.rows.items(state.DEAD_LETTERS)) == {new: {"id": new, "key": "M"}}
+
+
+def test_a_deleted_records_row_is_not_removed_where_the_flow_deletes_nothing(driven):
+    hub = driven(a="both", b="both\ndeletes = false", rows={"K": LAMP, "L": DESK})
+    hub.a.delete("L")
+    rename(hub, "K", "L")
+    assert (hub.records, hub.b.places.get("L").doomed) == ({"L": LAMP}, False)
+
+
+def test_a_one_way_target_moves_its_row_and_first_removes_that_of_the_deleted_record(driven):
+    hub = driven(a="in", b="out", rows={"K": LAMP, "L": DESK})
+    hub.a.delete("L")
+    rename(hub, "K", "L")
+    assert (hub.b.key_of("L"), hub.b.places.get("L").doomed) == ("K", True)

@@ -95,3 +95,14 @@ def test_a_write_to_an_erased_record_is_taken_back(hub):
     requests.erase(hub.pipeline, "item", "K")
     hub.write_through_the_api("K", x="secret")
     hub.assert_everywhere()
+
+
+def test_a_row_that_another_node_has_read_after_an_erasure_is_erased_again(hub):
+    hub.stand(merging=False, systems="b")
+    hub.b.read(hub.b.put("K", x="secret"))
+    late = hub.store.rows.packed(hub.b.route.link_prefix, ["K"])[0]
+    hub.stand(systems="a")
+    requests.erase(hub.pipeline, "item", "K")
+    hub.store.rows.put_packed({hub.b.route.link_prefix + "K": late})
+    hub.merge("K")
+    assert (hub.records, hub.queued) == ({}, [{"erase": "K", "entity": "item"}])

@@ -3,6 +3,8 @@
 import pytest
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.records.members import Members
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.logs import verifications
 from tests.hub import fakes
@@ -247,3 +249,30 @@ def test_a_new_row_under_the_key_of_ones_own_removed_row_is_refused(driven):
     assert (hub.records, len(hub.letters)) == ({"K": {"x": 1}}, 1)
     hub.b.read(again, attempts=1)
     assert hub.records == {"K": {"x": 2}}
+
+
+def test_a_reference_that_the_hub_clears_before_a_removal_is_no_edit(branch):
+    branch.b.deliver()
+    branch.b.log.unread[0].version += 1
+    cleared = as_echo(branch.b.emit("K", {"x": None, "n": 13}, version=branch.b.log.version, type="update"))
+    branch.b.read(cleared)
+    branch.b.read()
+    assert branch.records == {"K": {"x": 1, "n": 13}}
+
+
+def test_a_row_that_is_put_back_just_before_the_hubs_insert_does_not_add_its_counter_again(branch):
+    branch.sync()
+    Members(branch.store, "b").update("item", ["K"], [])
+    branch.b.put("K", x=1, n=13)
+    assert TwoWay(branch.pipeline, branch.b.route).plan(["K"]).items
+    branch.b.read()
+    assert branch.records["K"]["n"] == 13
+
+
+def test_a_late_deletion_does_not_remove_a_row_that_is_back(branch):
+    branch.b.deliver()
+    removal = branch.b.log.unread[0]
+    branch.b.read()
+    branch.b.read(branch.b.put("K", x=1, n=13))
+    branch.b.read(removal, follows_failure=True)
+    assert branch.b.link("K").exists

@@ -1,8 +1,12 @@
 """The office merges many edits of a branch at a time, and answers its requests for other keys."""
 
+from contextlib import contextmanager
+
 import pytest
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.records.counter_forms import Forms, store_forms
+from crdtsync.hub.stages.merge import rename_requests
 from crdtsync.hub.stages.merge.lost_updates import LOST
 from crdtsync.hub.stages.merge.rename_requests import RenameRequests
 from crdtsync.hub.store.logs.site_renames import NOTICES, RECEIPTS, REQUESTS
@@ -26,14 +30,38 @@ class Sites:
     """The office runs the system a and merges.  The branch runs b."""
 
     def __init__(self, node, entity, rows):
-        text = hub_file(entity, settings={"a": "nodes = ['office']", "b": "nodes = ['branch']"})
-        self.office, self.branch = (DrivenHub(NamedNode(node, name), text) for name in ("office", "branch"))
-        self.office.stand(systems="a")
-        self.branch.stand(merging=False, systems="b")
+        self.office, self.branch = (DrivenHub(NamedNode(node, name), hub_file()) for name in ("office", "branch"))
+        self.restart(entity)
         self.a, self.b = self.office.a, self.branch.b
         for key, row in rows.items():
             self.a.put(key, **row)
         self.sync()
+
+    def restart(self, entity):
+        for hub in self.office, self.branch:
+            hub.restart(hub_file(entity, settings={"a": "nodes = ['office']", "b": "nodes = ['branch']"}))
+        self.office.stand(systems="a")
+        self.branch.stand(merging=False, systems="b")
+
+    @contextmanager
+    def rows_on_their_way(self, *prefixes):
+        """Let the office read its log and merge before it gets the rows that the branch writes in this block."""
+
+        def stored():
+            return {row.key: row.value for prefix in prefixes for row in store.bucket.items(prefix)}
+
+        def show(rows):
+            store.rows.delete_all(after.keys() - rows.keys())
+            store.rows.put_packed(rows)
+
+        store = self.office.store
+        before = stored()
+        yield
+        after = stored()
+        show(before)
+        self.a.read()
+        self.merge()
+        show(after)
 
     def merge(self, unfinished=frozenset()):
         """Do what the office does when the branch's rows arrive.  Return whether anything has to wait."""
@@ -77,12 +105,20 @@ def save(table, **values):
     table.read(*in_transaction(table.delete("K"), table.put("K", **row)))
 
 
+def test_a_row_that_was_deleted_and_created_between_two_merges_starts_from_nothing(start):
+    sites = start()
+    sites.b.read(sites.b.delete("K"))
+    sites.b.read(sites.b.put("K", **RUG))
+    sites.assert_everywhere(K=RUG)
+
+
 def test_a_record_that_the_branch_creates_again_has_no_share_of_the_offices_old_row(start):
     sites = start()
     sites.b.read(sites.b.delete("K"))
     sites.merge()
+    sites.a.read(sites.a.put("K", n=11))
     sites.b.read(sites.b.put("K", **RUG))
-    sites.sync()
+    sites.assert_everywhere(K=RUG)
     sites.a.put("K", n=31)
     sites.assert_everywhere(K=RUG | {"n": 31})
 
@@ -101,6 +137,24 @@ def test_a_row_that_is_saved_after_the_other_sites_deletion_keeps_its_total(
         sites.merge()
     save(getattr(sites, saver), n=15)
     sites.merge()
+    sites.assert_everywhere(K=LAMP | {"n": 15})
+
+
+def test_a_row_that_the_branch_has_saved_without_knowing_of_the_deletion_keeps_its_total(start):
+    sites = start()
+    sites.a.delete("K")
+    with sites.rows_on_their_way(sites.b.route.link_prefix):
+        save(sites.b, n=15)
+    sites.assert_everywhere(K=LAMP | {"n": 15})
+
+
+def test_the_branchs_deletion_that_loses_to_a_saved_row_keeps_its_share(start):
+    sites = start()
+    sites.b.put("K", n=13)
+    sites.sync()
+    with sites.rows_on_their_way(sites.b.route.link_prefix):
+        sites.b.read(sites.b.delete("K"))
+        in_transaction(sites.a.delete("K"), sites.a.put("K", x="lamp", n=15))
     sites.assert_everywhere(K=LAMP | {"n": 15})
 
 
@@ -232,11 +286,79 @@ def test_the_branch_does_not_use_a_renamed_record_before_it_has_followed_the_ren
 
 def test_a_row_that_the_branch_has_inserted_under_the_new_key_is_reported_and_not_deleted(start):
     sites = start()
-    sites.b.read(sites.b.put("M", **RUG))
-    prefix = sites.b.route.link_prefix
-    on_its_way = sites.office.store.rows.packed(prefix, ["M"])[0]
-    sites.office.store.rows.delete(prefix + "M")
-    sites.a.read(sites.a.move("K", "M"))
-    sites.office.store.rows.put_packed({prefix + "M": on_its_way})
+    with sites.rows_on_their_way(sites.b.route.link_prefix):
+        sites.b.read(sites.b.put("M", **RUG))
+        sites.a.move("K", "M")
     sites.assert_keys(letters=1, M=("lamp", "M", "K"))
     assert not sites.b.places.get("M").doomed
+
+
+def test_a_row_that_is_deleted_before_its_new_record_is_created_leaves_none(start):
+    sites = start()
+    sites.b.read(sites.b.move("K", "M"), sites.b.put("K", **RUG), sites.b.delete("K"))
+    sites.assert_keys(M=("lamp", "K", "M"))
+
+
+def test_a_new_row_is_not_voided_by_the_later_departure_of_the_keys_former_record(start):
+    sites = start()
+    sites.b.read(sites.b.move("K", "M"), sites.b.put("K", **RUG))
+    sites.b.read(sites.b.move("M", "N"))
+    sites.assert_keys(N=("lamp", "K", "N"), K=("rug", None, "K"))
+
+
+def test_a_new_row_waits_while_the_refused_record_keeps_its_key(start):
+    sites = start()
+    sites.b.read(sites.b.move("K", "M"), sites.b.put("K", **RUG))
+    sites.a.read(sites.a.put("M", **DESK))
+    sites.merge()
+    sites.branch.pipeline.follow_renames()
+    assert sites.merge()
+    assert sites.office.records == {"K": LAMP, "M": DESK}
+
+
+def test_the_branch_takes_no_notice_before_the_one_that_precedes_it(start):
+    sites = start(K=LAMP, L=DESK)
+    sites.a.read(sites.a.move("K", "M"), sites.a.move("L", "N"))
+    bucket = sites.office.store.bucket
+    first, _ = bucket.items(NOTICES)
+    sites.office.store.rows.delete(first.key)
+    sites.branch.pipeline.follow_renames()
+    assert sites.b.key_of("N") == "N"
+    sites.office.store.rows.put_packed({first.key: first.value})
+    sites.assert_keys(M=("lamp", "M", "K"), N=("desk", "N", "L"))
+
+
+def test_requests_beyond_the_limit_are_answered_by_the_next_call(start, monkeypatch):
+    monkeypatch.setattr(rename_requests, "ANSWERS_AT_ONCE", 1)
+    sites = start(K=LAMP, L=DESK)
+    sites.b.read(sites.b.move("K", "M"), sites.b.move("L", "N"))
+    assert sites.merge()
+    assert len({"M", "N"} & sites.office.records.keys()) == 1
+
+
+def test_a_change_of_key_that_the_other_sites_get_as_a_deletion_is_reported(driven):
+    text = hub_file(a="both", b="in", settings={"a": "nodes = ['office']", "b": "nodes = ['branch']"})
+    hub = DrivenHub(NamedNode(driven().node, "branch"), text)
+    hub.stand(systems="b")
+    hub.b.read(hub.b.put("K", x=1))
+    hub.b.read(hub.b.move("K", "M"))
+    assert (list(hub.records), ["a deletion and a creation" in each for each in hub.letters]) == (["M"], [True])
+
+
+@pytest.mark.parametrize(("before", "after", "last"), [("lww", "sum", 16), ("sum", "lww", 15)])
+def test_a_switch_of_the_policy_keeps_a_value_that_the_branch_has_edited(start, before, after, last):
+    sites = start(f"fields = {{ n = '{before}' }}", K={"n": 10})
+    sites.b.put("K", n=13)
+    sites.sync()
+    store_forms(
+        sites.office.store,
+        sites.office.pipeline.config.entities["item"],
+        Forms({"n"} if before == "sum" else set(), set()),
+    )
+    sites.restart(f"fields = {{ n = '{after}' }}")
+    with sites.office.pipeline.work() as work:
+        work.record("item", "K").touch(None)
+    sites.assert_everywhere(K={"n": 13})
+    sites.a.put("K", n=14)
+    sites.b.put("K", n=15)
+    sites.assert_everywhere(K={"n": last})

@@ -143,3 +143,19 @@ def test_the_default_of_a_new_counter_counts_once(driven):
         add(table, amount)
     hub.assert_everywhere(K={"x": 1, "n": 106})
     assert hub.questions == []
+
+
+def test_an_opening_that_another_node_has_taken_for_the_first_does_not_add_to_the_start(driven):
+    hub = joining(driven, a=10, b=10)
+    hub.stand(merging=False, systems="b")
+    hub.b.backfill()
+    on_their_way = {
+        row.key: row.value for prefix in (OPENINGS, hub.b.route.link_prefix) for row in hub.store.bucket.items(prefix)
+    }
+    hub.store.rows.delete_all(on_their_way)
+    hub.stand(systems="a")
+    hub.a.backfill()
+    add(hub.a, 1)
+    hub.store.rows.put_packed(on_their_way)
+    hub.merge("K")
+    assert (hub.records, hub.questions) == ({"K": {"n": 11}}, [])

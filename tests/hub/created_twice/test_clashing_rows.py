@@ -4,6 +4,9 @@ import pytest
 
 from crdtsync.hub.records import generated_keys
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import corrections
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.marks import Basis
 from tests.hub.driven import as_echo
 from tests.hub.helpers import flow
 
@@ -221,3 +224,29 @@ def test_equal_children_of_different_parents_are_different(driven, order, questi
             table.put("K", **values)
     hub.sync()
     assert hub.questions == questions
+
+
+@pytest.mark.parametrize(("is_generated", "questions"), [(True, CLASH), (False, [])])
+def test_with_ranges_old_rows_under_one_generated_id_are_two(driven, is_generated, questions):
+    hub = driven()
+    hub.pipeline.mergers["item"].creations._are_ids_apart = True  # the option needs real databases
+    for table, row in (hub.a, LAMP), (hub.b, DESK):
+        hub.store.rows.put(generated_keys._key(table.flow), is_generated)
+        table.backfill(**{"7": row})
+    assert hub.questions == questions
+
+
+def test_a_row_that_only_a_verification_has_found_may_be_a_copy(driven):
+    hub = driven(CHOSEN)
+    hub.a.read(hub.a.put("K", **LAMP))
+    hub.b.put("K", **DESK)
+    hub.stand(merging=False, systems="b")
+    hub.b.read()
+    hub.store.rows.put(f"{state.BACKFILLS}b.item", {"started": 1, "finished": 2})
+    with hub.pipeline.work() as work:
+        record = work.record("item", "K")
+        corrections.mark(work.link(record, hub.b.route.link_prefix), EXISTS, Basis.FOUND)
+        record.dirty[hub.b.route.link_prefix] = hub.b.route.rules
+    hub.stand(systems="a")
+    hub.merge("K")
+    assert hub.questions == []

@@ -258,3 +258,17 @@ def test_only_stored_webhooks_go_on_while_the_system_is_down_and_none_on_a_doubt
         with suppress(Unavailable):
             connections.append(worker.connector)
     assert len(connections) == (2 if passes else 0)
+
+
+@pytest.mark.parametrize(("read_before", "is_doubted"), [("1", True), ("3", False)])
+def test_a_new_target_is_doubted_if_it_is_the_server_whose_log_another_system_has_lost(
+    driven, monkeypatch, read_before, is_doubted
+):
+    hub = driven(a="out", b="in", kinds={"a": Server, "b": Server})
+    hub.store.rows.put(f"{state.POSITIONS}b/stream", 7)
+    site = Site(hub)
+    site.server.become()
+    monkeypatch.setattr(Server, "found", Identity({"server": "2"}, "there", ids_in_position={"server": read_before}))
+    with suppress(InDoubt):
+        site.check()
+    assert bool(site.guard.doubt) == is_doubted

@@ -2,8 +2,12 @@
 
 import pytest
 
+from crdtsync import errors
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.runtime import requests
+from crdtsync.hub.stages.commit import forks
+from crdtsync.hub.stages.merge.reunion import reunite
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import verifications
 from tests.hub.clock import clock
@@ -23,8 +27,11 @@ class Failover:
         for key, row in rows.items():
             self.hub.a.put(key, **row)
         self.hub.sync()
-        clock.until(cluster.is_converged, 10)
-        cluster.partition(["node0"], ["node1"])
+        self.cut()
+
+    def cut(self):
+        clock.until(self.cluster.is_converged, 10)
+        self.cluster.partition(["node0"], ["node1"])
 
     def take_over(self):
         self.hub.node = self.cluster.node("node1")
@@ -77,8 +84,7 @@ def test_the_echo_of_the_former_nodes_write_is_no_edit(start, is_echo_read_first
     failover.heal()
     hub.a.backfill(K=ROW)
     hub.b.backfill(K=ROW)
-    failover.heal()
-    failover.cluster.partition(["node0"], ["node1"])
+    failover.cut()
     hub.a.read(hub.a.put("K", x="first", n=13))
     later = hub.a.put("K", x="second")
     hub.b.deliver()
@@ -182,8 +188,7 @@ def test_a_row_that_the_successor_has_created_under_the_old_key_is_the_renamed_r
     failover, hub = start({})
     failover.heal()
     hub.a.read(hub.a.put("K", **ROW))
-    failover.heal()
-    failover.cluster.partition(["node0"], ["node1"])
+    failover.cut()
     hub.a.read(hub.a.move("K", "M"))
     failover.take_over()
     hub.b.deliver()
@@ -225,3 +230,80 @@ def test_a_source_without_regular_passes_is_verified_after_a_reunion(start):
     hub.b.read(hub.b.put("K", x="second"))
     failover.reunite()
     assert list(dict(hub.store.rows.items(state.VERIFY_REQUESTS))) == ["a.item"]
+
+
+@pytest.mark.parametrize("pages", [1, 2])
+def test_the_echoes_of_the_former_nodes_writes_do_not_beat_a_later_edit(start, pages):
+    failover, hub = start({})
+    failover.heal()
+    hub.a.backfill(K=ROW)
+    hub.b.backfill(K=ROW)
+    failover.cut()
+    edits = [hub.a.put("K", x=x) for x in ("first", "second", "third")]
+    for edit in edits[:2]:
+        hub.a.read(edit)
+        hub.b.deliver()
+    failover.take_over()
+    hub.a.read(edits[2])
+    if pages == 2:
+        hub.b.read(hub.b.log.unread[0])
+    hub.b.read()
+    failover.reunite()
+    hub.assert_everywhere(K=ROW | {"x": "third"})
+
+
+def test_a_rename_is_not_made_again_by_the_successor_after_the_reunion(start):
+    failover, hub = start()
+    hub.a.read(*(page := [hub.a.move("K", "M"), hub.a.put("K", **ROW | {"x": "another"})]))
+    failover.take_over()
+    hub.b.read(hub.b.put("K", y="new"))
+    failover.reunite()
+    hub.a.read(*page)
+    assert (hub.records, hub.letters) == ({"M": ROW | {"y": "new"}, "K": ROW | {"x": "another"}}, [])
+
+
+@pytest.mark.parametrize("is_finished", [False, True])
+def test_a_move_of_the_successor_outlasts_the_former_nodes_next_rename(start, is_finished):
+    failover, hub = start()
+    failover.heal()
+    hub.a.read(hub.a.move("K", "M"))
+    failover.cut()
+    hub.a.read(hub.a.move("M", "N"))
+    with hub.pipeline.work() as work:
+        Places(work, hub.b.route).start_move("K", "N")
+    failover.take_over()
+    hub.b.follow_rename("K", "M")
+    if is_finished:
+        hub.b.read()
+    failover.reunite()
+    assert (hub.b.key_of("N"), hub.b.places.get("N").awaits) == ("M" if is_finished else "K", "")
+    hub.b.read()
+    assert (list(hub.records), hub.b.key_of("N")) == (["N"], "M")
+
+
+def test_a_record_that_the_store_refuses_holds_up_no_other(start, monkeypatch):
+    failover, hub = start({"K": ROW, "L": ROW})
+    hub.a.read(hub.a.put("K", n=13), hub.a.put("L", n=13))
+    failover.take_over()
+    hub.b.read(hub.b.put("K", n=110), hub.b.put("L", n=110))
+    failover.heal()
+
+    def reunite_all_but_one(work, merger, record, *arguments):
+        if record.key == "K":
+            raise errors.ValueTooLarge("It is too large.")
+        reunite(work, merger, record, *arguments)
+
+    monkeypatch.setattr(forks, "reunite", reunite_all_but_one)
+    hub.pipeline.join_fork()
+    assert hub.records["L"]["n"] == 113
+
+
+def test_a_node_is_cut_off_only_if_it_neither_merges_nor_reaches_another(start):
+    failover, hub = start({})
+    hub.stand(merging=False, systems="a")
+    clock.until(hub.pipeline.is_cut_off, 60)
+    hub.stand(systems="a")
+    assert not hub.pipeline.is_cut_off()
+    hub.stand(merging=False, systems="a")
+    failover.heal()
+    clock.until(lambda: not hub.pipeline.is_cut_off(), 60)

@@ -216,3 +216,27 @@ def test_a_ledger_that_gets_locations_keeps_its_level_in_the_first(driven):
     assert hub.records["K"] == {"x": 1, "n": 8, "n_north": 8, "n_south": 0}
     hub.b.read(hub.b.put("K", n=5))
     assert (hub.records["K"]["n"], hub.merged("K").winners["n"].system) == (13, "b")
+
+
+def test_a_sale_of_a_withdrawn_record_is_logged_as_such(driven):
+    hub = start(driven, a="in\nwhere = 'x'", b="out")
+    hub.a.read(hub.a.put("K", x=None))
+    hub.s.read(sale(hub, 2))
+    assert (steps(hub), hub.changes[-1].was_withdrawn) == ([("s", 10, 8, False)], True)
+
+
+def test_a_sale_does_not_revive_a_deleted_record(driven):
+    hub = start(driven)
+    hub.a.read(hub.a.delete("K"))
+    hub.s.read(sale(hub, 2))
+    hub.merge("K")
+    assert (hub.merged("K").exists, hub.changes[-1].kind) == (False, "delete")
+
+
+def test_the_level_that_the_hub_has_written_is_no_opening_count(driven):
+    hub = start(driven, rows={}, a="in", b="both\ncounts = false\nopening_count = true")
+    hub.a.backfill(**ROWS)
+    hub.sync()
+    hub.s.read(sale(hub, 2))
+    hub.a.read(hub.a.put("K", x=2))
+    assert level(hub) == 8
