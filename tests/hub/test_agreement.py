@@ -1,5 +1,6 @@
 """The compiled shortcut of a comparison never passes over a row in which the Python code finds something."""
 
+import math
 from collections import Counter
 from contextlib import contextmanager
 from dataclasses import replace
@@ -15,7 +16,9 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.operations import comparison
 from crdtsync.hub.operations.comparison import Comparison, KeySet
+from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.operations.sides import sides_of
 from crdtsync.hub.records import shared_links
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -179,3 +182,19 @@ def test_a_key_set_keeps_its_keys_as_it_grows():
     keys, found = list(map(str, range(6000))), KeySet()
     found.update(keys[::2] + keys[:4:2])
     assert (found.absent(keys), found.repeats) == (keys[1::2], Counter(["0", "2"]))
+
+
+@pytest.mark.parametrize("has_log", [True, False])
+def test_a_second_search_for_absent_records_reads_only_the_change_log_and_misses_no_new_one(has_log, monkeypatch):
+    with copied("all columns", [{"id": "1", "x": 1}, {"id": "3", "x": 1}]) as pipeline:
+        store, searches = pipeline.state, []
+        monkeypatch.setattr(comparison, "record_keys", lambda *given: searches.append(given) or record_keys(*given))
+        compared = Comparison(store, side_of(pipeline, "a"), NoConnector(), lambda _: None)
+        compared.started, compared.has_expiry = math.inf, False
+        assert [each.key for some in compared.absent() for each in some] == ["1", "3"]
+        events = [Event("", {"id": key, "x": 2}, version=2) for key in "23"]
+        Intake(pipeline, "a").apply(events, Origin("stream", 2001.0, "a.item"))
+        if not has_log:
+            store.rows.delete_all(list(store.bucket.keys(state.CHANGES)))
+        assert [each.key for some in compared.absent() for each in some] == ["1", "2", "3"]
+        assert len(searches) == (1 if has_log else 2)

@@ -6,10 +6,12 @@ waits for the changes in flight and repairs, and `reconcile` lists.
 
 from __future__ import annotations
 
+import heapq
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
+from itertools import groupby
 from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
@@ -20,7 +22,7 @@ from crdtsync.hub.connector import Connector, Event
 from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.kit.spelling import plain_form, split_key
-from crdtsync.hub.operations.listing import Known, Listed, Listing, digest_of
+from crdtsync.hub.operations.listing import Known, Listed, Listing, digest_of, pack_keys, unpack_keys
 from crdtsync.hub.operations.omissions import Omissions
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.operations.sides import Difference, Records, Side, StoredRows
@@ -33,6 +35,7 @@ from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.store.links.edit import Version
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 1000
@@ -58,6 +61,13 @@ class Vanished(NamedTuple):
 
     version: Version
     ref: Any
+
+
+class _Search(NamedTuple):
+    """The keys of an entity's records that a system has not listed."""
+
+    log_ends: dict[str, SegmentEnd]  # of the change log, before the keys were read
+    packed_keys: list[bytes]
 
 
 class KeySet:
@@ -105,6 +115,7 @@ class Comparison:
         self._store, self.side, self._connector, self._on_step = store, side, connector, on_step
         self._known, self._seen = known or Known(), KeySet()
         self._skipped: list[Listed] = []  # their keys are not in `_seen` yet
+        self._search: _Search | None = None
         self._all_skipped = self._all_agreed = True
         self.listing = Listing(store, side, connector, known)
         self._known.agreed_at = None
@@ -272,8 +283,7 @@ class Comparison:
 
     def absent_before_deletion(self) -> Iterator[list[str]]:
         """After `listed`: yield the keys of the deleted records whose rows are gone, although no event has said so."""
-        for keys in chunks(record_keys(self._store, self.side.flow.entity), KEYS_AT_ONCE):
-            unlisted = self.unlisted(keys)
+        for unlisted in self._unlisted_records():
             states = zip(unlisted, self.side.states(self._store, unlisted), strict=True)
             due = {key: link for key, (merged, link) in states if merged.version and not merged.exists}
             yield self._in_place([key for key, link in due.items() if link.claims_row and link.synced < self.started])
@@ -294,11 +304,28 @@ class Comparison:
             self._on_step(False)
 
     def _absent(self, with_former_keys: bool) -> Iterator[list[Mismatch]]:
-        self._see_skipped()
-        for keys in chunks(record_keys(self._store, self.side.flow.entity), KEYS_AT_ONCE):
-            unseen = self._unlike_strangers(self._seen.absent(keys))
-            yield self.expected(unseen if with_former_keys else self._fitting_the_key(unseen))
+        for keys in self._unlisted_records():
+            unseen = self._unlike_strangers(keys)
+            yield self.expected(unseen if with_former_keys else self._fitting_the_key(unseen)) if unseen else []
             self._on_step(False)
+
+    def _unlisted_records(self) -> Iterator[list[str]]:
+        """Yield the keys of the records, deleted ones included, under which the system has listed no row.
+
+        Only the first call reads all keys of the entity.  A later one learns of new records from the change log.
+        """
+        entity, log, search = self.side.flow.entity, ChangeLog(self._store), self._search
+        self._see_skipped()
+        if search is not None and (changed := log.keys_since(entity, search.log_ends)) is not None:
+            earlier = (key for packed in search.packed_keys for key in unpack_keys(packed))
+            keys = heapq.merge(earlier, self._seen.absent(sorted(changed)))
+            yield from chunks((key for key, _ in groupby(keys)), KEYS_AT_ONCE)
+            return
+        search = _Search(log.ends(entity), [])
+        for some in chunks(record_keys(self._store, entity), KEYS_AT_ONCE):
+            search.packed_keys.append(pack_keys(unlisted := self._seen.absent(some)))
+            yield unlisted
+        self._search = search
 
     def _fitting_the_key(self, keys: list[str]) -> list[str]:
         flow, columns = self.side.flow, len(self.side.flow.key_paths)

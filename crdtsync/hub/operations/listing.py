@@ -42,7 +42,7 @@ class KnownRange:
 
     @property
     def keys(self) -> list[str]:
-        return zlib.decompress(self.packed_keys).decode().split("\0") if self.packed_keys else []
+        return unpack_keys(self.packed_keys)
 
 
 @dataclass
@@ -133,10 +133,7 @@ class Listing:
             index, after = index + 1, ranges[index].end
 
     def _known_range(self, page: Listed, end: Any, checksum: str) -> KnownRange:
-        keys = page.keys
-        packed_keys = zlib.compress("\0".join(keys).encode(), 1) if keys else b""
-        size = len(keys) + len(page.keyless)
-        return KnownRange(end, size, checksum, False, packed_keys)
+        return KnownRange(end, len(page.records) + len(page.keyless), checksum, False, pack_keys(page.keys))
 
     def _has_same_rows(self, known: KnownRange) -> bool:
         return digest_of(self._side.stored_rows(self._store, known.keys)) == known.rows_digest
@@ -157,6 +154,14 @@ class Listing:
         located = self._side.located(self._store, page.records)
         page.records, page.strays = located, len(page.records) - len(located)
         return page
+
+
+def pack_keys(keys: list[str]) -> bytes:
+    return zlib.compress("\0".join(keys).encode(), 1) if keys else b""
+
+
+def unpack_keys(packed: bytes) -> list[str]:
+    return zlib.decompress(packed).decode().split("\0") if packed else []
 
 
 def digest_of(rows: StoredRows) -> int:

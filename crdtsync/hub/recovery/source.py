@@ -27,6 +27,7 @@ from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE, Repairs
 from crdtsync.hub.safety.verification.source_pass import SourcePass, Suspects
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
+from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.tasks.steps import Steps
 
@@ -99,8 +100,9 @@ class SourceRecovery(SourcePass):
         """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
         gap, route, store = self._gap, self._side.route, self._job.pipeline.state
         may_be_forgotten = may_hide_moves(gap, route)
-        if may_be_forgotten:  # the other logs show which records were renamed
-            yield from self._timing.catch_up(self._clock.time(), with_rivals=True)
+        if may_be_forgotten:  # the other logs show which records were renamed before the hub noticed its loss
+            noticed_at = max(gap.since, gap.lost_at, store.rows.get(OUTDATED + self._flow.name, 0))
+            yield from self._timing.catch_up(noticed_at, with_rivals=True)
         if Places(Work(store), route).any:
             yield from self._timing.catch_up(now := self._clock.time())
             self._notes.finish_moves(now, self._lacks_row)
@@ -171,7 +173,7 @@ class SourceRecovery(SourcePass):
         self._missed += [each for each in held if each.key not in moved]
 
     def _missing_keys(self, *, with_deleted: bool = False) -> Steps[list[str]]:
-        yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way
+        yield from self._timing.catch_up(self._listed_at)  # their deletions may be on the way
         keys = []
         for mismatches in self._comparison.absent():
             keys += [each.key for each in mismatches if each.link.exists]

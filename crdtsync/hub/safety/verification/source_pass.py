@@ -50,6 +50,7 @@ class SourcePass(Pass):
         self._outside_rows = Counter[str]()
         self._left_filter: list[Mismatch] = []  # of those, the ones whose records have no other row
         self._has_met_rename = False  # of a record whose row differs
+        self._listed_at = 0.0  # when the listing ended
 
     def run(self) -> Steps[Question | None]:
         yield from self._judge_all()
@@ -94,6 +95,7 @@ class SourcePass(Pass):
             while waiting and (len(waiting) > WAITING_PAGES_MAX or self._timing.has_caught_up(waiting[0].answered)):
                 yield from self._judge(waiting.popleft())
             yield from self._rest(asked_system=True)
+        self._listed_at = self._clock.time()
         while waiting:
             yield from self._judge(waiting.popleft())
         self.tally.records -= self.tally.foreign

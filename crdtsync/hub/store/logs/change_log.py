@@ -204,6 +204,18 @@ class ChangeLog:
         """The page that starts with a segment's change of this number, unless it was removed."""
         return self._store.rows.load(_page_key(entity, segment, number), _decode_page)
 
+    def keys_since(self, entity: str, ends: dict[str, SegmentEnd]) -> set[str] | None:
+        """Return the keys of the records that have changed since the log had those `ends`, or None if it lacks some."""
+        keys: set[str] = set()
+        for segment, end in self.ends(entity).items():
+            number = ends.get(segment, SegmentEnd()).count
+            while number < end.count:
+                if (page := self.page(entity, segment, number)) is None:
+                    return None
+                keys.update(each.key for each in page.changed_records())
+                number += page.count
+        return keys
+
     def first_since(self, entity: str, segment: str, committed: float = 0) -> int | None:
         """The number of the first change that a segment still has from this commit time on."""
         keys = (key for key, page in self._pages(entity, segment) if page.committed >= committed)
