@@ -17,6 +17,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.recovery import reports
 from crdtsync.hub.recovery.doubted_counts import HELD_LEVELS
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.store.logs import cursors, metrics, verifications
@@ -75,13 +76,12 @@ def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | Non
     report = verifications.load_report(store, reader.name, reader.fingerprint)
     if report is None:
         return None
-    gap = verifications.open_gap(store, reader.name)
     if report.question is not None and report.question.conflict:
         state, detail = "decision", f"See: crdtsync hub conflicts show {report.question.conflict}"
     elif report.error:
         state, detail = "failed", report.error
-    elif gap is not None:
-        state, detail = "gap", gap.reason
+    elif (cause := reports.cause(store, reader.name)) is not None:
+        state, detail = "gap", cause
     elif report.unlisted:
         state, detail = "off", report.unlisted
     elif report.drift:
@@ -175,7 +175,7 @@ def _unverified(verification: Row, flow: FlowInfo) -> Iterator[Alert]:
     elif state == "failed":
         yield alerts.UNVERIFIED.alert(f"{CANNOT_VERIFY} {detail}", flow.system)
     elif state == "gap":
-        yield alerts.UNVERIFIED.alert(f"A gap is not verified yet. {detail}", flow.system)
+        yield reports.about_flow(flow.system, detail)
     elif state == "drift":
         text = f"Records that differ: {verification['drift']:,}. For example, {detail}"
         yield alerts.DRIFT.alert(text, flow.system, flow.name)

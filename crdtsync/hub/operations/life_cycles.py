@@ -9,12 +9,12 @@ from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.health import verified_flow
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.recovery import reports
 from crdtsync.hub.rules.roles import MERGE
 from crdtsync.hub.stages.gate.addresses import holds_records
 from crdtsync.hub.store.first_copies import BEGUN, COPIED, INCOMPLETE, is_read
 from crdtsync.hub.store.inventory import draining
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
@@ -137,7 +137,7 @@ class LifeCycles:
             has_backlog, is_copying = row["lag"], is_copying or lacks_copy or self._awaits_keys(flow)
         return Facts(
             has_question=flow.name in self._asked or verification == "decision",
-            has_gap=verification == "gap" or self._store.rows.get(OUTDATED + flow.name) is not None,
+            has_gap=verification == "gap" or reports.is_outdated(self._store, flow.name),
             has_begun=has_begun,
             is_copying=is_copying,
             seconds_behind=(row["freshness"] or 0) if has_backlog else 0,

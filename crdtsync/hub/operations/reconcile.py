@@ -33,6 +33,7 @@ from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.display import shown
+from crdtsync.hub.recovery import reports
 from crdtsync.hub.rules.identity.checks import require_known
 from crdtsync.hub.rules.ids.connecting import connect
 from crdtsync.hub.rules.privacy.screen import Withheld
@@ -190,12 +191,11 @@ class Reconciler:
             self._progress(side.flow.name, comparison.read, comparison.listing.total)
 
         comparison = Comparison(self._store, side, connector, show_progress, vouched=max_deletes if fix else 0)
-        gap = verifications.open_gap(self._store, side.flow.name)
-        if fix and gap is not None and gap.may_have_gone_back and side.flow.inbound:
-            what = "was restored" if "restored" in gap.kinds else "has emptied or replaced the table"
-            outcome.note(f"Nothing was repaired, because {side.flow.system} {what}. {DECIDE}")
+        if fix and (refusal := reports.why_not_repaired(self._store, side.flow)):
+            outcome.note(f"{refusal} {DECIDE}")
             fix = False
-        removed = self._compare_listed(comparison, outcome, fix=fix, has_gap=gap is not None)
+        is_recovering = reports.cause(self._store, side.flow.name) is not None
+        removed = self._compare_listed(comparison, outcome, fix=fix, takes_unknown=is_recovering)
         vanished = self._compare_absent(comparison, outcome, fix=fix)
         may_delete = fix and (
             not side.flow.inbound or self._may_delete(comparison, outcome, vanished, removed, max_deletes)
@@ -210,7 +210,9 @@ class Reconciler:
             outcome.add(key, differences)
             outcome.note(differences[0].obstacle)
 
-    def _compare_listed(self, comparison: Comparison, outcome: Outcome, *, fix: bool, has_gap: bool) -> list[Mismatch]:
+    def _compare_listed(
+        self, comparison: Comparison, outcome: Outcome, *, fix: bool, takes_unknown: bool
+    ) -> list[Mismatch]:
         """Returns the mismatches whose repair deletes rows, which are judged together."""
         side, removed = comparison.side, list[Mismatch]()
         for page, mismatches in comparison.listed():
@@ -223,7 +225,7 @@ class Reconciler:
                 removed += [each for each in different if _is_removal(side, each)]
                 self._repair_listed(comparison, outcome, [each for each in different if not _is_removal(side, each)])
             else:
-                outcome.tolerate(comparison.standings(different, takes_unknown=has_gap))
+                outcome.tolerate(comparison.standings(different, takes_unknown=takes_unknown))
         if comparison.waiting:
             outcome.note(
                 f"Stock levels that wait for their orders or for a person: {len(comparison.waiting):,}. "
@@ -295,8 +297,10 @@ class Reconciler:
         if len(keys) > max_deletes:
             outcome.note(f"No deletion was applied, because {len(keys):,} are more than the limit of {max_deletes:,}.")
             return False
-        report, gap = verifications.load_report(store, flow.name, fingerprint), verifications.open_gap(store, flow.name)
-        if report is not None and (report.question or report.has_changed or (gap and _is_suspect(gap))):
+        report = verifications.load_report(store, flow.name, fingerprint)
+        if report is not None and (
+            report.question or report.has_changed or reports.judges_missing_rows(store, flow.name)
+        ):
             reason, advice = "The hub's own verification is judging them.", DECIDE
         else:
             reached = cascades.in_other_systems(self._config, store, self._routes, side.route, keys)
@@ -397,10 +401,6 @@ def _is_removal(side: Side, mismatch: Mismatch) -> bool:
     if not side.flow.inbound:
         return mismatch.differences[0].kind == "extra" and bool(mismatch.merged.version)
     return mismatch.event is not None and side.leaves_out(mismatch.event)
-
-
-def _is_suspect(gap: verifications.OpenGap) -> bool:
-    return gap.is_reload or "held" in gap.kinds
 
 
 def _advice_without_verification(flow: Flow, harm: Harm) -> str:

@@ -27,6 +27,7 @@ from crdtsync.hub.operations.reading import ListedBucket, Row, backlog, instant
 from crdtsync.hub.operations.undecided import Undecided
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import WITHHELD
+from crdtsync.hub.recovery import reports
 from crdtsync.hub.rules.roles import MERGE
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import COPIED
@@ -36,7 +37,6 @@ from crdtsync.hub.store.logs import cursors, queues
 from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings
 from crdtsync.hub.store.logs.cursors import Lag
 from crdtsync.hub.store.logs.heartbeats import absences, silence_allowed
-from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.logs.runs import RUNS
 from crdtsync.hub.store.state import Rows, State
@@ -46,8 +46,8 @@ from crdtsync.hub.tasks.lifecycle.waits import Waiting
 
 REDELIVERIES = state.ROOT + "redeliveries/"  # + flow: the size of its latest outbound backfill
 OF_EACH_FLOW = (
-    state.PAUSED, state.BACKFILLS, REDELIVERIES, state.CURSORS, state.SEGMENTS, state.GAPS, OUTDATED, WITHHELD, RUNS,
-    COPIED,
+    state.PAUSED, state.BACKFILLS, REDELIVERIES, state.CURSORS, state.SEGMENTS, WITHHELD, RUNS, COPIED,
+    *reports.ROWS,
 )  # fmt: skip
 PROGRESS_SECONDS = 10  # for which the rate of a first copy is shown after it was measured
 CLOCK_SLACK = 5  # s by which the reader's clock may be ahead of a node's
@@ -213,7 +213,7 @@ def status(store: State) -> Row:
     wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles), *_of_flows(flows, causes, undecided)]
     wrong += [*sagas.awaiting_replay(of_sagas), *contention.warnings(of_counters)]
     wrong += [*webhooks.warnings(store, hub, beats), *clocks.warnings(clocks.offsets(hub, beats, nodes), nodes)]
-    wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks)]
+    wrong += [*reports.about_hub(store, (flow.name for flow in hub.flows)), *(_setup(text) for text in hub.risks)]
     wrong += undecided.warnings({*(alert.subject for alert in wrong), *(row["id"] for row in doubts + of_counters)})
     early = _early_warnings(store, hub, beats)
     wrong += [each.alert for each in early if not each.is_note]
@@ -416,12 +416,6 @@ def _outbound(store: State, flow: FlowInfo, beat: Row, lag: Lag | None) -> Row:
         return row | {"lag": None, "freshness": None}
     requested, _ = backlog(store, queues.outbox(flow.name))
     return row | {"lag": lag.changes + requested, "freshness": round(lag.seconds, 3)}
-
-
-def _outdated(store: State, hub: Description) -> list[Alert]:
-    names = [flow.name for flow in hub.flows if store.rows.get(OUTDATED + flow.name) is not None]
-    text = f"The hub's state is from an earlier copy. Writes wait until these flows are read again: {', '.join(names)}."
-    return [alerts.RESTORE.alert(text)] if names else []
 
 
 def _doubt(conflict: Row) -> Alert:

@@ -31,7 +31,7 @@ from crdtsync.hub.store.logs import queues, verifications
 
 log = logging.getLogger("crdtsync.hub")
 
-# + record: it waits until `runtime/merging.py` has it compared.  + the prefix of a shop's links: whether any are held
+# + record: it waits until `held_levels.py` has it compared.  + the prefix of a shop's links: whether any are held
 HELD_LEVELS = state.ROOT + "held-levels/"
 HELD = "held"  # the kind of such a record's mark
 # In place of a conflict's id, a mark that has none says what the level can be.

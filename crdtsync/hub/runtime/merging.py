@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
-from itertools import chain, islice
+from itertools import chain
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -16,11 +16,11 @@ from crdtsync.hub.config.derived import partitioned_sources
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.stored import load_published
-from crdtsync.hub.recovery.doubted_counts import HELD_LEVELS
+from crdtsync.hub.recovery.held_levels import compare_held_levels
 from crdtsync.hub.runtime import counters, link_follower, requests
 from crdtsync.hub.runtime.concurrency import Concurrency
 from crdtsync.hub.runtime.repeats import find_repeats
-from crdtsync.hub.spec import STORE, Flow
+from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
@@ -30,8 +30,7 @@ from crdtsync.hub.stages.merge.repeats import contested_counters
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import idle_refresh_seconds
-from crdtsync.hub.store.logs import queues, verifications
-from crdtsync.hub.store.logs.lost_time import lost_since
+from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.budget import Budget
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
@@ -245,38 +244,13 @@ def _remerge(pipeline: Pipeline) -> Iterator[bool]:
         rows.put(state.POLICIES + entity, rules)
 
 
-def _compare_held_levels(pipeline: Pipeline) -> bool | None:
-    """Merge some records that `doubted_counts.py` holds.  Returns False if all have to wait, and None without any."""
-    store, has_compared = pipeline.state, None
-    for entity in (name for name, merger in pipeline.mergers.items() if merger.fields.ledgers):
-        prefix = f"{HELD_LEVELS}{entity}:"
-        if not (held := list(islice(store.bucket.keys(prefix), REMERGE_SLICE))):
-            continue
-        has_compared = False
-        with pipeline.work() as work:
-            if not any(_is_being_read(pipeline, flow) for flow in pipeline.config.flows_about(entity) if flow.inbound):
-                work.late |= dict.fromkeys(held)
-                for record in work.records(entity, [key.removeprefix(prefix) for key in held]):
-                    record.touch(())
-                return True
-    return has_compared
-
-
-def _is_being_read(pipeline: Pipeline, flow: Flow) -> bool:
-    store, fingerprint = pipeline.state, pipeline.routes[flow.name].fingerprint
-    if (gap := verifications.open_gap(store, flow.name)) and gap.hides_edits:
-        return not verifications.is_compared(store, flow.name, fingerprint, gap)
-    backfill = store.rows.get(state.BACKFILLS + flow.name)
-    return bool(lost_since(store.rows, flow.name) or (backfill and backfill["finished"] is None))
-
-
 def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
     passes, arrived = chain(counters.catch_up(pipeline), _remerge(pipeline)), Signal()
     with closing(queues.Reader(pipeline.state, queues.MERGE, arrived)) as reader:
         while not worker.stopping:
             is_followed = not worker.context.progress.unfollowed
             busy = is_followed and next(passes, None)  # False: a pass has to wait
-            busy = _compare_held_levels(pipeline) if busy is None else busy
+            busy = compare_held_levels(pipeline) if busy is None else busy
             arrived.clear()
             for key, request in (entries := reader.take()):
                 with pipeline.lock:
