@@ -146,8 +146,8 @@ def _unproven(
     def left(rows: list[_Row]) -> list[_Row]:
         """Return the rows whose ids are above that of every row which is proven to be old.
 
-        A restore that has kept one row has kept all lower ids.  A load may number its rows anew, so after a load a row
-        that is proven to be new is returned whatever its id.
+        A restore that has kept one row has kept all lower ids.  A load may give its rows other ids, so after a load a
+        row that is proven to be new is returned whatever its id.
         """
         verdicts = [(row, is_old(row)) for row in rows]
         highest_kept = max((row.id for row, verdict in verdicts if verdict), default=0)

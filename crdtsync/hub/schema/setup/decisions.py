@@ -59,7 +59,10 @@ class Decisions:
         return [HEADING, *(f"  {line}" for line in lines)] if lines else []
 
     def _about_ids(self, config: HubConfig, tables: Sequence[TableDefinition]) -> Iterator[str]:
-        """Name the documents whose ids are translated.  With `equal_ids`, a site that has such ids is told itself."""
+        """Warn of the tables, such as receipts, whose rows get other ids at each site.
+
+        An office with `equal_ids` gets no warning, since it cannot know which databases will join it.
+        """
         documents = {each.name for each in tables if role_of(each.name) == "documents" and not is_disposable(each)}
         found = [each for each in self._subjects if each.table.name in documents]
         if names := [f"{each.table.name}.{each.key[0]}" for each in found if _is_translated(config, each.name)]:
