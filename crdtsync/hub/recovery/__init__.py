@@ -15,6 +15,7 @@ is stored, and closes only after the last step, so a kill merely repeats the rec
    | module                 | job                                                                           |
    |------------------------|-------------------------------------------------------------------------------|
    | `reader`, `finder`     | stand in for the ordinary reader and finder of `stages/edits/`                |
+   | `log_order`            | lets a restored hub read the whole logs before those with a gap               |
    | `old_deletions`        | postpones the deletions that a restored hub reads again                       |
    | `source`, `target`     | extend the passes of `safety/verification/` over a table                      |
    | `unmerged_edits`       | lets such a pass wait until a branch's earlier edits are merged               |
@@ -40,6 +41,7 @@ is stored, and closes only after the last step, so a kill merely repeats the rec
    | `counter_totals`       | works out the totals that a doubtful counter may have                         |
    | `forgotten_increments` | doubts a counter whose changes may have cancelled out                         |
    | `doubted_counts`       | does the same for stock levels                                                |
+   | `held_levels`          | has those compared once all their sources are read again                      |
    | `reverted`             | keeps the old values of a restored database out of the records                |
    | `loads`                | says whether the load of an emptied or replaced table is over                 |
    | `rollbacks`            | says whether that load was an older dump                                      |
@@ -50,5 +52,6 @@ is stored, and closes only after the last step, so a kill merely repeats the rec
    | module                 | job                                                                           |
    |------------------------|-------------------------------------------------------------------------------|
    | `questions`            | asks about a table's missing and reverted rows                                |
+   | `reports`              | says in the status, and to `reconcile`, what is being recovered               |
    | `doubled_rows`         | reports the rows that a table without a key may have twice                    |
 """

@@ -14,10 +14,6 @@ ENTITIES = '[entities.items]\nfields = { name = "lww", note = "lww", quantity = 
 ENTITIES += "[entities.parts]\n"
 FLOWS = "".join(flow(system, table=table) for system in ("erp", "branch") for table in ("items", "parts"))
 
-EXCHANGE_UNDONE = (
-    "A database without its old log updates one of two rows that have exchanged their keys, and the hub reads that "
-    "before the other log has shown the exchange. The rows get their former keys back."
-)
 LAMP = "INSERT INTO items VALUES ('1', 'Lamp', 'new', 50)"
 # What has happened since the backup, as steps of the ERP (0) and of the branch (1).  The hub has delivered them all.
 HISTORIES = {
@@ -65,10 +61,8 @@ def contents(database):
 @pytest.mark.parametrize("late", first_few([1, 0]))
 @pytest.mark.parametrize("kept", first_few([[1], [0], [0, 1], []], 2), ids=str)
 @pytest.mark.parametrize("history", HISTORIES)
-def test_a_restored_hub_keeps_what_the_databases_agree_on(site, request, history, kept, late, writer):
+def test_a_restored_hub_keeps_what_the_databases_agree_on(site, history, kept, late, writer):
     """The databases `kept` still have their old logs.  The `writer` sells a lamp while the hub is down."""
-    if history == "keys exchanged" and kept == [late] and writer == 1 - late:
-        request.applymarker(pytest.mark.xfail(strict=True, raises=AssertionError, reason=EXCHANGE_UNDONE))
     pair = site.database("erp", SCHEMA), site.database("branch", SCHEMA)
     execute(pair[0], "INSERT INTO items VALUES ('1', 'Lamp', 'old', 50), ('2', 'Desk', 'old', 50)")
     execute(pair[0], "INSERT INTO parts VALUES ('a', '1'), ('b', '2')")

@@ -16,6 +16,7 @@ from crdtsync.hub.kit.migrations import Migrating, on_migration
 from crdtsync.hub.kit.waiting import takes_look
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.generated_keys import note_generated_keys
+from crdtsync.hub.recovery.log_order import LogOrder
 from crdtsync.hub.rules.ids.interleaving.strays import StrayFinder
 from crdtsync.hub.rules.migrations.holds import Hold
 from crdtsync.hub.rules.migrations.tracker import SETTLE_SECONDS
@@ -79,6 +80,7 @@ class PageReader:
         self._blocked: Mapping[str, str] = {}  # by the connector
         self._held: Mapping[str, Hold] = {}  # by a migration
         self._cascades = OutdatedCascades(pipeline, system, intake.gaps)
+        self._log_order = LogOrder(pipeline, system)
         self._strays = StrayFinder(pipeline.config, pipeline.state, system)
 
     def is_failing(self, stream: Worker) -> bool:
@@ -146,7 +148,7 @@ class PageReader:
                 try:
                     own = self._own_part(page, until, worker) if method == "stream" else page
                     self._strays.look_at(own.events)
-                    position = self._apply(method, own, position)
+                    position = self._apply(method, (yield from self._in_turn(own, worker)), position)
                 except Exception:
                     if keeps_pages:
                         self._unstored = page
@@ -265,6 +267,16 @@ class PageReader:
     def _own_part(self, page: Page, read_until: float | None, worker: Worker) -> Page:
         own = page if self._dispatcher is None else self._dispatcher.dispatch(page, read_until, worker)
         return with_lost_deliveries(own, self._store, self._system, worker)
+
+    def _in_turn(self, page: Page, worker: Worker) -> Steps[Page]:
+        """Wait until a database's events may be taken.  Its gaps are noted first, since other streams look at them."""
+        if self._transactions is None or self._dispatcher is not None or not page.events:
+            return page
+        if page.gaps or page.rescan:
+            self._note_gaps(page)
+            page = dataclasses.replace(page, gaps=[], rescan=False)
+        yield from self._log_order.await_whole_logs(worker)
+        return page
 
     def _apply(self, method: Method, page: Page, position: Any) -> Any:
         """Returns the stored position."""

@@ -1,0 +1,49 @@
+"""Lets a restored hub read the logs that reach back far enough before those that do not.
+
+Only the former show the changes of keys that the hub has forgotten.  Until it has read them, an update in another
+database would reach the record that had the row's key before.  That may be another one, as after an exchange of keys.
+"""
+
+from __future__ import annotations
+
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker
+from crdtsync.hub.stages.inbound.log_waits import LogWait
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs.lost_time import OUTDATED, RESTORED
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
+from crdtsync.hub.tasks.steps import Steps
+
+
+class LogOrder:
+    """Holds up the stream of one system, for at most as long as a `LogWait` does."""
+
+    def __init__(self, pipeline: Pipeline, system: str) -> None:
+        self._pipeline, self._store, self._system = pipeline, pipeline.state, system
+        self._waits: dict[str, LogWait] = {}  # by the flow that is awaited
+
+    def await_whole_logs(self, worker: Worker) -> Steps[None]:
+        """Call it once a page's gaps are noted, and before its events are taken."""
+        while not worker.stopping and (reason := self._reason_to_wait(worker)):
+            worker.waits.note(reason)
+            yield WAKE / 4
+
+    def _reason_to_wait(self, worker: Worker) -> Reason | None:
+        pipeline = self._pipeline
+        if self._store.rows.get(RESTORED) is None:
+            return None
+        for name, noticed_at in list(self._store.rows.items(OUTDATED)):
+            route = pipeline.routes.get(name)
+            if route is None or route.flow.system == self._system or self._has_lost_log(route.flow):
+                continue
+            own = (each for each in pipeline.config.flows_about(route.flow.entity) if each.system == self._system)
+            if any(pipeline.config.two_way(each) and self._has_lost_log(each) for each in own):
+                wait = self._waits.setdefault(name, LogWait(pipeline, worker.context.progress, [route]))
+                if reason := wait.reason_to_wait(noticed_at):
+                    return reason
+        return None
+
+    def _has_lost_log(self, flow: Flow) -> bool:
+        gap = verifications.open_gap(self._store, flow.name)
+        return gap is not None and gap.lost_at > 0
