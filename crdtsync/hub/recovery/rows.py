@@ -200,7 +200,7 @@ class Recovery:
         is_ours = self._route.flow.has_local_ids or (is_answered and not self._gap.may_lack_deliveries)
         is_ours |= self._event.own or (bool(sent) and sent.items() <= row.items())
         if not (is_ours or (merged.exists and not keys_can_clash(self._work.state, self._route))):
-            self._may_be_copy = True
+            self._may_be_copy |= self._event.type != "insert"  # then the comparison knows that it is none
             return
         self._is_new_row = False
         self._take({EXISTS: True} | (sent if merged.exists else row))

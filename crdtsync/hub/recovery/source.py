@@ -25,7 +25,7 @@ from crdtsync.hub.recovery.unmerged_edits import await_merges
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE, Repairs
 from crdtsync.hub.safety.verification.source_pass import SourcePass, Suspects
-from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.logs.verifications import OpenGap
@@ -65,8 +65,10 @@ class SourceRecovery(SourcePass):
         self._gap, self._notes, self._takes_unknown_rows = gap, LinkNotes(job.pipeline, job.side), True
         self.repairs = _Repairs(job, gap)
         self._computed_columns = ComputedColumns(job.pipeline, self._flow, gap)
-        self._may_hide_key_changes = bool(gap.lost_at) and not (gap.may_have_gone_back or self._flow.is_keyless)
-        self._may_hide_key_changes &= route.exact
+        may_be_renumbered = "restored" in gap.kinds or (gap.loaded_at and self._flow.has_local_ids)
+        self._may_hide_key_changes = (
+            route.exact and gap.lost_at > 0 and not (may_be_renumbered or self._flow.is_keyless)
+        )
         self._unknown: list[Mismatch] = []  # the missed rows that may be missing ones under another key
         self._taken: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # the last keys of rows that the pass has taken
         self._gone: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # and of those that it has missed
@@ -143,6 +145,8 @@ class SourceRecovery(SourcePass):
 
     def _note_missed(self, mismatch: Mismatch) -> None:
         may_have_moved = self._may_hide_key_changes and _is_unknown(mismatch) and len(self._unknown) < HELD_ROWS_MAX
+        if self._gap.loaded_at and (mismatch.merged.version or mismatch.link.known):
+            may_have_moved = False  # a row under a former key is what shows an older dump
         (self._unknown if may_have_moved else self._missed).append(mismatch)
         # A failover may have lost the row's deletion, which only a pass without the gap repeats.
         self.repairs.has_queued |= self._questions.is_failover and mismatch.link.pending.get(EXISTS) is False
@@ -188,6 +192,8 @@ class SourceRecovery(SourcePass):
         table = LoadedTable(self._job.pipeline.state, self._comparison, self._gap, self._missed, missing or ())
         finding = table.judge(self._job.pipeline.change_log.entries(self._flow.entity))
         self._is_load_unjudged, self._newcomers = False, finding.newcomers
+        if finding.rollback:
+            self._may_hide_key_changes, self._missed, self._unknown = False, self._missed + self._unknown, []
         has_changed_rows = any(self._is_reverted(each) for each in self._missed if each.differences)
         self._questions.about_load(finding.rollback, has_changed_rows, missing, self._comparison.read)
 
@@ -240,9 +246,24 @@ class SourceRecovery(SourcePass):
     def _was_inserted_unlogged(self, mismatch: Mismatch) -> bool:
         """Return whether a row is new since the table was last read, and the hub has certainly not written it."""
         gap, route, link = self._gap, self._side.route, mismatch.link
-        if not gap.lost_at or gap.at_takeover or gap.may_have_gone_back or gap.is_only_of_table:
+        if not (gap.lost_at and route.exact and route.two_way and self._flow.backfill) or gap.at_takeover or link.known:
             return False
-        return route.exact and route.two_way and self._flow.backfill and not (link.known or link.written)
+        if link.written:
+            return self._has_met_insert(mismatch)
+        return not (gap.may_have_gone_back or gap.is_only_of_table)
+
+    def _has_met_insert(self, mismatch: Mismatch) -> bool:
+        """Return whether the hub's insert was answered without effect, and the row has other values than it had."""
+        link, policies = mismatch.link, self._side.route.rules.policies
+        is_other = any(each.field and policies.get(each.field) not in ACCUMULATING for each in mismatch.differences)
+        is_creation = EXISTS in link.written and bool(link.written[EXISTS].value)
+        return is_other and is_creation and link.synced > 0 and not link.pending
+
+    def _may_take(self, mismatch: Mismatch) -> bool:
+        """The dead letter of the hub's insert is no obstacle, since it waits for just this row to be taken."""
+        is_refused = mismatch.key in self.repairs.keys_with_refused_events or mismatch.merged.erased
+        is_awaited = bool(mismatch.link.written) and self._was_inserted_unlogged(mismatch) and not is_refused
+        return (is_awaited and self._flow.repair) or super()._may_take(mismatch)
 
     # -- the records that it lacks
 

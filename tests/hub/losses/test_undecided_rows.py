@@ -252,3 +252,38 @@ def test_no_deletion_is_sent_for_a_lost_row_whose_id_a_new_one_may_have(site, is
     names = ["Ada", "Bea", "Dev", "Eve"]
     site.until(lambda: all(sorted(row[1] for row in rows(each, "people")) == names for each in (erp, branch)))
     site.until(lambda: not site.status())
+
+
+@pytest.mark.parametrize("seconds", [0, 2, 8], ids=["not sent", "sent", "dead letter"])
+def test_a_new_row_in_a_replaced_table_clashes_with_an_insert_that_is_sent_before_the_gap_is_noticed(site, seconds):
+    erp, branch = site.database("erp"), site.database("branch")
+    site.start(flow("erp") + flow("branch"), entities='[entities.items]\nkey_clash = "conflict"\n')
+    held = ("verify/", "stream/branch") if seconds < 8 else ("verify/",)
+    site.time.may_step = lambda task: not task.name.startswith(held)
+    execute(branch, "INSERT INTO items VALUES ('3', 'Rug', 40)")
+    branch.lineage.log.pop()  # as if the table were in no publication
+    execute(erp, "INSERT INTO items VALUES ('3', 'Chair', 30)")
+    site.wait(seconds)
+    assert len(site.letters()) == (seconds == 8)
+    verifications.note_gap(site.store, "branch.items.items", "lost", "", is_replaced=True, is_only_of_table=True)
+    site.time.may_step = lambda task: True
+    assert site.question()["kind"] == "creation"
+    assert (rows(erp), rows(branch)) == ([("3", "Chair", 30)], [("3", "Rug", 40)])
+    site.answer("branch")
+    site.wait(10)
+    assert rows(erp) == rows(branch) == [("3", "Rug", 40)]
+    assert not site.letters()
+
+
+def test_a_change_of_key_in_a_replaced_table_keeps_the_other_databases_edit(site):
+    schema = "CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT UNIQUE, price INTEGER)"
+    erp, branch = site.database("erp", schema), site.database("branch", schema)
+    execute(erp, "INSERT INTO items VALUES " + ", ".join(f"('{key}', 'Lamp {key}', 10)" for key in "abcdefghijkl"))
+    site.start(flow("erp") + flow("branch"))
+    execute(branch, "UPDATE items SET id = 'z' WHERE id = 'a'")
+    branch.lineage.log.pop()  # as if the table were in no publication
+    verifications.note_gap(site.store, "branch.items.items", "lost", "", is_replaced=True, is_only_of_table=True)
+    execute(erp, "UPDATE items SET price = 11 WHERE id = 'a'")
+    site.wait(15)
+    assert rows(erp) == rows(branch)
+    assert (len(rows(erp)), rows(erp)[-1], site.conflicts()) == (12, ("z", "Lamp a", 11), [])
