@@ -7,7 +7,7 @@ It also lists its `symptoms`, so that another fault in the same cases still fail
 from collections.abc import Callable
 from typing import NamedTuple
 
-from tests.hub.cases.dimensions import BRANCH
+from tests.hub.cases.dimensions import BRANCH, OFFICE
 from tests.hub.cases.symptoms import symptoms_of
 
 REINSERTIONS = {"reinsert", "recreate"}
@@ -40,6 +40,25 @@ def has_one_unique_value_twice(setting, pair):
     return setting.second == BRANCH and pair[0] == "leave" and pair[1] in creations
 
 
+def is_amid_unread_operations(setting, incident):
+    return setting.incident == incident and setting.moment == "between" and setting.overlaps
+
+
+def is_swapped_unread(setting):
+    return setting.engine != "sqlite" and is_amid_unread_operations(setting, "swap-table")
+
+
+def has_no_slot(setting):
+    """Return whether the second operation is in no log, since a restored database has lost its replication slot."""
+    return setting.engine == "postgres" and is_amid_unread_operations(setting, "restored-database")
+
+
+def is_second_unlogged(setting):
+    """A table that has taken another's place is in no publication, until the hub reads on."""
+    is_unpublished = is_swapped_unread(setting) and (setting.engine, setting.second) == ("postgres", OFFICE)
+    return is_unpublished or has_no_slot(setting)
+
+
 def in_lost_log(setting, pair):
     """Return the operation that only a lost log had, if the other site has not waited for it."""
     if setting.incident != "lost-log" or not setting.overlaps:
@@ -64,7 +83,10 @@ INVISIBLE = [
         "unchanged-in-lost-log",
         "A row is deleted and inserted again, or a value changes and changes back, and that part of the log is lost.",
         "natural-unique,unseen-21,lost-log,after edit/reinsert",
-        lambda setting, pair: in_lost_log(setting, pair) in REINSERTIONS,
+        lambda setting, pair: (
+            in_lost_log(setting, pair) in REINSERTIONS
+            or (is_second_unlogged(setting) and pair[0] == "delete" and pair[1] in REINSERTIONS)
+        ),
         {4: {"items missing", *REPEATED_VALUES}},
     ),
 ]

@@ -1,27 +1,14 @@
 """The known faults that show only on PostgreSQL.  Their witnesses need a server; see `known_faults`."""
 
-from tests.hub.cases.dimensions import OFFICE
-from tests.hub.cases.known_faults import EDITS, LOST_CHILDREN, REINSERTIONS, VALUES, Fault
-
-
-def is_amid_unread_operations(setting, incident):
-    return setting.incident == incident and setting.moment == "between" and setting.overlaps
-
-
-def is_swapped_unread(setting):
-    return setting.engine != "sqlite" and is_amid_unread_operations(setting, "swap-table")
-
-
-def has_no_slot(setting):
-    """Return whether the second operation is in no log, since a restored database has lost its replication slot."""
-    return setting.engine == "postgres" and is_amid_unread_operations(setting, "restored-database")
-
-
-def is_second_unlogged(setting):
-    """A table that has taken another's place is in no publication, until the hub reads on."""
-    is_unpublished = is_swapped_unread(setting) and (setting.engine, setting.second) == ("postgres", OFFICE)
-    return is_unpublished or has_no_slot(setting)
-
+from tests.hub.cases.known_faults import (
+    EDITS,
+    LOST_CHILDREN,
+    REINSERTIONS,
+    VALUES,
+    Fault,
+    has_no_slot,
+    is_second_unlogged,
+)
 
 SERVER_FAULTS = [
     Fault(
@@ -45,13 +32,6 @@ SERVER_FAULTS = [
         "shared-plain,unseen-12,restored-database,between,postgres edit/rekey",
         lambda setting, pair: is_second_unlogged(setting) and (not pair or pair[1] == "rekey"),
         {1: {"unique letter", "reference letter"}, 4: {"items surplus", "items.id", *VALUES, *LOST_CHILDREN}},
-    ),
-    Fault(
-        "unlogged-reinsertion",
-        "A row that is inserted again loses to an earlier deletion, if no slot or publication has recorded it.",
-        "shared-plain,unseen-12,restored-database,between,postgres delete/reinsert",
-        lambda setting, pair: is_second_unlogged(setting) and pair and pair[0] == "delete" and pair[1] in REINSERTIONS,
-        {4: {"items missing"}},
     ),
     Fault(
         "unlogged-insert-does-not-clash",
