@@ -33,7 +33,7 @@ ARROWS = {
     "settings": {"errors"},
     "settings.keywords": {"config"},
     "config": {"errors", "settings.bounds", "settings.http_proxy"},
-    "listener": {"errors", "config", "support.extras"},
+    "listener": {"errors", "config", "support.extras", "support.portable"},
     "encryption": {"errors", "support.extras"},
     "_native": set(),
     "kernels": {"_native", "support.portable"},

@@ -200,11 +200,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def ensure_utf8_mode() -> None:
-    """Re-execute in Python's UTF-8 mode if the locale is not UTF-8, because keys and values always are."""
+    """Use UTF-8 as keys and values do.  If the locale is another, that takes a new start in Python's UTF-8 mode."""
     if sys.getfilesystemencoding() != "utf-8" and sys.executable:
         from crdtsync.support.portable import command_line
 
         os.execv(sys.executable, [os.fsencode(sys.executable), b"-X", b"utf8", *command_line()])
+    for stream in () if "PYTHONIOENCODING" in os.environ else (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8")  # Windows gives files and pipes the code page of its language
 
 
 class Terminated(BaseException):

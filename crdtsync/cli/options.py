@@ -15,9 +15,11 @@ import click
 
 from crdtsync.cli.output import FORMS, Printer, say
 from crdtsync.daemon.escape import safe
+from crdtsync.errors import EnvironmentFault
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 from crdtsync.settings.durations import parse_duration
 from crdtsync.sharing.sockets import ADMIN_SOCKET, address_in
+from crdtsync.support.portable import host
 
 if TYPE_CHECKING:
     from crdtsync.client import Client
@@ -223,6 +225,12 @@ class Remote:
     def printer(self) -> Printer:
         """Return a printer for the selected output format."""
         return Printer(self.output)
+
+
+def refuse_on_windows(command: str) -> None:
+    """Raise EnvironmentFault for a tool that controls and measures its processes as only Unix can."""
+    if host.IS_WINDOWS:
+        raise EnvironmentFault(f"`crdtsync {command}` does not work on Windows.", hint="Run it on Linux.")
 
 
 def _split_nodes(node: str) -> list[str]:

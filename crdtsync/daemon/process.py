@@ -27,7 +27,7 @@ from crdtsync.errors import BucketLoading, ConfigError, StartingOver
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 from crdtsync.node.node import Node
 from crdtsync.node.resources import load_tls, named
-from crdtsync.sharing.sockets import ADMIN_SOCKET
+from crdtsync.sharing.sockets import default_admin
 from crdtsync.storage.directory import check_path, make_directory
 from crdtsync.support.memory import allow_memory
 from crdtsync.support.portable.local_sockets import HAS_UNIX_SOCKETS, send_datagram
@@ -71,9 +71,7 @@ def run(
     """
     from crdtsync.service.listener import UNIX, socket_path
 
-    # Without gRPC's socket, operators use the one on which the directory takes calls.
-    default_admin = f"unix:{directory / ADMIN_SOCKET}" if HAS_UNIX_SOCKETS else ""
-    serve, admin = settings.service.serve, settings.service.admin or default_admin
+    serve, admin = settings.service.serve, settings.service.admin or default_admin(directory)
     for what, address in (("serve", serve), ("admin", admin)):
         if address.startswith(UNIX):
             socket_path(what, address)  # validate before creating anything on disk

@@ -14,6 +14,7 @@ from types import FrameType
 from typing import Any
 
 from crdtsync.support.portable.processes import HANGUP
+from crdtsync.support.portable.waits import WAIT_SECONDS_MAX
 
 log = logging.getLogger("crdtsync.process")
 # Signals within this many seconds count as one: `timeout` signals both the process and its group, and launchers forward
@@ -93,7 +94,7 @@ class Deadline:
     """Exits the process if shutdown takes too long."""
 
     def __init__(self, seconds: float) -> None:
-        self._timer = threading.Timer(seconds, exit_immediately, (1,))
+        self._timer = threading.Timer(min(seconds, WAIT_SECONDS_MAX), exit_immediately, (1,))
         self._timer.daemon = True
 
     def start(self) -> None:

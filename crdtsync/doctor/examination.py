@@ -16,7 +16,7 @@ from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
 from crdtsync.doctor.installation import check_installation
 from crdtsync.errors import ConfigError, CrdtsyncError, Denied, Unreachable
 from crdtsync.security.keypair import Material
-from crdtsync.sharing.sockets import address_in
+from crdtsync.sharing.sockets import address_in, default_admin
 from crdtsync.storage.filenames import SOCKET
 
 Connect = Callable[[str, Config], Client]  # connects to an address, with the security settings of the Config
@@ -90,10 +90,9 @@ class Examination:
             message = f"The lock file in {directory} cannot be locked: {error.strerror}."
             yield Finding(ERROR, "file-system", message, "Use a local file system, or one with working file locks.")
             return
-        default = f"unix:{directory / SOCKET}"
         if not running:
             yield Finding(OK, "node", f"No node is running in {directory}.")
-            yield from ports.check_listeners(self._settings, default)
+            yield from ports.check_listeners(self._settings, default_admin(directory))
         elif admin := _dialable(self._settings.service.admin):
             yield from self._node(admin, local=True)
         elif address := address_in(directory):

@@ -14,6 +14,7 @@ from crdtsync.security.diagnosis import diagnose
 from crdtsync.security.identity import ANY_NODE
 from crdtsync.security.keypair import Material
 from crdtsync.service.listener import socket_path
+from crdtsync.support.portable.sockets import ignore_closed_connections
 from crdtsync.transport.probe import serves_clients
 
 LISTENERS = ("listen", "serve", "admin", "http", "metrics", "redis")
@@ -52,7 +53,7 @@ def _bind(setting: str, address: str) -> Finding:
         found = socket.getaddrinfo(*split_address(setting, address), type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         family, kind, _, _, sockaddr = min(found, key=lambda entry: entry[0] != socket.AF_INET)
         with socket.socket(family, kind) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            ignore_closed_connections(probe)
             probe.bind(sockaddr)
     except (OSError, UnicodeError) as error:
         fix = BIND_FIXES.get(getattr(error, "errno", 0), "Use a host name or IP address of this machine.")

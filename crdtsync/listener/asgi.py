@@ -20,6 +20,7 @@ from typing import Any
 from crdtsync.errors import ConfigError, ListenFailed
 from crdtsync.listener.sockets import listen
 from crdtsync.support.extras import install_advice
+from crdtsync.support.portable.epoll import ACCEPTED_AT_ONCE_MAX, CONNECTIONS_WATCHED_MAX, UVICORN_LOOP
 
 
 def missing_package(error: ImportError) -> ConfigError:
@@ -40,7 +41,8 @@ Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 App = Callable[[Message, Receive, Send], Awaitable[None]]
 
-CONNECTIONS_MAX = 1000
+CONNECTIONS_MAX = min(1000, CONNECTIONS_WATCHED_MAX)
+BACKLOG = min(1024, ACCEPTED_AT_ONCE_MAX)  # asyncio accepts as many connections in one round
 HEAD_BYTES_MAX = 64 * 1024  # of a request line with its headers
 STALL_SECONDS = 20.0  # to send a request's head, or to read any part of a response
 IDLE_SECONDS = 20  # between requests; clients' pools drop theirs after 4 to 15, and so never use one as it closes
@@ -58,8 +60,8 @@ class Listener:
     def __init__(self, app: App, address: str, what: str, tls: ssl.SSLContext | None = None) -> None:
         options = uvicorn.Config(
             app, interface="asgi3", http=_Connection, lifespan="off", ws="none", log_config=None, access_log=False,
-            log_level="error", server_header=False, date_header=False, proxy_headers=False,
-            timeout_graceful_shutdown=STOP_SECONDS, timeout_keep_alive=IDLE_SECONDS, backlog=1024,
+            log_level="error", server_header=False, date_header=False, proxy_headers=False, loop=UVICORN_LOOP,
+            timeout_graceful_shutdown=STOP_SECONDS, timeout_keep_alive=IDLE_SECONDS, backlog=BACKLOG,
         )  # fmt: skip
         options.load()
         options.ssl = tls

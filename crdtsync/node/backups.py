@@ -35,6 +35,7 @@ from crdtsync.errors import BackupMismatch, ConfigError, CrdtsyncError
 from crdtsync.storage.backup.merge import Merged
 from crdtsync.storage.filenames import RECEIVED, SCRATCH
 from crdtsync.storage.store import Store
+from crdtsync.support.portable.waits import WAIT_SECONDS_MAX
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -155,7 +156,7 @@ class Backups:
 
     def close(self) -> None:
         """Wait for a running merge, which stops at its next chunk, to remove its scratch store."""
-        if self._merging.acquire(timeout=self._local.config.close_timeout):
+        if self._merging.acquire(timeout=min(self._local.config.close_timeout, WAIT_SECONDS_MAX)):
             self._merging.release()
 
     def _cancellable(self, progress: Progress | None) -> Progress:

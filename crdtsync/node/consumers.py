@@ -36,6 +36,7 @@ from crdtsync.storage.feed.ignored_events import IgnoredEvents, Span
 from crdtsync.storage.idempotency_table import WriteOutcome
 from crdtsync.storage.memtable import AFTER_SYSTEM
 from crdtsync.storage.table.kv import READ_BYTES_MAX
+from crdtsync.support.portable.waits import waitable
 
 if TYPE_CHECKING:
     from crdtsync.handles.batches import BatchScope
@@ -434,7 +435,7 @@ class Consumer:
                 with self._local.store.lock:
                     try:
                         self._waiting = True
-                        self._changed.wait_for(lambda: self._woken or self.closed, left)
+                        self._changed.wait_for(lambda: self._woken or self.closed, waitable(left))
                     finally:
                         self._waiting = False
         return None

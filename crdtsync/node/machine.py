@@ -14,6 +14,7 @@ from crdtsync.node.maintenance import Alarm, Job, Maintenance
 from crdtsync.storage.background import Background
 from crdtsync.storage.store import Store
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
+from crdtsync.support.portable.waits import waitable
 
 if TYPE_CHECKING:
     from crdtsync.node.replica import Replica
@@ -71,7 +72,7 @@ class Machine:
 
     def wait_for(self, changed: threading.Condition, holds: Callable[[], bool], timeout: float | None) -> None:
         """Wait until the background work makes `holds` true and notifies `changed`, whose lock the caller holds."""
-        changed.wait_for(holds, timeout)
+        changed.wait_for(holds, waitable(timeout))
 
 
 THIS_MACHINE = Machine()

@@ -26,6 +26,7 @@ from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
 from crdtsync.storage.feed.changes import EXPIRED, Changed, LogScan, Origin, origin_of, read_objects
 from crdtsync.support.clock import monotonic
+from crdtsync.support.portable.waits import waitable
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -262,7 +263,7 @@ class Watcher:
         deadline = None if timeout is None else monotonic() + timeout
         while True:
             with self._store.lock:  # not `with self._changed`: ^C in its Python code can leave the lock held
-                self._changed.wait_for(self._has_work, None if deadline is None else deadline - monotonic())
+                self._changed.wait_for(self._has_work, None if deadline is None else waitable(deadline - monotonic()))
                 if self._closed or not self._has_work():
                     return False
                 if self.bucket is not None:

@@ -19,6 +19,7 @@ from crdtsync.redis.limits import BUFFERED_BYTES_MAX, CONNECTIONS_MAX
 from crdtsync.redis.poller import Poller
 from crdtsync.redis.session import Shared
 from crdtsync.security.revocations import NodeCertificate
+from crdtsync.support.portable.epoll import CONNECTIONS_WATCHED_MAX
 from crdtsync.transport.descriptors import connection_limit
 
 log = logging.getLogger("crdtsync.redis")
@@ -36,7 +37,7 @@ class Rounds:
         shared.open(self.poller)
         self._executor = Executor(shared)
         self._connections: dict[Connection, None] = {}  # oldest first
-        self._connections_max = connection_limit("redis", CONNECTIONS_MAX)
+        self._connections_max = connection_limit("redis", min(CONNECTIONS_MAX, CONNECTIONS_WATCHED_MAX))
         self._buffered = 0  # the sum of `Connection.buffered`
 
     def run(self) -> None:

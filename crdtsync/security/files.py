@@ -27,6 +27,7 @@ from crdtsync.security.keypair import Material, Paths, load
 from crdtsync.security.rejections import Rejections
 from crdtsync.security.revocations import NodeCertificate, Revocations
 from crdtsync.support.portable.files import is_world_readable
+from crdtsync.support.portable.waits import waitable
 
 log = logging.getLogger("crdtsync.security")
 LOG_AFTER_FAILURES = 2  # consecutive polls that must find invalid files before an error is logged
@@ -123,7 +124,7 @@ class TlsFiles:
             self._thread.join()
 
     def _run(self) -> None:
-        while not self._stop.wait(self._interval):
+        while not self._stop.wait(waitable(self._interval)):
             try:
                 self.reload()
             except Exception:

@@ -18,6 +18,7 @@ from urllib.parse import quote
 
 from crdtsync.config import is_loopback, is_socket, split_address
 from crdtsync.errors import ConfigError, ListenFailed
+from crdtsync.sharing.sockets import check_unix_address
 from crdtsync.support.portable.local_sockets import dial
 from crdtsync.transport.addresses import resolve_listen_address
 
@@ -67,7 +68,8 @@ def _add_port(server: Any, target: str, address: str, credentials: Any = None) -
 
 
 def socket_path(what: str, address: str, *, hint: str = "") -> str:
-    """Return the absolute path of "unix:PATH". `what` names the setting. Raises ConfigError if it is too long."""
+    """Return the absolute path of "unix:PATH". `what` names the setting. Raises ConfigError if it is unusable."""
+    check_unix_address(what, address)
     path = os.path.abspath(address.removeprefix(UNIX))
     longest = max(len(os.fsencode(path)), len(os.fsencode(os.path.dirname(path))) + 1 + TEMP_PATH_BYTES)
     if longest > PATH_MAX:

@@ -28,6 +28,7 @@ from crdtsync.service.listener import Listener, bind
 from crdtsync.service.workers import Workers
 from crdtsync.service.wrong_port import WrongPort
 from crdtsync.settings.keywords import ServeSettings
+from crdtsync.support.portable.waits import waitable
 from crdtsync.transport.descriptors import connection_limit
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_loop
 
@@ -208,7 +209,7 @@ class Server:
 
     def _await(self, work: Coroutine[Any, Any, None], timeout: float) -> None:
         try:
-            asyncio.run_coroutine_threadsafe(work, self._loop).result(timeout)
+            asyncio.run_coroutine_threadsafe(work, self._loop).result(waitable(timeout))
         except TimeoutError as error:
             raise InvariantViolated(f"The transport's loop has not answered within {timeout} s.") from error
 

@@ -132,10 +132,10 @@ def check_marker(path: Path) -> bool:
 
 def marker_major(path: Path) -> int:
     """Return the major format version of the store in a directory, or -1 if it is empty. Raises like `check_marker`."""
+    if os.path.isdir(path / MARKER):
+        raise ForeignDirectory(f"{path / MARKER} is a directory: {path} is not a crdtsync store.")
     try:
         text = (path / MARKER).read_bytes()
-    except IsADirectoryError:
-        raise ForeignDirectory(f"{path / MARKER} is a directory: {path} is not a crdtsync store.") from None
     except FileNotFoundError:
         others = sorted(contents(path))
         if (path / MARKER).exists():  # another process has just created the store

@@ -8,6 +8,7 @@ from typing import Any
 from crdtsync.config import HOST_CHARACTERS, Config, check_address, milliseconds, split_address
 from crdtsync.errors import ConfigError, ListenFailed
 from crdtsync.settings.http_proxy import parse_proxy
+from crdtsync.support.portable.sockets import ignore_closed_connections
 from crdtsync.transport.descriptors import connection_limit
 
 CLIENT_PORT = "It is a client port."  # begins the error with which a client port answers a peer
@@ -31,7 +32,7 @@ def resolve_listen_address(what: str, address: str, insecure: bool) -> str:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         family, kind, _, _, sockaddr = min(found, key=lambda entry: entry[0] != socket.AF_INET)
         with socket.socket(family, kind) as probe:  # gRPC's own bind error gives no reason
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            ignore_closed_connections(probe)
             if family == socket.AF_INET6:
                 probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
             probe.bind(sockaddr)

@@ -8,6 +8,8 @@ from contextlib import closing
 
 import pytest
 
+from crdtsync.hub.connectors.mysql.settings import Address
+from crdtsync.hub.connectors.redis.settings import RedisSettings
 from crdtsync.support.portable import epoll, local_sockets
 
 
@@ -45,6 +47,14 @@ def test_a_caller_does_not_trust_another_listener_on_the_port_of_a_killed_one(po
         with pytest.raises(ConnectionRefusedError):
             local_sockets.dial(port_file, 30)
         greeting.join()
+
+
+def test_connectors_refuse_a_unix_socket_where_there_are_none(monkeypatch):
+    monkeypatch.setattr(local_sockets, "HAS_UNIX_SOCKETS", False)
+    with pytest.raises(ValueError, match="do not work on Windows"):
+        RedisSettings(url="unix:///run/redis.sock")
+    with pytest.raises(ValueError, match="do not work on Windows"):
+        Address.parse("mysql://user@localhost/shop?socket=/run/mysqld.sock")
 
 
 def test_a_wait_with_select_notices_a_socket_that_another_thread_adds(monkeypatch):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from crdtsync.cli.options import Duration, output_option
+from crdtsync.cli.options import Duration, output_option, refuse_on_windows
 from crdtsync.cli.output import Printer, say, table
 from crdtsync.errors import ConfigError
 
@@ -84,6 +84,7 @@ def run_workloads(
     Exit status 5 if a correctness check fails after a sample, and 1 if a system produces no result (the other systems
     still run). Results measured before ^C are kept.
     """
+    refuse_on_windows("bench run")
     import time
 
     from crdtsync.devtools.bench import runner

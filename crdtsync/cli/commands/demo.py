@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from crdtsync.cli.options import refuse_on_windows
 from crdtsync.errors import EnvironmentFault
 from crdtsync.support.extras import install_advice
 
@@ -37,6 +38,7 @@ def command(context: click.Context, rows: int | None, keep: Path | None) -> int:
                 f"Options before `{name}` are for the flights demo. See: crdtsync demo {name} --help"
             )
         return 0
+    refuse_on_windows("demo")
     from crdtsync.devtools.demo.coordinator import run
 
     return run(rows, keep)
@@ -89,6 +91,7 @@ def shop(
     """
     if full and (lines or products):
         raise click.UsageError("--full cannot be combined with --lines or --products.")
+    refuse_on_windows("demo shop")
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # otherwise gRPC logs every reconnect of the offline till
     try:
         from crdtsync.devtools.demo.shop.main import run

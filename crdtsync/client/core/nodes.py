@@ -17,6 +17,7 @@ from urllib.parse import quote
 from crdtsync.client.core.encode import instance_field
 from crdtsync.config import HOST_CHARACTERS, ConnectConfig, check_address, is_loopback, split_address
 from crdtsync.errors import ConfigError, InsecureAddress
+from crdtsync.sharing.sockets import check_unix_address
 
 UNIX = "unix:"
 Addresses = str | os.PathLike[str] | Iterable[str]
@@ -111,6 +112,7 @@ def target_of(address: str, config: ConnectConfig) -> str:
     if address.startswith(UNIX):
         if len(address) == len(UNIX) or "\0" in address:
             raise ConfigError(f"The address {address!r} names no socket; write unix:path.")
+        check_unix_address("The address", address)
         return UNIX + quote(os.fsencode(address.removeprefix(UNIX)))  # gRPC parses a URI
     host, port = split_address("The address", address)
     if not port or not HOST_CHARACTERS.issuperset(host):

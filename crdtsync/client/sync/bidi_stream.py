@@ -11,6 +11,7 @@ import grpc
 
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.errors import CrdtsyncError
+from crdtsync.support.portable.waits import waitable
 
 
 def cancel(stream: Any) -> None:
@@ -51,7 +52,7 @@ class BidiStream:
     def _outgoing(self) -> Iterator[bytes]:
         while True:
             try:
-                request = self._requests.get(timeout=self._idle)
+                request = self._requests.get(timeout=waitable(self._idle))
             except queue.Empty:
                 if self._may_end is None or self._may_end():
                     return
@@ -78,7 +79,7 @@ class BidiStream:
     def next(self, timeout: float) -> bytes:
         """Return the next response. Raises CallFailed."""
         try:
-            answer = self._answers.get(timeout=timeout)
+            answer = self._answers.get(timeout=waitable(timeout))
         except queue.Empty:
             failure = CallFailed("no answer in time")
             failure.timed_out = True

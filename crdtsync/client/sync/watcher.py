@@ -18,6 +18,7 @@ from crdtsync.client.sync.connection import Connection, Responses
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.handles import Change
 from crdtsync.support.clock import monotonic
+from crdtsync.support.portable.waits import waitable
 
 PUT_INTERVAL = 0.1  # seconds between checks whether the watcher was closed, while the thread is blocked
 
@@ -61,7 +62,7 @@ class RemoteWatcher:
 
     def _await_start(self, time_left: float) -> None:
         """Wait until the node has started the watch; no later change is missed. Raises what prevents the start."""
-        if not self._started.wait(time_left):
+        if not self._started.wait(waitable(time_left)):
             raise self._state.start_timeout()
         first = self._queue.get()
         if first is None:
@@ -136,7 +137,8 @@ class RemoteWatcher:
                 self._finish()
                 return None
             try:
-                received = self._queue.get(timeout=None if deadline is None else max(0.0, deadline - monotonic()))
+                left = None if deadline is None else max(0.0, deadline - monotonic())
+                received = self._queue.get(timeout=waitable(left))
             except queue.Empty:
                 return None
             if received is not None:
@@ -184,7 +186,7 @@ class RemoteWatcher:
             self._stream.cancel()
         self._wake()
         if self._thread.is_alive() and threading.current_thread() is not self._thread:
-            self._thread.join(self._conn.caller.config.attempt_timeout)
+            self._thread.join(waitable(self._conn.caller.config.attempt_timeout))
 
     def __iter__(self) -> RemoteWatcher:
         return self

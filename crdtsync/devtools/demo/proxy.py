@@ -219,6 +219,6 @@ class Connection:
 @functools.cache
 def shared_loop() -> asyncio.AbstractEventLoop:
     """Return the loop that all proxies share. It runs on a daemon thread for the life of the process."""
-    loop = asyncio.new_event_loop()
+    loop = asyncio.SelectorEventLoop()  # the default loop of Windows cannot stop accepting, as `close` does
     threading.Thread(target=loop.run_forever, name="crdtsync-proxy", daemon=True).start()
     return loop

@@ -117,7 +117,7 @@ def _check_structure(table: Path, report: Report) -> bool:
 
 def _check_table(path: Path, report: Report) -> None:
     try:
-        table = LmdbMap(path / TABLE, 1 << 30)
+        table = LmdbMap(path / TABLE, 1 << 30, is_read_only=True)
     except CrdtsyncError as error:
         report.problem(error.message)
         return

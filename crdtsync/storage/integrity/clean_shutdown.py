@@ -25,6 +25,7 @@ from crdtsync.storage.table.blocks import PACKED, Correct, block_problem
 from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 from crdtsync.support.portable import boot_id
+from crdtsync.support.portable.files import error_of_lmdb
 
 log = logging.getLogger("crdtsync.storage")
 STATE_FILE, STATE_FILE_TEMP = "table.state", "table.new"
@@ -79,8 +80,8 @@ def _block_problems(table: Path, correct: Correct) -> list[str]:
                         if problem := block_problem(txn, database, correct):
                             found.append(f"{name}: {problem}")
     except lmdb.Error as error:
-        if (code := getattr(error, "code", 0)) > 0:  # the system's fault, which must not lead to a salvage
-            raise OSError(code, os.strerror(code), str(table)) from error
+        if (cause := error_of_lmdb(error, table)) is not None:  # the system's fault, which must not lead to a salvage
+            raise cause from error
         found.append(f"its blocks cannot be read: {error}")
     return found
 

@@ -18,6 +18,7 @@ from crdtsync.errors import DiskFull, StoreDamaged, StoreUnavailable
 from crdtsync.storage.integrity.clean_shutdown import page_problems
 from crdtsync.storage.table.blocks import BadBlock
 from crdtsync.storage.wal.disk import NO_ROOM
+from crdtsync.support.portable.files import MAPPING_TAKES_DISK_SPACE, error_of_lmdb
 
 DATABASES = 16
 READERS = 512
@@ -29,6 +30,7 @@ SYSTEM_HINTS = {
 }
 SALVAGE_HINT = "Stop the node. Recover from a peer or a backup, or start it once with accept_damage."
 META = struct.Struct("<IIQQ")  # magic, version, address, map size: what follows the page header of a meta page
+NUMBER = struct.Struct("<Q")
 MAGIC = 0xBEEFC0DE
 # LMDB major version -> (bytes of a page header, data version).  New files use 0.  Files of version 1 were created by
 # crdtsync 0.1.0 under LMDB_DEFAULT_LIB_VERSION=1; they work, but cannot be salvaged.
@@ -38,14 +40,14 @@ PAGE_SIZES = frozenset(1 << n for n in range(9, 17))
 PAGE_SIZE, LAST_PAGE, TXNID = 24, 24 + 96, 24 + 104  # offsets after the page header
 
 
-def open_environment(path: str, map_bytes: int) -> lmdb.Environment:
+def open_environment(path: str, map_bytes: int, is_read_only: bool = False) -> lmdb.Environment:
     """Open or create a table file.  Every option that affects the file's content is explicit."""
     engine = 0
     with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
         engine = _engine_of(file.read(META_PAGE_BYTES)) or 0
     return lmdb.open(
         path, subdir=False, map_size=map_bytes, max_dbs=DATABASES, max_readers=READERS, mode=0o600,
-        metasync=True, sync=True, writemap=False, readahead=False,
+        metasync=True, sync=True, writemap=False, readahead=False, readonly=is_read_only,
         meminit=True,  # otherwise the unused parts of pages carry the host program's heap into the file
         lib_version=engine,  # otherwise LMDB_DEFAULT_LIB_VERSION chooses the format of a new file
     )  # fmt: skip
@@ -61,11 +63,10 @@ def _engine_of(meta_page: bytes) -> int | None:
 
 def system_fault(path: str, error: lmdb.Error) -> DiskFull | StoreUnavailable | None:
     """Return the error to raise if the system or a limit kept LMDB from opening a table, or None if its content did."""
-    code = getattr(error, "code", 0)  # an errno, or negative for LMDB's own errors
-    if code in NO_ROOM:
-        return DiskFull(f"There is no room for the row table {path} ({error}).")
-    if code > 0:
-        return StoreUnavailable(f"LMDB cannot open {path}: {os.strerror(code)}.", hint=SYSTEM_HINTS.get(code))
+    if (cause := error_of_lmdb(error, path)) is not None:
+        if cause.errno in NO_ROOM:
+            return DiskFull(f"There is no room for the row table {path} ({error}).")
+        return StoreUnavailable(f"LMDB cannot open {path}: {cause.strerror}.", hint=SYSTEM_HINTS.get(cause.errno or 0))
     if isinstance(error, lmdb.ReadersFullError | lmdb.TlsFullError):
         return StoreUnavailable(f"LMDB cannot open {path}: {error}.")
     return None
@@ -81,6 +82,21 @@ def check_file(path: str) -> None:
     """Reject a file that is not an LMDB file or is truncated. LMDB would map it and crash with SIGBUS."""
     if not os.path.exists(path) or os.path.getsize(path) == 0:
         return
+    size, (_, needed) = os.path.getsize(path), max(_lengths(path))
+    if size < needed:
+        _extend(path, size, needed)
+
+
+def cut_unused_end(path: str) -> None:
+    """Shorten a closed file to its pages, if the system has made it as long as its mapping."""
+    if MAPPING_TAKES_DISK_SPACE:
+        with contextlib.suppress(OSError, StoreDamaged):  # a longer file is valid too
+            if (needed := max(length for _, length in _lengths(path))) < os.path.getsize(path):
+                os.truncate(path, needed)
+
+
+def _lengths(path: str) -> list[tuple[int, int]]:
+    """Return the transaction id of each meta page, with the bytes that its pages need. Raises StoreDamaged."""
     with open(path, "rb") as file:
         first = file.read(META_PAGE_BYTES)
         if len(first) < META_PAGE_BYTES:
@@ -93,11 +109,7 @@ def check_file(path: str) -> None:
         file.seek(page)
         second = file.read(META_PAGE_BYTES)
     metas = [meta[header:] for meta in (first, second) if len(meta) == len(first)]
-    newest = max(metas, key=lambda meta: int.from_bytes(meta[TXNID : TXNID + 8], "little"))
-    needed = (int.from_bytes(newest[LAST_PAGE : LAST_PAGE + 8], "little") + 1) * page
-    size = os.path.getsize(path)
-    if size < needed:
-        _extend(path, size, needed)
+    return [(NUMBER.unpack_from(meta, TXNID)[0], (NUMBER.unpack_from(meta, LAST_PAGE)[0] + 1) * page) for meta in metas]
 
 
 def check_access(path: str) -> None:

@@ -31,6 +31,7 @@ from crdtsync.storage.table.lmdb_file import (
     SYSTEM_HINTS,
     check_access,
     check_file,
+    cut_unused_end,
     open_environment,
     system_fault,
     unreadable,
@@ -63,12 +64,14 @@ class LmdbMap:
 
     paging = Paging()
 
-    def __init__(self, path: str | os.PathLike[str], map_bytes: int, upgrade: bool = False) -> None:
+    def __init__(
+        self, path: str | os.PathLike[str], map_bytes: int, upgrade: bool = False, *, is_read_only: bool = False
+    ) -> None:
         """Open or create the file. Raises StoreDamaged, StoreUnavailable, DiskFull, TableFailed.
 
         A table of an earlier format is read-only, unless `upgrade` converts it. The marker must be replaced first.
         """
-        self.path = os.fspath(path)
+        self.path, self._is_read_only = os.fspath(path), is_read_only
         check_file(self.path)
         check_access(self.path)
         self._generation = Forks.generation
@@ -167,7 +170,7 @@ class LmdbMap:
         existing = os.path.exists(path)
         while True:
             try:
-                return open_environment(path, map_bytes)
+                return open_environment(path, map_bytes, self._is_read_only)
             except lmdb.Error as error:
                 if isinstance(error, lmdb.MemoryError) and map_bytes > MAP_BYTES_MIN:
                     map_bytes //= 2  # the address space is limited: map less now and grow later
@@ -371,9 +374,11 @@ class LmdbMap:
         return self._generation != Forks.generation
 
     def close(self) -> None:
-        self.closed[0] = 1
+        was_closed, self.closed[0] = self.closed[0], 1
         if not self.forked() and self._opened is not None:
             self._opened.close()
+            if not (was_closed or self._is_read_only):
+                cut_unused_end(self.path)
 
 
 def existing(env: lmdb.Environment) -> dict[str, Any]:

@@ -7,10 +7,11 @@
 | `syncs`         | makes files and their names durable                                     |
 | `locks`         | locks files and directories until the process ends                      |
 | `folder_events` | waits for a write in a folder                                           |
-| `sockets`       | waits for one socket, wakes an event loop, and notices a dead line      |
+| `sockets`       | binds and waits for a socket, wakes an event loop, notices a dead line  |
 | `epoll`         | waits for many sockets                                                  |
 | `local_sockets` | connects the processes of one machine through a name in a directory     |
 | `processes`     | handles forks, signals and background processes                         |
+| `waits`         | fits a timeout to what the system can count                             |
 | `allocators`    | tunes the C library's allocator                                         |
 | `windows`       | makes the calls of Windows that Python does not offer                   |
 

@@ -5,11 +5,17 @@ from __future__ import annotations
 import errno
 import select
 import selectors
+import sys
 from socket import socket
 
 from crdtsync.support.portable.sockets import Wakeup
 
 READABLE, WRITABLE = 1, 4  # EPOLLIN and EPOLLOUT, which other systems do not define
+# Python's `select` raises ValueError for more than 512 sockets on Windows.  Some are left for those not set up yet.
+CONNECTIONS_WATCHED_MAX = 300 if sys.platform == "win32" else sys.maxsize
+ACCEPTED_AT_ONCE_MAX = 50 if sys.platform == "win32" else sys.maxsize
+# The default loop of Windows stops listening for good if a caller hangs up before it is accepted.
+UVICORN_LOOP = "asyncio:SelectorEventLoop" if sys.platform == "win32" else "auto"
 
 _SELECTOR_EVENTS = {
     READABLE: selectors.EVENT_READ,

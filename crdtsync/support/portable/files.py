@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import mmap
 import os
 import shutil
@@ -16,6 +17,8 @@ if sys.platform == "win32":
 # Windows makes a file as long as its mapping, so a table must not be mapped far beyond its content there.
 MAPPING_TAKES_DISK_SPACE = sys.platform == "win32"
 CAN_REPLACE_MAPPED_FILE = sys.platform != "win32"
+# LMDB reports these as the C library numbers them.  Its other codes are the system's own, which differ on Windows.
+LMDB_ERRNOS = (errno.ENOENT, errno.EIO, errno.ENOMEM, errno.EACCES, errno.EBUSY, errno.EINVAL, errno.ENOSPC)
 
 AnyPath = str | os.PathLike[str]
 
@@ -49,6 +52,15 @@ def private_memory(size: int) -> mmap.mmap:
     if sys.platform == "win32":
         return mmap.mmap(-1, size)
     return mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
+
+
+def error_of_lmdb(error: Exception, path: AnyPath) -> OSError | None:
+    """Return the system's error behind one of LMDB, or None if the cause lies in LMDB or in the file's content."""
+    if (code := getattr(error, "code", 0)) <= 0:
+        return None
+    if sys.platform == "win32" and code not in LMDB_ERRNOS:
+        return windows.error_of(code, os.fspath(path))
+    return OSError(code, os.strerror(code), os.fspath(path))
 
 
 def free_bytes(directory: AnyPath) -> int:

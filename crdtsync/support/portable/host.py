@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 PROC = Path("/proc")
+IS_WINDOWS = sys.platform == "win32"
 
 
 def c_function(name: str) -> Any:

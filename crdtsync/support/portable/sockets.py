@@ -1,4 +1,4 @@
-"""Waits for one socket, wakes an event loop, and notices a dead line."""
+"""Binds and waits for one socket, wakes an event loop, and notices a dead line."""
 
 from __future__ import annotations
 
@@ -22,6 +22,12 @@ def is_readable(descriptor: int, seconds: float) -> bool:
     poll = select.poll()  # `select` fails on descriptors from 1024
     poll.register(descriptor, select.POLLIN)
     return bool(poll.poll(max(seconds, 0) * 1000))
+
+
+def ignore_closed_connections(listener: socket.socket) -> None:
+    """Let a socket bind a port on which only closed connections remain."""
+    if sys.platform != "win32":  # Windows does so anyway.  The option would let it take a port that is in use
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
 
 
 def probe_silent_line(connection: socket.socket, *, idle: int, interval: int, count: int, dead_after: int) -> None:

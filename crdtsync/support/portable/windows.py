@@ -17,6 +17,7 @@ CREATE_NEW, OPEN_EXISTING, OPEN_ALWAYS = 1, 3, 4
 BACKUP_SEMANTICS, OPEN_REPARSE_POINT = 0x02000000, 0x00200000
 FAIL_IMMEDIATELY, EXCLUSIVE_LOCK = 1, 2
 ACCESS_DENIED, LOCK_VIOLATION, HANDLE_EOF, ALREADY_EXISTS = 5, 33, 38, 183
+DISK_FULL, NO_ROOM = 112, (39, 1295)  # Python turns only the first into ENOSPC.  The last is an exceeded quota
 CANNOT_FLUSH = (1, ACCESS_DENIED, 50, 87)  # the file system has no such call for a directory
 LOCKED_BYTE = 1 << 62  # a lock keeps other processes from reading its bytes, so it lies far beyond the content
 INVALID_HANDLE = wintypes.HANDLE(-1).value
@@ -43,9 +44,13 @@ def _at(offset: int) -> object:
     return ctypes.byref(_Overlapped(offset=offset))
 
 
+def error_of(code: int, path: str | None) -> OSError:
+    """Return the exception for an error code of Windows."""
+    return OSError(None, ctypes.FormatError(code).strip().rstrip("."), path, DISK_FULL if code in NO_ROOM else code)
+
+
 def _last_error(path: str | None = None) -> OSError:
-    code = ctypes.get_last_error()
-    return OSError(None, ctypes.FormatError(code).strip(), path, code)
+    return error_of(ctypes.get_last_error(), path)
 
 
 def _create_file(path: str, access: int, disposition: int, options: int) -> int:

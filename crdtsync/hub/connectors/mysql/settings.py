@@ -14,6 +14,7 @@ from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.sql.borrower import CONNECTIONS, Connections
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
+from crdtsync.support.portable import local_sockets
 
 PORT = 3306
 PARAMETERS = ("socket", "ssl-mode", "ssl-ca", "ssl-cert", "ssl-key")
@@ -47,6 +48,8 @@ class Address:
         parameters = {name.replace("_", "-"): value for name, value in parse_qsl(parts.query)}
         if not parameters.keys() <= set(PARAMETERS):
             raise ValueError(f"`url` takes only the parameters {', '.join(PARAMETERS)}")
+        if "socket" in parameters and not local_sockets.HAS_UNIX_SOCKETS:
+            raise ValueError("`socket` in `url` names a Unix socket, and those do not work on Windows. Give a host")
         user, password = unquote(parts.username or ""), unquote(parts.password or "")
         address = Address(parts.hostname or "127.0.0.1", port, user, password, database, parameters)
         if address.ssl_mode not in SSL_MODES:

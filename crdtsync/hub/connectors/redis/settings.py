@@ -10,6 +10,7 @@ from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.messages import Format
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Count, Table
+from crdtsync.support.portable import local_sockets
 
 
 class RedisSettings(Table, kw_only=True):
@@ -29,6 +30,8 @@ class RedisSettings(Table, kw_only=True):
         parts = urlsplit(self.url)
         if parts.scheme != "unix" and not (parts.scheme in ("redis", "rediss") and parts.hostname and parts.port != 0):
             raise ValueError("`url` must look like rediss://host:6379/0, redis://127.0.0.1:6379 or unix:///path")
+        if parts.scheme == "unix" and not local_sockets.HAS_UNIX_SOCKETS:
+            raise ValueError("`url` names a Unix socket, and those do not work on Windows. Use redis://127.0.0.1:6379")
         if parts.scheme == "redis" and not self.insecure and not is_loopback(parts.hostname or ""):
             raise ValueError("`url` is plaintext beyond this machine. Use rediss://, or set insecure = true")
         if self.ca_file and parts.scheme != "rediss":

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import copy
 import math
-import os
 import socket
 import threading
 import time
@@ -75,7 +74,7 @@ class Session:
         if (descriptor := self.fileno()) is None:
             self.close()
             return
-        with socket.socket(fileno=os.dup(descriptor)) as remaining, suppress(OSError):
+        with socket.socket(fileno=socket.dup(descriptor)) as remaining, suppress(OSError):
             self.close()
             is_readable(remaining.fileno(), CLOSE_SECONDS)
 
