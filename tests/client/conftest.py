@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import signal
 import subprocess
 import sys
 import time
@@ -86,9 +85,9 @@ class Process:
         assert self._running.stdout.readline() == "ready\n"
 
     def kill(self) -> None:
-        """Kill the node with SIGKILL."""
+        """Kill the node, which gets no chance to close its store."""
         if self._running is not None:
-            self._running.send_signal(signal.SIGKILL)
+            self._running.kill()
             self._running.wait()
             for pipe in (self._running.stdin, self._running.stdout):
                 with contextlib.suppress(BrokenPipeError):

@@ -14,6 +14,7 @@ import crdtsync
 import crdtsync.aio
 from crdtsync.client.core.channels import ChannelFactory
 from crdtsync.client.core.nodes import Node
+from tests.platforms.marks import needs
 
 SETTINGS: dict[str, Any] = {"timeout": 60.0, "connect_timeout": 30.0, "backoff_max": 0.05}
 
@@ -97,6 +98,7 @@ def test_a_client_tries_every_address_of_a_name(addresses: list[str], port: int,
         assert node.pncounter("n").value == 1
 
 
+@needs("unix sockets")
 @pytest.mark.parametrize("name", ["a#b", "a?b=c", "100%", "a%20b", "a b", "é"])
 def test_a_socket_path_may_hold_any_character(name: str) -> None:
     with tempfile.TemporaryDirectory(prefix=name) as folder, crdtsync.open(None) as node:

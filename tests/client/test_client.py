@@ -39,6 +39,7 @@ from crdtsync.errors import (
 )
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.client.conftest import DEADLINE, Served, until
+from tests.platforms.marks import needs
 
 
 @pytest.mark.parametrize("bad", [
@@ -64,6 +65,7 @@ def test_bad_settings() -> None:
         crdtsync.aio.connect("192.0.2.1:5").__await__().send(None)
 
 
+@needs("unix sockets")
 def test_a_unix_socket(tmp_path: Path) -> None:
     with crdtsync.open(None) as node, crdtsync.serve(node, serve=f"unix:{tmp_path}/data"):
         with crdtsync.connect(f"unix:{tmp_path}/data") as client:
@@ -158,6 +160,7 @@ def write_in_child(client: crdtsync.Client, answers: Any) -> None:
         answers.put(str(error))
 
 
+@needs("fork")
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")  # forking with threads is what this tests
 def test_inherited_client_raises_in_a_forked_child_without_grpcs_fork_handlers(served: Served) -> None:
     with crdtsync.connect(served.address) as client:
@@ -223,6 +226,7 @@ def watch_in_child(watcher: Any, answers: Any) -> None:
         answers.put(str(error))
 
 
+@needs("fork")
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_inherited_watcher_raises_in_a_forked_child(served: Served) -> None:
     with crdtsync.connect(served.address) as client, client.watch() as watcher:

@@ -19,6 +19,7 @@ from crdtsync import Node
 from crdtsync.errors import Closed, Forked
 from crdtsync.storage import bulk
 from tests.node.test_cluster import cluster, converge
+from tests.platforms.marks import needs
 from tests.storage.helpers import check_invariants
 
 __all__ = ["cluster"]
@@ -145,6 +146,7 @@ def test_durability_each_waits_for_fsync(open_node: Callable[..., Node]) -> None
     assert storage["synced_record"] == storage["last_record"]
 
 
+@needs("fork")
 def test_closed_and_forked_nodes_refuse_bulk_calls(tmp_path: Path) -> None:
     node = crdtsync.open(tmp_path / "d")
     node.increment_many(["a"])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import struct
 import subprocess
 import sys
@@ -16,14 +15,17 @@ from pathlib import Path
 import pytest
 
 import crdtsync
+from crdtsync import kernels
 from crdtsync.errors import Closed, CounterOverflow, Forked
 from tests.lengths import first_few
+from tests.platforms.marks import needs
 
 pytestmark = pytest.mark.slow
 
 CHILD = """
 import sys, mmap
 import crdtsync
+from crdtsync import kernels
 node = crdtsync.open(sys.argv[1], journal_mapped=sys.argv[3] == "mapped")
 file = open(sys.argv[2], "r+b")
 progress = mmap.mmap(file.fileno(), 8)
@@ -34,7 +36,7 @@ for number in range(1, 1 << 40):
     view[0] = number
     if not number % 5000:
         other.increment()
-    if number == 20_000:
+    if number == (20_000 if kernels.IMPLEMENTATION == "native" else 5000):
         print("going", flush=True)
 """
 
@@ -45,10 +47,10 @@ def test_a_returned_increment_survives_a_kill(journal: str, tmp_path: Path) -> N
         progress = tmp_path / f"progress-{turn}"
         progress.write_bytes(bytes(8))
         args = [sys.executable, "-c", CHILD, str(tmp_path / f"d-{turn}"), str(progress), journal]
-        with subprocess.Popen(args, stdout=subprocess.PIPE) as child:
-            assert child.stdout is not None and child.stdout.readline() == b"going\n"
+        with subprocess.Popen(args, stdout=subprocess.PIPE, text=True) as child:
+            assert child.stdout is not None and child.stdout.readline() == "going\n"
             time.sleep(0.05 * turn)
-            child.send_signal(signal.SIGKILL)
+            child.kill()
         with progress.open("r+b") as file, mmap(file.fileno(), 8) as view:
             (returned,) = struct.unpack("Q", view[:])
         with crdtsync.open(tmp_path / f"d-{turn}") as node:
@@ -58,10 +60,11 @@ def test_a_returned_increment_survives_a_kill(journal: str, tmp_path: Path) -> N
 
 
 def test_threads_share_a_counter(tmp_path: Path) -> None:
+    turns = 20_000 if kernels.IMPLEMENTATION == "native" else 500  # the pure ones wait for the lock at every write
     with crdtsync.open(tmp_path / "d") as node:
 
         def work(handle: crdtsync.PNCounter) -> None:
-            for _ in range(20_000):
+            for _ in range(turns):
                 handle.increment(3)
                 handle.decrement()
 
@@ -71,13 +74,13 @@ def test_threads_share_a_counter(tmp_path: Path) -> None:
             thread.start()
         while any(thread.is_alive() for thread in threads):
             seen.append(node.pncounter("c").value)
-        assert node.pncounter("c").value == 160_000
-        assert sum(node.clock().values()) == 160_000
+        assert node.pncounter("c").value == 8 * turns
+        assert sum(node.clock().values()) == 8 * turns
         # Successive reads never decrease, except for at most one decrement per thread.
         assert all(later >= earlier - 4 for earlier, later in pairwise(seen))
         digest = node.digest()
     with crdtsync.open(tmp_path / "d") as node:
-        assert node.pncounter("c").value == 160_000 and node.digest() == digest
+        assert node.pncounter("c").value == 8 * turns and node.digest() == digest
 
 
 def test_a_batch_does_not_use_the_fast_path() -> None:
@@ -138,6 +141,7 @@ def test_every_durability_mode_keeps_the_increments(durability: str, tmp_path: P
         assert again.pncounter("c").value == 300
 
 
+@needs("fork")
 def test_a_forked_child_cannot_increment(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path / "d") as node:
         counter = node.pncounter("c")

@@ -38,11 +38,12 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.writes import LocalWrites
 from tests.lengths import cases
+from tests.platforms.marks import needs
 from tests.storage.helpers import NOW, check_invariants, open_store, open_store_on, publish, pull, rows_of
 
 pytestmark = pytest.mark.slow
 
-COMPILED = pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="only the compiled kernels have fast paths")
+COMPILED = needs("compiled kernels")
 KEYS = ("a", "ab", "é")
 FIELDS = ("", "f", "fm", "ü")
 PATHS = [(key, *fields) for key in KEYS for fields in ((), *((field,) for field in FIELDS), ("f", "f"), ("fm", ""))]
@@ -256,6 +257,7 @@ def test_a_reused_handle_sees_lock_free_increments_and_expiry(node: crdtsync.Nod
         assert (reader.value, node.get("c")) == (0, None)
 
 
+@needs("fork")
 def test_cached_values_are_refused_after_a_fork_and_a_close(open_node: Callable[..., crdtsync.Node]) -> None:
     node = open_node()
     counter, record = node.pncounter("c"), node.map("m")

@@ -10,6 +10,7 @@ import pytest
 
 import crdtsync
 from tests.node.test_edge import SERVER, site  # noqa: F401
+from tests.platforms.marks import needs
 from tests.security.support import until
 
 OPEN = """
@@ -84,7 +85,7 @@ def long(*values, id):
     ("program", "role"),
     [
         pytest.param("work()", EDGE, id="edge"),
-        pytest.param(CHILD.format("fork"), MEMBER, id="forked member"),
+        pytest.param(CHILD.format("fork"), MEMBER, id="forked member", marks=needs("fork")),
         long("work()", MEMBER, id="member"),
         long(CHILD.format("spawn"), EDGE, id="spawn"),
         long("import multiprocessing; multiprocessing.set_forkserver_preload([])" + NODE_FROM_IMPORT

@@ -22,6 +22,7 @@ from crdtsync.errors import Closed, ConfigError, CrdtsyncError, Forked, StoreInU
 from crdtsync.node.status import _text
 from crdtsync.rows import values
 from tests.node.test_cluster import until
+from tests.platforms.marks import needs
 
 pytestmark = pytest.mark.slow
 
@@ -80,6 +81,7 @@ def test_a_closed_node_refuses_everything(open_node: Any) -> None:
     assert "closed" in repr(node)
 
 
+@needs("fork")
 def test_a_forked_child_gets_forked_errors(open_node: Any) -> None:
     node = open_node()
     node.pncounter("c").increment()
@@ -256,6 +258,7 @@ def test_a_closed_node_cannot_be_entered(open_node: Any) -> None:
         pass
 
 
+@needs("fork")
 def test_a_forked_child_does_not_hang_on_the_parents_lock(node: Node) -> None:
     """A parent thread holds the store lock at the fork, and no thread in the child will ever release it."""
     node.orset("s").add(1)

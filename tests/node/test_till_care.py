@@ -13,6 +13,7 @@ import pytest
 import crdtsync
 from crdtsync.errors import BatchTooLarge, Offline
 from tests.node.test_edge import Site, site
+from tests.platforms.marks import needs
 from tests.security.support import until
 
 __all__ = ["site"]
@@ -24,6 +25,7 @@ def files_with(folder: Path, text: bytes) -> list[str]:
     return [file.name for file in folder.rglob("*") if file.is_file() and text in file.read_bytes()]
 
 
+@needs("online compaction")
 def test_compaction_leaves_nothing_of_a_dropped_bucket(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crdtsync.storage.table.checkpoint_encode.DROP_ROWS", 2)
     site.server().bucket("staff").update_many({f"p:private-{n}": {"file": "private"} for n in range(40)})

@@ -15,6 +15,7 @@ from crdtsync.errors import Closed, Forked, InvalidKey, InvalidToken, RowDamaged
 from crdtsync.node import chunked_read
 from crdtsync.rows.txn import SLICE
 from tests.node.listeners import listener_count
+from tests.platforms.marks import needs
 from tests.storage.helpers import PART, add, open_store, publish
 
 
@@ -204,6 +205,7 @@ def test_a_reader_waits_and_ends_with_the_node(open_node: Any) -> None:
     assert changes.next() is None
 
 
+@needs("fork")
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")  # warns about forking with threads, which is tested
 def test_a_forked_child_gets_forked_errors_at_once(node: Node) -> None:
     """This holds even if a parent thread holds the store lock, which the child can never release."""

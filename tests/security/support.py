@@ -55,7 +55,7 @@ def write(directory: Path, pair: Pair, *cas: str) -> Paths:
         fresh = directory / (name + ".new")
         fresh.touch(mode=0o600)
         fresh.write_bytes(text)
-        fresh.rename(directory / name)
+        fresh.replace(directory / name)
     return Paths(*(str(directory / name) for name in texts))
 
 

@@ -32,6 +32,7 @@ from crdtsync.storage.table.kv import Changes, MemoryMap
 from crdtsync.storage.table.lmdb_copy import TableCopy
 from crdtsync.storage.table.lmdb_kv import LmdbMap
 from tests.archives import unpack
+from tests.platforms.marks import needs
 from tests.storage.helpers import batch, check_invariants, open_store, set_register, state_of
 from tests.storage.test_full_disk import small_disk  # noqa: F401
 from tests.system.integration.waiting import until
@@ -99,6 +100,7 @@ def assert_reopens(directory: Path, state: tuple[Any, ...]) -> None:
     assert check(directory).ok and not leftovers(directory)
 
 
+@needs("online compaction")
 def test_the_file_shrinks_and_keeps_its_data_mode_and_owner(store: Store, file: Path) -> None:
     file.chmod(0o640)
     if os.geteuid() == 0:
@@ -118,6 +120,7 @@ def test_the_file_shrinks_and_keeps_its_data_mode_and_owner(store: Store, file: 
     assert_reopens(file.parent, state)
 
 
+@needs("online compaction")
 @pytest.mark.parametrize("end", [Store.close, Store.abandon])
 def test_the_next_open_trusts_the_new_file(store: Store, file: Path, end: Callable[[Store], None]) -> None:
     store.compact()
@@ -183,6 +186,7 @@ def test_writers_and_checkpoints_continue(tmp_path: Path) -> None:
         assert node.digest() == digest and [node.pncounter(f"count{index}").value for index in range(2)] == counts
 
 
+@needs("online compaction")
 def test_a_backup_keeps_reading_the_old_file(tmp_path: Path) -> None:
     file = tmp_path / "store" / "table.mdb"
     with crdtsync.open(file.parent) as node:
@@ -242,6 +246,7 @@ def test_a_kill_at_any_line_loses_nothing(store: Store, file: Path, monkeypatch:
         shutil.rmtree(image)
 
 
+@needs("online compaction")
 def test_nothing_is_committed_until_the_rename_is_durable(
     store: Store, file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -260,6 +265,7 @@ def test_nothing_is_committed_until_the_rename_is_durable(
     assert synced == [str(file.parent)]
 
 
+@needs("online compaction")
 @pytest.mark.parametrize("call", ["os.replace", "os.chmod", "crdtsync.storage.table.lmdb_copy.sync_directory"])
 def test_the_store_works_on_after_an_io_error(store: Store, file: Path, call: str) -> None:
     def fail(*_: object) -> None:
@@ -276,6 +282,7 @@ def test_the_store_works_on_after_an_io_error(store: Store, file: Path, call: st
     assert_reopens(file.parent, state)
 
 
+@needs("online compaction")
 @pytest.mark.parametrize("when", ["before", "between steps", "within a step"])
 def test_a_full_disk(small_disk: Path, when: str, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     def fill() -> None:
@@ -301,6 +308,7 @@ def test_a_full_disk(small_disk: Path, when: str, monkeypatch: pytest.MonkeyPatc
     assert_reopens(small_disk / "store", state)
 
 
+@needs("online compaction")
 def test_closing_cancels_a_compaction(store: Store, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     state, closer = state_of(store), threading.Thread(target=store.close)
 
@@ -330,6 +338,7 @@ def test_keys_out_of_order_are_not_dropped(tmp_path: Path) -> None:
         assert copy.replaced is None
 
 
+@needs("online compaction")
 def test_a_linked_table_is_refused(store: Store, file: Path, tmp_path: Path) -> None:
     file.symlink_to(file.rename(tmp_path / "elsewhere"))
     with pytest.raises(TableFailed, match="symbolic link"):
@@ -359,6 +368,7 @@ def test_a_stopped_store_keeps_its_earlier_format(tmp_path: Path, name: str) -> 
     assert report.ok and (marker.read_text(), report.figures) == (text, figures)
 
 
+@needs("online compaction")
 @pytest.mark.parametrize("enabled", [True, False])
 def test_maintenance_compacts_a_mostly_free_table(
     tmp_path: Path, enabled: bool, monkeypatch: pytest.MonkeyPatch

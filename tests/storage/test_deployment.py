@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import subprocess
 import sys
@@ -22,6 +21,9 @@ from crdtsync.storage.table import lmdb_kv
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk, open_disk
 from crdtsync.support import portable
 from crdtsync.support.portable import host, syncs
+from tests.platforms.marks import needs
+
+NO_ROOM_LEFT = 112 if sys.platform == "win32" else errno.EDQUOT  # 112 is ERROR_DISK_FULL
 
 
 def count(path: Path, **settings: Any) -> int:
@@ -54,11 +56,14 @@ def test_a_volume_with_other_files_is_refused(tmp_path: Path) -> None:
 
 def test_every_new_directory_is_synced_into_its_parent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced: set[int] = set()
+    if sys.platform == "win32":
+        monkeypatch.setattr(syncs.windows, "flush_directory", lambda path: synced.add(os.stat(path).st_ino))
     monkeypatch.setattr(os, "fsync", lambda fd: synced.add(os.fstat(fd).st_ino))
     count(tmp_path / "a/b/c")
     assert {(tmp_path / name).stat().st_ino for name in ("", "a", "a/b", "a/b/c")} <= synced
 
 
+@needs("unix calls")
 def test_a_parent_that_cannot_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Mode 0711, as seen by another user. It is simulated, because root and the owner could read it anyway."""
     (tmp_path / "data").mkdir()
@@ -71,9 +76,10 @@ def test_a_parent_that_cannot_be_read(tmp_path: Path, monkeypatch: pytest.Monkey
     real_sync("/dev/shm")  # a file system with nothing to write
 
 
+@needs("unix calls")
 def test_a_file_system_without_locks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
-        patch.setattr(fcntl, "flock", failing(errno.ENOLCK))
+        patch.setattr("fcntl.flock", failing(errno.ENOLCK))
         with pytest.raises(StoreUnavailable, match="cannot be locked: No locks available"):
             count(tmp_path)
     assert count(tmp_path) == 1
@@ -82,10 +88,11 @@ def test_a_file_system_without_locks(tmp_path: Path, monkeypatch: pytest.MonkeyP
 @pytest.mark.parametrize(
     ("code", "kind", "text"),
     [
-        (errno.ENOLCK, StoreUnavailable, "No locks available.*file locks"),
-        (errno.EMFILE, StoreUnavailable, "ulimit -n"),
+        pytest.param(errno.ENOLCK, StoreUnavailable, "No locks available.*file locks", marks=needs("unix calls")),
+        pytest.param(errno.EMFILE, StoreUnavailable, "ulimit -n", marks=needs("rlimits")),
         (errno.ENOMEM, StoreUnavailable, "ulimit -v"),
         (errno.ENOSPC, DiskFull, "no room"),
+        (NO_ROOM_LEFT, DiskFull, "no room"),
         (-30796, StoreDamaged, "LMDB cannot open"),
     ],
 )
@@ -120,12 +127,14 @@ table.snapshot().close()
 """
 
 
+@needs("rlimits")
 def test_a_table_opens_in_a_small_address_space_and_survives_a_failure_to_grow(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", LIMITED, tmp_path / "t"], capture_output=True, text=True, timeout=120)
     assert (done.returncode, done.stderr) == (0, "")
     assert "ulimit -v" in done.stdout
 
 
+@needs("unix calls")
 def test_a_file_system_that_cannot_allocate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "posix_fallocate", failing(errno.EOPNOTSUPP))
     assert [count(tmp_path), count(tmp_path)] == [1, 2]
@@ -134,6 +143,7 @@ def test_a_file_system_that_cannot_allocate(tmp_path: Path, monkeypatch: pytest.
         count(tmp_path)
 
 
+@needs("unix calls")
 def test_a_system_like_macos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     full_syncs: list[int] = []
     for name in ("posix_fallocate", "fdatasync", "fsync"):
@@ -142,7 +152,7 @@ def test_a_system_like_macos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     for module in portable, syncs:
         monkeypatch.setattr(module, "FDATASYNC_IS_DURABLE", False)
     monkeypatch.setattr(syncs, "FULL_SYNC", 51)
-    monkeypatch.setattr(fcntl, "fcntl", lambda fd, command: full_syncs.append(command))
+    monkeypatch.setattr("fcntl.fcntl", lambda fd, command: full_syncs.append(command))
     with crdtsync.open(tmp_path / "data", durability="each") as node:
         for _ in range(5):  # the later writes take the compiled path
             before = len(full_syncs)
@@ -152,18 +162,20 @@ def test_a_system_like_macos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     assert portable.command_line() == [os.fsencode(each) for each in sys.orig_argv[1:]]
 
 
+@needs("unix calls")
 def test_a_full_sync_falls_back_only_where_it_is_unsupported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced: list[int] = []
     monkeypatch.setattr(os, "fsync", synced.append)
     monkeypatch.setattr(syncs, "FULL_SYNC", 51)
-    monkeypatch.setattr(fcntl, "fcntl", failing(errno.ENOTSUP))
+    monkeypatch.setattr("fcntl.fcntl", failing(errno.ENOTSUP))
     portable.sync_directory(tmp_path)
-    monkeypatch.setattr(fcntl, "fcntl", failing(errno.EIO))
+    monkeypatch.setattr("fcntl.fcntl", failing(errno.EIO))
     with pytest.raises(OSError, match="Input/output"):
         portable.sync_directory(tmp_path)
     assert len(synced) == 1
 
 
+@needs("/proc")
 @pytest.mark.parametrize(
     ("kind", "disk"),
     [*((kind, MappedDisk) for kind in ("ext4", "xfs", "tmpfs", "overlay")),

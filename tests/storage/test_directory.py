@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, cast
 
@@ -26,6 +27,7 @@ from crdtsync.storage.directory import Directory, check_marker, write_marker
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.table import lmdb_kv
 from crdtsync.storage.table.lmdb_kv import LmdbSnapshot
+from tests.platforms.marks import needs
 from tests.storage.helpers import add, batch, open_store, rows_of, state_of
 
 NOBODY = 65_534
@@ -40,12 +42,13 @@ sys.stdin.read()
 """
 
 
-def test_a_second_open_in_one_process_is_refused(tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["s", pytest.param("link", marks=needs("symbolic links"))])
+def test_a_second_open_in_one_process_is_refused(tmp_path: Path, name: str) -> None:
     store = open_store(tmp_path / "s")
-    (tmp_path / "link").symlink_to(tmp_path / "s")
-    for path in (tmp_path / "s", tmp_path / "link"):
-        with pytest.raises(StoreInUse, match="this process"):
-            open_store(path)
+    if name == "link":
+        (tmp_path / name).symlink_to(tmp_path / "s")
+    with pytest.raises(StoreInUse, match="this process"):
+        open_store(tmp_path / name)
     store.close()
     open_store(tmp_path / "s").close()
 
@@ -68,6 +71,7 @@ def test_second_process_is_refused_and_a_killed_process_keeps_its_writes(tmp_pat
     store.close()
 
 
+@needs("fork")
 def test_forked_child_gets_a_forked_error(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s")
     store.transact("default", lambda txn: add(txn, "s", 1))
@@ -100,10 +104,11 @@ def test_a_foreign_directory_is_refused_and_left_alone(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["thesis.txt"]
 
 
-@pytest.mark.parametrize("where", ["file", "file/below", "dangling"])
+@pytest.mark.parametrize("where", ["file", "file/below", pytest.param("dangling", marks=needs("symbolic links"))])
 def test_a_file_in_the_way_is_a_foreign_directory(tmp_path: Path, where: str) -> None:
     (tmp_path / "file").write_text("chapter one")
-    (tmp_path / "dangling").symlink_to(tmp_path / "no" / "where")
+    if where == "dangling":
+        (tmp_path / where).symlink_to(tmp_path / "no" / "where")
     with pytest.raises(ForeignDirectory, match="exists and is not a directory"):
         open_store(tmp_path / where)
     assert (tmp_path / "file").read_text() == "chapter one"
@@ -122,6 +127,7 @@ def test_invalid_path_is_rejected(path: Any) -> None:
         Directory(path)
 
 
+@needs("fork")
 def test_running_forked_child_does_not_hold_the_directory_lock(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s")
     read, write = os.pipe()
@@ -150,7 +156,7 @@ def test_read_only_table_raises_a_permission_error_not_corruption(
 ) -> None:
     open_store(tmp_path / "s").close()
     (tmp_path / "s" / name).chmod(0o444)
-    if os.geteuid() == 0:  # root can write regardless of the mode
+    with suppress(PermissionError), open(tmp_path / "s" / name, "r+b"):  # root can write regardless of the mode
         real_open = os.open
 
         def refuse(path: object, *rest: Any, **more: Any) -> int:
@@ -163,7 +169,8 @@ def test_read_only_table_raises_a_permission_error_not_corruption(
         open_store(tmp_path / "s")
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can create files owned by another user")
+@needs("owners")
+@pytest.mark.skipif(os.name == "posix" and os.geteuid() != 0, reason="only root can create files owned by another user")
 def test_files_created_by_root_belong_to_the_directory_owner(tmp_path: Path) -> None:
     """A backup or check run as root must not lock out the service's user, here `nobody`."""
     home = tmp_path / "s"
@@ -223,6 +230,7 @@ def test_store_created_concurrently_by_another_process_is_recognized(
     assert check_marker(tmp_path)
 
 
+@needs("symbolic links")
 def test_dangling_marker_symlink_is_a_foreign_directory(tmp_path: Path) -> None:
     (tmp_path / "CRDTSYNC").symlink_to(tmp_path / "nowhere")
     with pytest.raises(ForeignDirectory):

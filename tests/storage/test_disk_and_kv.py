@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import random
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,10 +19,12 @@ from crdtsync.storage.wal.disk import Disk, MemoryDisk
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk, open_disk
 from crdtsync.support.portable import file_system
 from crdtsync.support.portable.allocators import malloc_trim
+from crdtsync.support.portable.host import c_function
+from tests.platforms.marks import needs
 from tests.storage.helpers import open_store, rows_of, set_register
 from tests.storage.interrupting import Interrupted, interrupted
 
-TRIMS = hasattr(ctypes.CDLL(None), "malloc_trim")
+TRIMS = c_function("malloc_trim") is not None
 DISKS: dict[str, Callable[[Path], Disk]] = {
     "memory": lambda path: MemoryDisk(),
     "plain": lambda path: PlainDisk(path / "d"),
@@ -88,13 +89,17 @@ def test_a_memory_disk_can_be_full() -> None:
 def test_the_disk_follows_the_setting_and_the_file_system(tmp_path: Path) -> None:
     assert type(open_disk(tmp_path / "a", True)) is MappedDisk
     assert type(open_disk(tmp_path / "b", False)) is PlainDisk
-    assert file_system("/proc") == "proc"
     assert type(open_disk(tmp_path / "e", None, each=True)) is PlainDisk
     assert type(open_disk(tmp_path / "f", True, each=True)) is MappedDisk
     automatic = open_disk(tmp_path / "c", None)
     assert isinstance(automatic, MappedDisk) == (
         file_system(tmp_path) in ("ext2", "ext3", "ext4", "xfs", "tmpfs", "overlay")
     )
+
+
+@needs("/proc")
+def test_the_file_system_of_a_path_is_found() -> None:
+    assert file_system("/proc") == "proc"
 
 
 def test_half_created_files_are_deleted_on_open(tmp_path: Path) -> None:
@@ -204,7 +209,7 @@ def test_signal_handler_reads_consistent_rows_during_a_memory_map_commit(held: i
         def change(table: MemoryMap = table) -> None:
             put(table, {first[0]: b"2", b"last": b"1"}, [second[0]])
 
-        was_interrupted = interrupted(point, change, within="/", handler=read_rows)
+        was_interrupted = interrupted(point, change, within="", handler=read_rows)
         with suppress(Interrupted):
             read_rows()
         change()

@@ -12,6 +12,7 @@ from crdtsync.errors import CrdtsyncError, DiskFull
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
+from tests.platforms.marks import needs
 from tests.storage.helpers import (
     FullMap,
     add,
@@ -117,6 +118,7 @@ def test_failed_opens_do_not_accumulate_segments() -> None:
     check_invariants(store)
 
 
+@needs("tmpfs")
 def test_store_recovers_from_a_real_full_disk(small_disk: Path) -> None:
     ballast = small_disk / "ballast"
     ballast.write_bytes(bytes(2_800_000))
@@ -150,6 +152,7 @@ def test_store_recovers_from_a_real_full_disk(small_disk: Path) -> None:
     store.close()
 
 
+@needs("tmpfs")
 def test_opening_on_a_full_disk_is_a_typed_error(small_disk: Path) -> None:
     with open(small_disk / "ballast", "wb", buffering=0) as ballast:
         try:

@@ -11,6 +11,7 @@ import pytest
 from crdtsync.errors import TokenTooOld
 from crdtsync.storage.integrity.check import check
 from tests.archives import unpack
+from tests.platforms.marks import needs
 from tests.storage.golden import GOLDEN, SETTINGS, describe, make
 from tests.storage.helpers import add, check_invariants, open_store
 from tests.storage.test_deletion_log import changed_heads
@@ -56,6 +57,7 @@ def test_golden_stores_open(source: Path, tmp_path: Path) -> None:
     store.close()
 
 
+@needs("old releases")
 def test_the_first_release_refuses_this_format_and_leaves_it_intact(tmp_path: Path) -> None:
     (tmp_path / "release").mkdir()
     path, released = unpacked(GOLDEN, tmp_path), Released(unpack_release(tmp_path / "release"))

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import errno
-import os
 import signal
+import sys
 import threading
+import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -19,13 +20,14 @@ from crdtsync.kernels.pure import wal_tail
 from crdtsync.storage.background import Background
 from crdtsync.storage.table.kv import MemoryMap
 from tests.laws import implementations, load
+from tests.platforms.marks import needs
 from tests.storage.helpers import add, open_store, open_store_on, state_of
 from tests.storage.interrupting import Interrupted
 from tests.storage.test_background import wait_for
 from tests.storage.test_runs import counter
 from tests.storage.test_wal_sync import SlowDisk
 
-COMPILED = pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no queue")
+COMPILED = needs("compiled kernels")
 
 
 class HeldSync:
@@ -80,6 +82,7 @@ def test_a_failed_sync_is_raised_in_every_waiting_thread() -> None:
         assert all(isinstance(wait.exception(60), JournalFailed) for wait in waits)
 
 
+@needs("signals")
 @COMPILED
 def test_an_interrupted_thread_leaves_the_queue() -> None:
     main, handled = threading.get_ident(), threading.Event()
@@ -146,7 +149,7 @@ def test_a_thread_can_wait_during_its_own_sync_while_another_has_the_turn() -> N
 def test_every_write_of_many_threads_is_on_disk_when_its_wait_returns() -> None:
     disk = SlowDisk()
     store = open_store_on(disk, MemoryMap(), segment_bytes=1 << 14)
-    disk.meanwhile = os.sched_yield
+    disk.meanwhile = lambda: time.sleep(0)
 
     def work(thread: int) -> None:
         for turn in range(25):
@@ -220,4 +223,4 @@ def test_write_zeros(tmp_path: Path, implementation: str, size: int) -> None:
     assert path.read_bytes() == bytes(size) + b"xxx"
     with path.open("rb") as file, pytest.raises(OSError) as raised:
         write_zeros(file.fileno(), 1)
-    assert raised.value.errno == errno.EBADF
+    assert raised.value.errno == (errno.EACCES if sys.platform == "win32" else errno.EBADF)

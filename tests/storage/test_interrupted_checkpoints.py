@@ -17,6 +17,7 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal.disk import MemoryDisk
 from tests.lengths import fault_points
+from tests.platforms.marks import needs
 from tests.storage.helpers import (
     FullMap,
     add,
@@ -94,6 +95,7 @@ def test_interrupt_at_any_point_of_a_checkpoint_is_harmless(again: bool) -> None
             return
 
 
+@needs("signals")
 def test_checkpoint_interrupted_in_its_final_lock_wait_wakes_the_next_one() -> None:
     """At that point it only has old segments to delete, and other checkpoints may be waiting for it."""
     store = open_store_on(disk := MemoryDisk(), MemoryMap())

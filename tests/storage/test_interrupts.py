@@ -17,7 +17,6 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync import kernels
 from crdtsync.datatypes import orset
 from crdtsync.errors import JournalFailed, SignalMisuse
 from crdtsync.kernels import pure
@@ -32,6 +31,7 @@ from crdtsync.storage.wal import journal
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.mmap_disk import full_disk
 from tests.lengths import fault_points
+from tests.platforms.marks import needs
 from tests.storage.helpers import (
     add,
     bucket_of,
@@ -64,6 +64,7 @@ from tests.storage.test_wal_sync import SMALL, SlowDisk, write_and_wait
 pytestmark = pytest.mark.slow
 
 
+@needs("signals")
 def test_interrupt_while_a_sync_waits_for_the_lock_aborts_the_sync() -> None:
     """Its records stay unsynced until the next sync, which must be able to start."""
     disk = SlowDisk()
@@ -106,7 +107,7 @@ def write_until_interrupted(store: Store, beside: Callable[[Callable[[], None]],
     thread.join()
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+@needs("compiled kernels")
 def test_interrupt_on_the_fast_path_is_raised_after_the_sync(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
@@ -128,7 +129,7 @@ def test_interrupt_on_the_fast_path_is_raised_after_the_sync(tmp_path: Path) -> 
     store.close()
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+@needs("compiled kernels")
 def test_waiters_are_woken_when_a_sync_is_interrupted(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
@@ -287,6 +288,7 @@ def test_interrupt_while_applying_remote_data_keeps_memory_consistent_with_the_w
             return
 
 
+@needs("signals")
 @pytest.mark.parametrize("durability", ["each", "group"])
 def test_signal_handler_can_write_and_flush(tmp_path: Path, durability: str) -> None:
     """A shutdown handler may do this wherever it interrupts, including in a sync on its own thread."""
@@ -445,7 +447,7 @@ def test_listeners_are_notified_of_an_interrupted_write_that_took_effect(
             return
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+@needs("compiled kernels")
 def test_signal_at_the_end_of_a_wait_leaves_the_waiter_holding_the_lock(monkeypatch: pytest.MonkeyPatch) -> None:
     """Acquiring the lock notifies listeners of lock-free increments, and that notification can be interrupted."""
     store = open_store_on(MemoryDisk(), MemoryMap())
@@ -498,6 +500,7 @@ def test_timeout_signal_during_a_header_write_propagates(monkeypatch: pytest.Mon
     assert not store.wal.failure()
 
 
+@needs("signals")
 def test_os_error_from_a_signal_handler_is_not_a_disk_error() -> None:
     """It must not fail the WAL, and ENOSPC from an application's own log must not be reported as DiskFull."""
 
@@ -557,7 +560,7 @@ def test_interrupted_scan_does_not_corrupt_later_scans(held: int) -> None:
         bucket.scan(b"")
         store.transact("default", lambda txn: [add(txn, "s", held + number) for number in range(3)])
         was_interrupted = interrupted(
-            point, lambda bucket=bucket: bucket.scan(b""), within="/"
+            point, lambda bucket=bucket: bucket.scan(b""), within=""
         )  # in the sorted list too
         assert [key for key, _ in bucket.scan(b"")] == sorted(element("s", number) for number in range(held + 3)), point
         if not was_interrupted:
@@ -591,7 +594,7 @@ def test_interrupt_does_not_hide_a_failed_sync() -> None:
             break
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+@needs("compiled kernels")
 def test_interrupt_does_not_hide_a_failed_fast_path_sync(tmp_path: Path) -> None:
     for point in count(1):
         store = open_store(tmp_path / str(point), durability="each")

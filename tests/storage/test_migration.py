@@ -26,8 +26,9 @@ from crdtsync.storage.table import migration
 from crdtsync.storage.table.blocks import PACKED
 from crdtsync.storage.table.encoding import LOG, ROWS
 from crdtsync.storage.table.kv import Changes
-from crdtsync.storage.table.lmdb_file import open_environment
+from crdtsync.storage.table.lmdb_file import cut_unused_end, open_environment
 from crdtsync.storage.table.lmdb_kv import LmdbMap, existing
+from tests.platforms.marks import needs
 from tests.storage.golden import SETTINGS, describe
 from tests.storage.helpers import open_store
 from tests.storage.test_golden import STORES, normalized, unpacked
@@ -151,6 +152,7 @@ READ = """{
 }"""
 
 
+@needs("old releases")
 def test_a_store_that_the_first_release_left_unclosed_keeps_every_value(tmp_path: Path) -> None:
     (tmp_path / "release").mkdir()
     released, fill = Released(unpack_release(tmp_path / "release")), " ".join(FILL.split())
@@ -170,6 +172,7 @@ def test_a_store_that_the_first_release_left_unclosed_keeps_every_value(tmp_path
             assert eval(READ, {"node": node}) == expected
 
 
+@needs("rlimits")
 def test_a_conversion_that_cannot_write_says_so_and_continues_later(tmp_path: Path) -> None:
     content = write_unpacked(tmp_path / "m", 300)
     size = (tmp_path / "m").stat().st_size
@@ -191,6 +194,7 @@ def write_unpacked(table: Path, rows: int, large: int = 9000) -> Content:
             database = env.open_db(name.encode())
             with env.begin(write=True) as txn:
                 txn.cursor(database).putmulti(pairs, append=True)
+    cut_unused_end(str(table))
     return content
 
 

@@ -8,7 +8,7 @@ from lmdb import verify
 from crdtsync import kernels
 from crdtsync.kernels.pure.pages import tree_walk as pure_walk
 from crdtsync.storage.integrity import quick_verify
-from crdtsync.storage.table.lmdb_file import open_environment
+from crdtsync.storage.table.lmdb_file import cut_unused_end, open_environment
 from tests.lengths import cases
 
 PAGE = 4096
@@ -30,6 +30,7 @@ def write_table(path, seed, rounds, check=lambda: None):
                     else:
                         txn.put(key, bytes(rng.choices([0, 20, 4080, 4081, 9000], [9, 30, 1, 1, 1])[0]), db=database)
             check()
+    cut_unused_end(str(path))
 
 
 def test_a_table_is_accepted_after_every_commit(tmp_path):

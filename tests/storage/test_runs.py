@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from crdtsync import kernels
 from crdtsync.datatypes import gcounter, gset, lwwregister, mvregister, orset, pncounter
 from crdtsync.errors import RowDamaged, StoreDamaged
 from crdtsync.handles import PNCounter
@@ -27,10 +26,11 @@ from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk
 from tests.laws import implementations
 from tests.lengths import first_few
+from tests.platforms.marks import needs
 from tests.storage.helpers import add, check_invariants, element, increment, open_store, open_store_on, state_of
 from tests.storage.test_damage import damaged_pair
 
-COMPILED = pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+COMPILED = needs("compiled kernels")
 
 
 class Backend:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -26,6 +27,7 @@ from crdtsync.storage.view import View
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.support import memory
 from tests.lengths import cases, fault_points
+from tests.platforms.marks import needs
 from tests.storage.helpers import (
     bucket_of,
     check_invariants,
@@ -355,7 +357,8 @@ def test_writers_get_half_of_the_dirty_bytes_while_steps_run() -> None:
     assert 0.5 * limit <= store.core.dirty == bucket_of(store).active.size < 0.6 * limit
 
 
-@pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="the system does not report a process's memory")
+@pytest.mark.skipif(sys.platform == "darwin", reason="macOS does not report a process's memory")
+@needs("/proc")
 @pytest.mark.parametrize(("allowance", "takes_steps"), [(0, True), (1 << 20, True), (1 << 40, False)])
 def test_a_process_with_memory_to_spare_needs_no_steps(monkeypatch, allowance: int, takes_steps: bool) -> None:
     table, seen = SteppedMap(), []

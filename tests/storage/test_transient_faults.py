@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -18,6 +18,8 @@ from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import Changes, MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
+from crdtsync.support.portable import files
+from tests.platforms.marks import needs
 from tests.storage.helpers import (
     add,
     begin_segment,
@@ -41,7 +43,8 @@ SEGMENT = 1 << 16
 @contextmanager
 def no_new_files(monkeypatch: pytest.MonkeyPatch, number: int) -> Iterator[None]:
     """Make every file creation fail with errno `number`."""
-    real_open = os.open
+    opener, name = (files.windows, "open_file") if sys.platform == "win32" else (os, "open")
+    real_open = getattr(opener, name)
 
     def refuse(path: Any, flags: int, *rest: Any, **more: Any) -> int:
         if flags & os.O_CREAT:
@@ -49,7 +52,7 @@ def no_new_files(monkeypatch: pytest.MonkeyPatch, number: int) -> Iterator[None]
         return real_open(path, flags, *rest, **more)
 
     with monkeypatch.context() as patch:
-        patch.setattr(os, "open", refuse)
+        patch.setattr(opener, name, refuse)
         yield
 
 
@@ -100,6 +103,8 @@ def test_flusher_survives_a_segment_creation_failure(tmp_path: Path, monkeypatch
 
 def descriptor_of_meta_pages(table: Path) -> int:
     """Return the O_DSYNC file descriptor through which LMDB writes the meta page that completes a commit."""
+    import fcntl
+
     for name in os.listdir("/proc/self/fd"):
         try:
             same = os.path.samefile(f"/proc/self/fd/{name}", table)
@@ -122,6 +127,7 @@ def fail_to_commit(store: Store, table: Path) -> None:
     os.close(full)
 
 
+@needs("/proc")
 def test_table_is_usable_again_after_a_failed_meta_page_write(tmp_path: Path) -> None:
     """After such a failure LMDB rejects all operations, including reads, until the file is reopened."""
     store = open_store(tmp_path / "s")
@@ -140,6 +146,7 @@ def test_table_is_usable_again_after_a_failed_meta_page_write(tmp_path: Path) ->
     store.close()
 
 
+@needs("/proc")
 @pytest.mark.parametrize("reader", ["backup", "transfer"])
 def test_failed_table_is_reopened_despite_an_open_reader(reader: str, tmp_path: Path) -> None:
     """A backup may take hours, and may be what filled the disk. Reads and checkpoints cannot wait for it."""

@@ -16,9 +16,11 @@ from crdtsync.storage.table.kv import Changes
 from crdtsync.storage.table.lmdb_kv import WRITEBACK_FROM, LmdbMap
 from crdtsync.storage.table.writeback import early_writeback
 from crdtsync.support import portable
+from tests.platforms.marks import needs
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has sync_file_range")
+@pytest.mark.skipif(sys.platform == "darwin", reason="macOS has no sync_file_range")
+@needs("unix calls")
 def test_pages_are_written_back_until_the_commit_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def watched(fd: int) -> bool:
         if start_writeback(fd):
@@ -41,7 +43,8 @@ def posix_locks(path: Path) -> list[str]:
     return sorted({line.split(maxsplit=1)[1] for line in mine if "POSIX" in line})
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc/locks")
+@pytest.mark.skipif(sys.platform == "darwin", reason="macOS has no /proc/locks")
+@needs("/proc")
 def test_lmdb_keeps_its_locks(tmp_path: Path) -> None:
     """Closing any descriptor of a file drops the process's POSIX locks on it, so LMDB must hold none on the table."""
     with closing(LmdbMap(tmp_path / "m", 1 << 26)) as table, closing(table.snapshot()):
