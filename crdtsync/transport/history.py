@@ -53,7 +53,7 @@ class Expander:
     """The receiving end of one stream."""
 
     def __init__(self) -> None:
-        self._source: Any = _Source()
+        self._source = _Source()
         # Only a reader limits its output, and a few bytes of zstd can stand for megabytes.
         self._reader = zstandard.ZstdDecompressor(max_window_size=1 << WINDOW_LOG).stream_reader(self._source)
 
@@ -77,6 +77,6 @@ class _Source:
 
     unread = b""
 
-    def read(self, _size: int) -> bytes:
+    def read(self, _size: int = -1) -> bytes:
         unread, self.unread = self.unread, b""
         return unread
