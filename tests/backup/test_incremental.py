@@ -140,7 +140,7 @@ def test_rows_that_have_not_changed_are_not_held_in_memory(tmp_path: Path, monke
         with memory_limit(2_000_000):
             assert node.backup(tmp_path / "b2", since=tmp_path / "b1").kept == 250
     chain = Chain([tmp_path / "b1", tmp_path / "b2"])
-    config = msgspec.structs.replace(chain.last.config, checkpoint_bytes=400_000, cache_bytes_max=0)
+    config = msgspec.structs.replace(chain.last.config, checkpoint_bytes=200_000, cache_bytes_max=0)
     with memory_limit(2_000_000):
         store = restorer.open_loaded(chain, tmp_path / "r", config, None)
     assert sum(bucket.count() for bucket in store.core.named.values()) == 250
