@@ -142,7 +142,7 @@ class Joiner:
 
     def add(self, piece: bytes, now: float) -> bytes | None:
         """Keep a piece, and return the frame if that is complete. Raises BadFrame."""
-        if piece == FORGET and self._expander is not None:
+        if piece == FORGET and self._may_expand:  # the stream may have had no piece, if only small frames followed
             self._expander = None
             return None
         if not self._contents:

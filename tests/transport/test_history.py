@@ -67,6 +67,15 @@ def test_a_history_ends_with_the_slowness_and_another_can_begin() -> None:
         assert joiner.add(FORGET, now) is None and not joiner.receipts_owed
 
 
+def test_a_history_can_end_before_it_has_compressed_a_piece() -> None:
+    splitter, joiner = ends = new_ends()
+    now, _ = cross(bytes(12_000), 16 * KIB, ROUND_TRIP, ends)  # all of it is sent before the first receipt
+    assert splitter.is_compressing and splitter.frame_bytes == 12_000
+    now += pieces.COMPRESS_SECONDS + 1
+    assert splitter.stop_compressing(now)
+    assert joiner.add(FORGET, now) is None and not joiner.receipts_owed
+
+
 def test_a_process_has_a_limited_number_of_histories(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history, "COMPRESSORS_MAX", 1)
     first, second = new_ends(), new_ends()
@@ -93,7 +102,6 @@ def with_large_window() -> bytes:
         (piece(10, zstandard.compress(b"short")), "declares"),
         (piece(0, b""), "declares"),
         (piece(5, zstandard.compress(b"short"), MORE), "too short"),
-        (FORGET, "unknown kind"),
     ],
 )
 def test_invalid_pieces(invalid: bytes, reason: str) -> None:
@@ -108,9 +116,10 @@ def test_a_piece_expands_no_further_than_it_declares() -> None:
         joiner.add(piece(5000, bomb), 0.0)
 
 
-def test_a_compressed_piece_needs_the_offer() -> None:
+@pytest.mark.parametrize("unoffered", [piece(3, zstandard.compress(b"abc")), FORGET])
+def test_a_compressed_piece_needs_the_offer(unoffered: bytes) -> None:
     with pytest.raises(BadFrame, match="unknown kind"):
-        Joiner(10_000).add(piece(3, zstandard.compress(b"abc")), 0.0)
+        Joiner(10_000).add(unoffered, 0.0)
 
 
 @pytest.mark.parametrize(("ours", "theirs"), [("auto", "auto"), ("auto", "off"), ("off", "auto")])
