@@ -9,7 +9,7 @@ ONLY_FOR_DEVELOPERS = {"devtools"}
 MODULES = {"fcntl", "resource", "termios", "pwd", "grp", "msvcrt", "winreg"}
 NAMES = re.compile(
     r"""os\.(register_at_fork|fork|p(read|write)|f?statvfs|get(e?[ug]id|pgid|loadavg)|f?chown|fchmod|fdatasync|posix_\w+
-        |setsid|killpg|sched_\w+|nice|uname|sysconf|sync|mkfifo|set_blocking|O_(DIRECTORY|CLOEXEC|NOFOLLOW|NONBLOCK))
+        |setsid|killpg|sched_\w+|nice|uname|sysconf|f?sync|mkfifo|set_blocking|O_(DIRECTORY|CLOEXEC|NOFOLLOW|NONBLOCK))
     |signal\.(SIG(HUP|KILL|USR.|PIPE|CHLD|QUIT|STOP|CONT|ALRM)|pthread_\w+|setitimer|alarm)
     |socket\.(AF_UNIX|SOCK_(CLOEXEC|NONBLOCK)|SO_(REUSE\w+|PEERCRED)|TCP_(?!NODELAY)\w+|MSG_(DONTWAIT|NOSIGNAL))
     |select\.(e?poll|kqueue)|mmap\.(MAP|PROT|MADV)_\w+|time\.(clock_gettime\w*|tzset)|ctypes\.(C|Py|Win)DLL|sys\.platform""",

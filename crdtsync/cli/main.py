@@ -172,7 +172,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             stream.reconfigure(errors="backslashreplace")  # the terminal's encoding may not cover the data
     try:
         with raise_on_termination():
-            status = crdtsync.main(args=arguments, prog_name="crdtsync", standalone_mode=False)
+            # On Windows, click would replace `*`, `~` and `$NAME` in keys and values, however they are quoted.
+            status = crdtsync.main(arguments, prog_name="crdtsync", standalone_mode=False, windows_expand_args=False)
         flush()
         return status if isinstance(status, int) else 0
     except click.ClickException as error:  # usage

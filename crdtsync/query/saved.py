@@ -6,7 +6,6 @@ and the database is deleted: it is never synced while in use, and may be ahead o
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import msgspec
@@ -15,6 +14,7 @@ from crdtsync.query.database import FORMAT
 from crdtsync.query.feed import Position, Selection
 from crdtsync.query.tables import SavedTable
 from crdtsync.storage.util.atomic_file import write_atomically
+from crdtsync.support.portable.syncs import sync_path
 
 STATE, DATABASE = "state.json", "index.sqlite"
 
@@ -54,7 +54,5 @@ def read_state(folder: Path) -> State:
 def write_state(folder: Path, state: State) -> None:
     """Replace the saved state durably. The database, if the state lists tables, is synced first. Raises OSError."""
     if state.copies:
-        with open(folder / DATABASE, "rb") as database:
-            os.fsync(database.fileno())
-
+        sync_path(folder / DATABASE)
     write_atomically(folder / STATE, True, lambda file: file.write(msgspec.json.encode(state)))

@@ -19,12 +19,11 @@ from urllib.parse import quote
 from crdtsync.config import is_loopback, is_socket, split_address
 from crdtsync.errors import ConfigError, ListenFailed
 from crdtsync.sharing.sockets import check_unix_address
-from crdtsync.support.portable.local_sockets import dial
+from crdtsync.support.portable.local_sockets import PATH_BYTES_MAX, dial
 from crdtsync.transport.addresses import resolve_listen_address
 
 log = logging.getLogger("crdtsync.service")
 UNIX = "unix:"
-PATH_MAX = 107  # Linux's limit on a socket path, in bytes
 TEMP_PREFIX = ".crdt-"  # prefix of the private directory in which a socket is created
 TEMP_PATH_BYTES = len(TEMP_PREFIX) + 8 + 2  # mkdtemp's name and "/s"
 
@@ -72,9 +71,9 @@ def socket_path(what: str, address: str, *, hint: str = "") -> str:
     check_unix_address(what, address)
     path = os.path.abspath(address.removeprefix(UNIX))
     longest = max(len(os.fsencode(path)), len(os.fsencode(os.path.dirname(path))) + 1 + TEMP_PATH_BYTES)
-    if longest > PATH_MAX:
+    if longest > PATH_BYTES_MAX:
         raise ConfigError(
-            f"{what}: the path of a unix socket may have {PATH_MAX} bytes, {path!r} takes up to {longest}.",
+            f"{what}: the path of a unix socket may have {PATH_BYTES_MAX} bytes, {path!r} takes up to {longest}.",
             hint=hint or f"Give it a shorter one, as with --{what} unix:/run/crdtsync/a.sock.",
         )
     return path

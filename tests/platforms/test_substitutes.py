@@ -1,8 +1,10 @@
-"""The substitutes that Windows gets for Unix sockets and for `epoll` work on Linux too."""
+"""The substitutes that Windows and macOS get for Unix sockets, `epoll` and /proc work on Linux too."""
 
 import select
 import selectors
 import socket
+import subprocess
+import sys
 import threading
 from contextlib import closing
 
@@ -47,6 +49,36 @@ def test_a_caller_does_not_trust_another_listener_on_the_port_of_a_killed_one(po
         with pytest.raises(ConnectionRefusedError):
             local_sockets.dial(port_file, 30)
         greeting.join()
+
+
+def test_a_port_that_is_slow_to_refuse_has_no_listener(port_file, monkeypatch):
+    def time_out(*_):
+        raise TimeoutError
+
+    local_sockets.listen(port_file, 1).close()
+    monkeypatch.setattr(socket.socket, "connect", time_out)
+    with pytest.raises(ConnectionRefusedError):
+        local_sockets.dial(port_file, 1)
+
+
+def test_a_deep_directory_has_a_socket_without_proc(tmp_path, monkeypatch):
+    monkeypatch.setattr(local_sockets, "OWN_DESCRIPTORS", str(tmp_path / "missing"))
+    path = tmp_path / ("deep" * 30) / "calls.sock"
+    with pytest.raises(FileNotFoundError):
+        local_sockets.dial(path, 30)
+    path.parent.mkdir()
+    with local_sockets.listen(path, 1) as listener, local_sockets.dial(path, 30) as caller:
+        greet_one_caller(listener).join()
+        assert caller.recv(100) == b"welcome"
+    assert local_sockets.exists(path)
+
+
+def test_a_command_gets_its_arguments_unexpanded_on_windows():
+    program = (
+        "import click.core, os, types; click.core.os = types.SimpleNamespace(**vars(os) | {'name': 'nt'});"
+        "from crdtsync.cli.main import main; main()"
+    )
+    assert "'~'" in subprocess.run([sys.executable, "-c", program, "~"], capture_output=True, text=True).stderr
 
 
 def test_connectors_refuse_a_unix_socket_where_there_are_none(monkeypatch):

@@ -16,6 +16,7 @@ from crdtsync.hub.spec import Field
 from crdtsync.hub.store.links.edit import ordered
 
 DIGITS_MAX = 400
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 SIMPLE = frozenset({str, int, bool, bytes, type(None), date, datetime, time, timedelta, UUID, *EXACT_FORMS})
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?", re.ASCII)
 BOOLEANS = dict.fromkeys(("true", "t", "yes", "y", "1"), True) | dict.fromkeys(("false", "f", "no", "n", "0"), False)
@@ -97,9 +98,9 @@ def to_datetime(value: Any) -> datetime:
     """From ISO 8601 text or seconds since 1970.  Without a zone it is UTC."""
     try:
         if isinstance(value, int | float | Decimal) and not isinstance(value, bool):
-            return datetime.fromtimestamp(float(value), UTC)
+            return EPOCH + timedelta(seconds=float(value))  # on Windows, `fromtimestamp` fails before 1970
         moment = value if isinstance(value, datetime) else datetime.fromisoformat(str(value).strip())
-    except (ValueError, OverflowError, OSError):
+    except (ValueError, OverflowError):
         raise ValueError("not a time such as 2026-03-01T12:00:00Z") from None
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 

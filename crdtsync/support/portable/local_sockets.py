@@ -16,12 +16,14 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from crdtsync.support.portable.files import open_to_writers
 
 HAS_UNIX_SOCKETS = sys.platform != "win32"
-PATH_BYTES_MAX = 103  # the longest path of a socket that every Unix accepts
+PATH_BYTES_MAX = 107 if sys.platform == "linux" else 103  # in the address of a socket
+OWN_DESCRIPTORS = "/proc/self/fd"  # only Linux has this folder
 SECRET_BYTES = 16
 PORT_FILE = struct.Struct(f">H{SECRET_BYTES}s{SECRET_BYTES}s")
 PROOF_SECONDS = 1.0  # for which a listener waits for a caller's secret
@@ -73,15 +75,19 @@ def send_datagram(address: str, data: bytes) -> None:
 
 @contextmanager
 def _short_path(path: Path) -> Iterator[str]:
-    """Yield a path that fits into a socket's address.  On Linux there is one however deep the directory lies."""
-    if len(os.fsencode(path)) <= PATH_BYTES_MAX or not os.path.isdir("/proc/self/fd"):
+    """Yield a path that fits into a socket's address, however deep the directory lies."""
+    if len(os.fsencode(path)) <= PATH_BYTES_MAX:
         yield str(path)
-        return
-    opened = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        yield f"/proc/self/fd/{opened}/{path.name}"
-    finally:
-        os.close(opened)
+    elif os.path.isdir(OWN_DESCRIPTORS):
+        opened = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            yield f"{OWN_DESCRIPTORS}/{opened}/{path.name}"
+        finally:
+            os.close(opened)
+    else:
+        with TemporaryDirectory(dir="/tmp") as folder:  # the user's own temporary folder may lie deep too
+            (link := Path(folder, "link")).symlink_to(path.parent.absolute())
+            yield str(link / path.name)
 
 
 def _connect_to_port(dialled: socket.socket, path: Path) -> None:
@@ -89,7 +95,10 @@ def _connect_to_port(dialled: socket.socket, path: Path) -> None:
     if len(content := path.read_bytes()) != PORT_FILE.size:  # it is being written
         raise nobody
     port, ours, theirs = PORT_FILE.unpack(content)
-    dialled.connect(("127.0.0.1", port))
+    try:
+        dialled.connect(("127.0.0.1", port))
+    except TimeoutError:  # Windows takes two seconds to refuse, but connects at once even to a listener that hangs
+        raise nobody from None
     if not _exchange(dialled, ours, theirs):
         raise nobody
 

@@ -21,7 +21,8 @@ def settled_state(path: Path) -> str:
         file = os.stat(path)
     except OSError:
         return ""
-    found = [(file.st_ino, file.st_size, file.st_ctime_ns)]  # which no program can set back
+    # No program can set the ctime back on Unix.  On Windows it is the time of creation, and only the mtime moves.
+    found = [(file.st_ino, file.st_size, max(file.st_ctime_ns, file.st_mtime_ns))]
     with suppress(FileNotFoundError):
         # Every reader makes an empty log, and one that runs as root sets the log's owner, and so its ctime.
         if (log := os.stat(f"{os.path.realpath(path)}-wal")).st_size:
