@@ -5,18 +5,30 @@ from __future__ import annotations
 import math
 import shlex
 import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from crdtsync.cli.options import Duration, output_option, refuse_on_windows
+from crdtsync.cli.options import (
+    Duration,
+    Integer,
+    Remote,
+    address_of,
+    connection_options,
+    output_option,
+    refuse_on_windows,
+)
 from crdtsync.cli.output import Printer, say, table
 from crdtsync.errors import ConfigError
 
 if TYPE_CHECKING:
     from crdtsync.devtools.bench.results import Run
+    from crdtsync.devtools.bench.runner import Plan
+    from crdtsync.devtools.bench.sample import RunningCluster
     from crdtsync.devtools.bench.workload import Workload
 
 RESULTS = Path("bench-results")
@@ -25,6 +37,7 @@ FAILED = 1  # exit status: a system produced no result
 INTERRUPTED = 130  # exit status: ^C
 WORSE = 1  # exit status: a measurement regressed by more than the noise
 SIZE = click.Choice(("quick", "suite", "default", "full"))
+CLUSTER_TYPE = click.Choice(("gcounter", "pncounter", "orset", "lwwregister"))
 FOLDER = click.Path(file_okay=False, path_type=Path)
 DOCUMENT = click.Path(exists=True, dir_okay=False, writable=True, path_type=Path)
 RESULT = click.Path(exists=True, path_type=Path)
@@ -88,7 +101,6 @@ def run_workloads(
     import time
 
     from crdtsync.devtools.bench import runner
-    from crdtsync.devtools.bench.results import save
     from crdtsync.devtools.bench.workload import SUITE, with_changes
 
     changes = dict(parse_param(text) for text in params)
@@ -97,7 +109,7 @@ def run_workloads(
     size = "quick" if quick else size or ("default" if workloads else SUITE)
     warm_up = int(size != SUITE) if warm_up is None else warm_up
     until = None if seconds is None else time.monotonic() + seconds
-    right, failed, runs = True, False, []
+    runs = []
     for workload in chosen(workloads):
         needed = workload.compared if size == SUITE or not workloads else ()
         budget = workload.suite.seconds if workload.suite and size == SUITE and not repetitions else math.inf
@@ -107,21 +119,111 @@ def run_workloads(
             seed=runner.SEED if seed is None else seed, directory=directory, command=["crdtsync", *sys.argv[1:]],
             until=until,
         )  # fmt: skip
-        run = runner.run(workload, plan, say)
-        right, failed = right and run.right, failed or run.failed or bool(run.ended)
-        if run.ended:
-            say(f"{workload.name} ended early: {run.ended}")
-        if not run.systems and run.ended == runner.INTERRUPTED:
-            return INTERRUPTED
-        path = out / f"{workload.name}-{datetime.now(UTC):%Y%m%dT%H%M%S}.json"
-        save(run, path)
-        click.echo(str(path))
-        runs.append(run)
-        if run.ended == runner.INTERRUPTED:
+        runs.append(run_and_save(workload, plan, out))
+        if runs[-1].ended == runner.INTERRUPTED:
             return INTERRUPTED
     summarize(runs)
     say(f"For all figures, with plots, run: crdtsync bench report {shlex.quote(str(out))}")
-    return CHECK_FAILED if not right else FAILED if failed else 0
+    return exit_status(runs)
+
+
+@command.command("cluster")
+@click.option("--nodes", metavar="N", help="Nodes to start, or a range such as 1-5 for a plot.  [default: 3]")
+@click.option("--type", "kinds", multiple=True, type=CLUSTER_TYPE, help="Data type. Repeatable.  [default: all four]")
+@click.option("--keys", type=Integer(min=1), metavar="N", help="Keys that all nodes write to.  [default: 10000]")
+@click.option(
+    "--skew",
+    type=click.FloatRange(0, 10),
+    metavar="X",
+    help="Zipfian exponent of the keys: 0 is uniform, and YCSB has 0.99.  [default: 0]",
+)
+@click.option(
+    "--writes", type=Integer(min=1), metavar="N", help="Writes of each node.  [default: 200000; 10000 with --node]"
+)
+@click.option("--quick", is_flag=True, help="One small sample, which only checks that the benchmark runs.")
+@click.option("--repetitions", type=Integer(min=1), metavar="N", help="Samples per system.  [default: 3]")
+@click.option("--bucket", metavar="NAME", help="With --node, an empty bucket to write to.  [default: a new one]")
+@click.option("--directory", type=FOLDER, metavar="DIR", help="Directory for temporary stores, on the disk to measure.")
+@click.option(
+    "--out",
+    type=FOLDER,
+    default=RESULTS / "cluster",
+    metavar="DIR",
+    help=f"Directory for the results and the report.  [default: {RESULTS.name}/cluster]",
+)
+@connection_options
+def measure_cluster(
+    remote: Remote, kinds: tuple[str, ...], quick: bool, repetitions: int | None, bucket: str | None,
+    directory: Path | None, out: Path, **shape: str | float | None,
+) -> int:  # fmt: skip
+    """Measure a cluster in which every node writes, until all have converged.
+
+    It starts node processes, and Loro documents for comparison. It prints the converged writes per second, the bytes
+    on the wire and the delay until a write is visible, checks every value, and writes a report with plots.
+
+    With --node, once for each node, it measures a running cluster instead, and ignores CRDTSYNC_NODE. It writes only
+    to a bucket of its own, which it empties afterwards, also after ^C.
+
+    Exit status 5 if a value is wrong, and 1 if a system produces no result.
+    """
+    refuse_on_windows("bench cluster")
+    from crdtsync.devtools.bench import runner
+    from crdtsync.devtools.bench.cluster.workloads import workload_of
+
+    if remote.named and shape["nodes"] is not None:
+        raise click.UsageError("--nodes starts new nodes, and --node names running ones. Pass only one of them.")
+    if bucket is not None and not remote.named:
+        raise click.UsageError("--bucket applies to a running cluster. Name its nodes with --node.")
+    size = "quick" if quick else "default"
+    changes = {name: value for name, value in shape.items() if value is not None}
+    addressed = len(remote.nodes) if remote.named else 0
+    workloads = [workload_of(kind, size, changes, addressed) for kind in dict.fromkeys(kinds or CLUSTER_TYPE.choices)]
+    out.mkdir(parents=True, exist_ok=True)
+    runs = []
+    with running_cluster(remote, bucket) if remote.named else nullcontext() as running:
+        for workload in workloads:
+            plan = runner.Plan(
+                size=size, params=workload.params, repetitions=repetitions or (1 if quick else workload.repetitions),
+                warm_up=0, directory=directory, command=["crdtsync", *sys.argv[1:]], running=running,
+            )  # fmt: skip
+            runs.append(run_and_save(workload, plan, out))
+            if runs[-1].ended == runner.INTERRUPTED:
+                break
+    if measured := [run for run in runs if run.systems]:
+        write_pages(measured, out)
+        summarize_cluster(measured)
+    return exit_status(runs)
+
+
+# The benchmark loads a running cluster only if the command line says so, whatever the environment holds.
+for option in measure_cluster.params:
+    if isinstance(option, click.Option) and option.name == "node":
+        option.envvar, option.help = None, "A running node: host:port, unix:PATH or its data directory. Repeatable."
+
+
+@contextmanager
+def running_cluster(remote: Remote, bucket: str | None) -> Iterator[RunningCluster]:
+    """Connect to each of the named nodes, and borrow a bucket for the duration of the block."""
+    from crdtsync.devtools.bench.cluster.running import borrowed, new_bucket_name
+    from crdtsync.devtools.bench.sample import RunningCluster
+
+    name = new_bucket_name() if bucket is None else bucket
+    with ExitStack() as stack:
+        clients = [stack.enter_context(remote.client([node])) for node in remote.nodes]
+        stack.enter_context(borrowed(clients, name, say))
+        addresses = [address_of(node) for node in remote.nodes]
+        yield RunningCluster(addresses, name, {"timeout": remote.timeout, **remote.security})
+
+
+def summarize_cluster(runs: list[Run]) -> None:
+    """Print the figures of each cluster on standard output, and then the targets."""
+    from crdtsync.devtools.bench.cluster.summary import COLUMNS, footnotes, rows
+
+    for line in table([row for run in runs for row in rows(run)], COLUMNS, headings_as_given=True):
+        click.echo(line)
+    summarize(runs)
+    for line in footnotes(runs):
+        say(line)
 
 
 @command.command("compare")
@@ -178,19 +280,51 @@ def write_report(results: Path, out: Path | None, documents: tuple[Path, ...]) -
 
     It uses the latest result of each workload.
     """
-    from crdtsync.devtools.bench.report import latest, markdown, page, put_block
+    from crdtsync.devtools.bench.report import latest, put_block
 
     runs = latest(results)
     for document in documents:
         put_block(document, runs)
         click.echo(str(document))
-    place = out or (results if results.is_dir() else results.parent)
+    write_pages(runs, out or (results if results.is_dir() else results.parent))
+    summarize(runs)
+    return 0
+
+
+def run_and_save(workload: Workload, plan: Plan, out: Path) -> Run:
+    """Run a workload and write its result file, unless it was interrupted before its first sample."""
+    from crdtsync.devtools.bench import runner
+    from crdtsync.devtools.bench.results import save
+
+    run = runner.run(workload, plan, say)
+    if run.ended:
+        say(f"{workload.name} ended early: {run.ended}")
+    if run.systems or run.ended != runner.INTERRUPTED:
+        path = out / f"{workload.name}-{datetime.now(UTC):%Y%m%dT%H%M%S}.json"
+        save(run, path)
+        click.echo(str(path))
+    return run
+
+
+def exit_status(runs: list[Run]) -> int:
+    """Return the exit status for the worst outcome of these runs."""
+    from crdtsync.devtools.bench import runner
+
+    if any(run.ended == runner.INTERRUPTED for run in runs):
+        return INTERRUPTED
+    if not all(run.right for run in runs):
+        return CHECK_FAILED
+    return FAILED if any(run.failed or run.ended for run in runs) else 0
+
+
+def write_pages(runs: list[Run], place: Path) -> None:
+    """Write report.html and report.md into a directory, and print their paths."""
+    from crdtsync.devtools.bench.report import markdown, page
+
     place.mkdir(parents=True, exist_ok=True)
     for name, text in (("report.html", page(runs)), ("report.md", markdown(runs))):
         (place / name).write_text(text)
         click.echo(str(place / name))
-    summarize(runs)
-    return 0
 
 
 def chosen(workloads: tuple[str, ...]) -> list[Workload]:

@@ -9,6 +9,7 @@ Main modules:
 - `runner`, `sample`, `sample_process`: running the samples.
 - `results`, `stats`, `targets`, `compare`: storing and evaluating them.
 - `report`, `table`, `overview`, `plots`: presenting them.
+- `cluster`: the parts of `crdtsync bench cluster`.
 
 Stored results refer to workloads, systems, parameters and figures by name, so those names must not change.
 """

@@ -58,6 +58,6 @@ def in_pages(records: Iterable[tuple[str, ShortRecord]], size: int) -> Iterator[
         yield page
 
 
-def zipfian(count: int) -> list[float]:
-    """Return the cumulative weights of `count` ranks, for `random.choices`."""
-    return list(accumulate(1 / (rank + 1) ** THETA for rank in range(count)))
+def zipfian(count: int, theta: float = THETA) -> list[float]:
+    """Return the cumulative weights of `count` ranks, for `random.choices`. A `theta` of 0 is uniform."""
+    return list(accumulate(1 / (rank + 1) ** theta for rank in range(count)))

@@ -12,7 +12,7 @@ from typing import Any
 import crdtsync
 from crdtsync.devtools.bench import datasets
 from crdtsync.devtools.bench.adapters.embedded import put, put_records
-from crdtsync.devtools.bench.processes import ChildProcess, serve_requests
+from crdtsync.devtools.bench.processes import ChildProcess, requests_of, serve_requests
 from crdtsync.node import Node
 
 LISTEN = "127.0.0.1:0"
@@ -61,9 +61,7 @@ class NodeRequests:
 def host(pipe: Connection, directory: str, settings: dict[str, Any]) -> None:
     """Open a node and serve requests. This runs in the child process."""
     with crdtsync.open(directory, **settings) as node:
-        hosted = NodeRequests(node)
-        names = [name for name in vars(NodeRequests) if not name.startswith("_")]
-        serve_requests(pipe, {name: getattr(hosted, name) for name in names})
+        serve_requests(pipe, requests_of(NodeRequests(node)))
 
 
 def hosted(directory: Path, **settings: Any) -> ChildProcess:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import html
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
 
 from crdtsync.devtools.bench.stats import Summary
 
@@ -68,18 +69,27 @@ def curves(latencies: Mapping[tuple[str, str], Sequence[tuple[float, float]]]) -
     return "".join([*parts, "</svg>"])
 
 
-def sweeps(lines: Mapping[str, Sequence[tuple[float, Summary]]], unit: str) -> str:
-    """Draw medians against a size on log-log axes, with a bar from lowest to highest at each point."""
-    points = [(at, value) for line in lines.values() for at, each in line for value in (each.low, each.high)]
-    values = [math.log10(value) for _, value in points if value > 0]
+class Axis(NamedTuple):
+    """An axis: the labelled values, and a function that gives a value's position from 0 to 1."""
+
+    ticks: Sequence[float]
+    share: Callable[[float], float]
+
+
+def sweeps(lines: Mapping[str, Sequence[tuple[float, Summary]]], unit: str, over: str = "") -> str:
+    """Draw medians against a size, with a bar from lowest to highest at each point.
+
+    The axes are logarithmic, unless `over` names what the points count.
+    """
+    points = sorted({at for line in lines.values() for at, _ in line})
+    values = [value for line in lines.values() for _, each in line for value in (each.low, each.high) if value > 0]
     if not values:
         return ""
-    low, span = _decades(values)
-    left, width = _decades([math.log10(max(at, 1e-9)) for at, _ in points])
-    parts = [_begin(HEIGHT + BOTTOM + 18 * len(lines)), *_decade_grid(low, span, left, width, unit)]
+    across, up = (_count_axis(points), _linear_axis(max(values))) if over else (_log_axis(points), _log_axis(values))
+    parts = [_begin(HEIGHT + BOTTOM + 18 * len(lines)), *_sweep_grid(across, up, unit, over)]
 
     def place(at: float, value: float) -> tuple[float, float]:
-        return _x((math.log10(at) - left) / width), _y((math.log10(max(value, 10.0**low)) - low) / span)
+        return _x(across.share(at)), _y(up.share(value))
 
     for index, (name, line) in enumerate(lines.items()):
         colour, y = COLOURS[index % 8], HEIGHT + BOTTOM + 18 * index
@@ -92,22 +102,39 @@ def sweeps(lines: Mapping[str, Sequence[tuple[float, Summary]]], unit: str) -> s
     return "".join([*parts, "</svg>"])
 
 
-def _decades(logs: Sequence[float]) -> tuple[int, int]:
-    """Return the lowest power of ten and the number of decades of an axis that holds all values."""
+def _log_axis(values: Sequence[float]) -> Axis:
+    """Return an axis of whole decades that holds all values."""
+    logs = [math.log10(max(value, 1e-9)) for value in values]
     low = math.floor(min(logs))
-    return low, max(1, math.ceil(max(logs) - 1e-9) - low)
+    span = max(1, math.ceil(max(logs) - 1e-9) - low)
+    ticks = [10.0 ** (low + step) for step in range(span + 1)]
+    return Axis(ticks, lambda value: (math.log10(max(value, ticks[0])) - low) / span)
 
 
-def _decade_grid(low: int, span: int, left: int, width: int, unit: str) -> list[str]:
+def _linear_axis(most: float) -> Axis:
+    """Return an axis from zero, in at most five round steps."""
+    decade = 10.0 ** math.floor(math.log10(most / 5))
+    step = next(decade * factor for factor in (1, 2, 5, 10, 20) if decade * factor * 5 >= most)
+    ticks = [step * number for number in range(math.ceil(most / step) + 1)]
+    return Axis(ticks, lambda value: value / ticks[-1])
+
+
+def _count_axis(points: Sequence[float]) -> Axis:
+    """Return a linear axis with a label at each of the sorted points."""
+    return Axis(points, lambda at: (at - points[0]) / (points[-1] - points[0] or 1))
+
+
+def _sweep_grid(across: Axis, up: Axis, unit: str, over: str) -> list[str]:
     lines = []
-    for step in range(span + 1):
-        y = _y(step / span)
+    for value in up.ticks:
+        y, label = _y(up.share(value)), html.escape(f"{value:,.10g} {unit}")
         lines.append(f'<line x1="{LEFT}" x2="{WIDTH - RIGHT}" y1="{y:.1f}" y2="{y:.1f}" stroke="#ddd"/>')
-        label = html.escape(f"{10.0 ** (low + step):,g} {unit}")
         lines.append(f'<text x="{LEFT - 8}" y="{y + 4:.1f}" text-anchor="end">{label}</text>')
-    for step in range(width + 1):
-        label = f"{10.0 ** (left + step):,g}"
-        lines.append(f'<text x="{_x(step / width):.1f}" y="{HEIGHT + 18}" text-anchor="middle">{label}</text>')
+    for at in across.ticks:
+        x = _x(across.share(at))
+        lines.append(f'<text x="{x:.1f}" y="{HEIGHT + 18}" text-anchor="middle">{at:,g}</text>')
+    if over:
+        lines.append(f'<text x="{WIDTH - RIGHT + 20}" y="{HEIGHT + 18}">{html.escape(over)}</text>')
     return lines
 
 

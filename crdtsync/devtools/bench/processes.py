@@ -63,6 +63,11 @@ class ChildProcess:
         self.pipe.close()
 
 
+def requests_of(host: object) -> dict[str, Callable[..., Any]]:
+    """Return the public methods of an object by name, for `serve_requests`."""
+    return {name: getattr(host, name) for name in dir(type(host)) if not name.startswith("_")}
+
+
 def serve_requests(pipe: Connection, methods: Mapping[str, Callable[..., Any]]) -> None:
     """Serve requests in the child process until it gets STOP or the pipe closes."""
     while True:

@@ -207,7 +207,7 @@ def _section(run: Run) -> Iterator[str]:
     for figure, unit in run.units.items():
         swept = sweep(run, figure)
         if swept:
-            yield f"<h4>{html.escape(unit.what or figure)}</h4>{sweeps(swept, unit.unit)}"
+            yield f"<h4>{html.escape(unit.what or figure)}</h4>{sweeps(swept, unit.unit, unit.over)}"
     lines = latencies(run)
     if lines:
         yield f"<h4>Latency by percentile, all repetitions together</h4>{curves(lines)}"

@@ -79,6 +79,7 @@ class Unit(msgspec.Struct, frozen=True):
     higher: bool = False  # whether higher is better
     what: str = ""
     synced: bool = False  # whether it counts only synced writes, whatever the system's usual durability
+    over: str = ""  # what the points of a sweep count, if they are few small numbers; its plot then has linear axes
 
 
 class Run(msgspec.Struct):

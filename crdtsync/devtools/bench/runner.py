@@ -22,7 +22,7 @@ from crdtsync.devtools.bench import machine
 from crdtsync.devtools.bench.adapters import adapter
 from crdtsync.devtools.bench.drivers import driver
 from crdtsync.devtools.bench.results import FAILED, Check, Measured, Run, Sample
-from crdtsync.devtools.bench.sample import Task, params_of
+from crdtsync.devtools.bench.sample import RunningCluster, Task, params_of
 from crdtsync.devtools.bench.workload import Params, Workload
 from crdtsync.errors import ConfigError, EnvironmentFault
 
@@ -47,6 +47,7 @@ class Plan(msgspec.Struct, kw_only=True):
     directory: Path | None = None  # where to put the stores; None: the temporary directory
     command: list[str] = []
     until: float | None = None  # time.monotonic() after which no sample begins
+    running: RunningCluster | None = None
 
 
 def run(workload: Workload, plan: Plan, progress: Progress) -> Run:
@@ -129,12 +130,14 @@ def _systems(workload: Workload, plan: Plan, progress: Progress) -> tuple[dict[s
             progress(f"{workload.name}: {name} is skipped: {reason}")
         else:
             systems[name] = Measured(kind.title, kind.version(), kind.semantics, kind.durability, keeps=kind.keeps)
+            if plan.running:  # the nodes' version and settings are the operator's
+                systems[name].version, systems[name].durability = "unknown", "as the nodes are configured"
     return systems, skipped
 
 
 def _sample(workload: Workload, plan: Plan, system: str, place: Path, seed: int) -> Sample:
     """Take one sample and, if it asks for that, verify its data in a fresh process after the kill."""
-    task = Task(workload.driver, system, plan.params, str(place), seed)
+    task = Task(workload.driver, system, plan.params, str(place), seed, running=plan.running)
     try:
         sample = process(task, workload.timeout)
         if sample.expected is not None:

@@ -12,6 +12,14 @@ from crdtsync.devtools.bench.workload import Params
 from crdtsync.errors import ConfigError
 
 
+class RunningCluster(msgspec.Struct, frozen=True):
+    """Nodes that are measured instead of new ones. `settings` may hold a token, so this is never part of a result."""
+
+    addresses: list[str]
+    bucket: str
+    settings: dict[str, Any]  # keyword arguments of `connect`
+
+
 class Task(msgspec.Struct, frozen=True):
     """The input of a sample's process, passed as JSON on standard input."""
 
@@ -21,6 +29,7 @@ class Task(msgspec.Struct, frozen=True):
     directory: str
     seed: int
     expected: dict[str, Any] | None = None  # if set, verify a killed process's data instead of measuring
+    running: RunningCluster | None = None
 
     @property
     def place(self) -> Path:

@@ -84,7 +84,8 @@ def test_suite_has_every_target_with_its_goal() -> None:
         "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"], "S13": ["≤ 2"],
     }  # fmt: skip
     assert [id for id in goals if id.startswith("S")][-4:] == ["S10", "S11", "S12", "S13"]
-    assert all(bool(each.targets) == bool(each.suite) for each in map(workload.find, workload.names()))
+    outside = [each for each in map(workload.find, workload.names()) if bool(each.targets) != bool(each.suite)]
+    assert outside == workload.select("cluster")  # `bench cluster` judges these, and they have no published run
     assert sum(each.suite.seconds for each in workload.suite() if each.suite) <= 25 * 60
 
 

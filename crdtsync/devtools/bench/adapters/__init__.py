@@ -25,6 +25,8 @@ ADAPTERS = {
     "redis-pair": ("crdtsync.devtools.bench.adapters.pairs", "RedisPair"),
     "crdtsync-joined": ("crdtsync.devtools.bench.adapters.catch_up", "NodeJoined"),
     "redis-joined": ("crdtsync.devtools.bench.adapters.catch_up", "RedisJoined"),
+    "crdtsync-cluster": ("crdtsync.devtools.bench.adapters.clusters", "NodeCluster"),
+    "loro-cluster": ("crdtsync.devtools.bench.adapters.clusters", "LoroCluster"),
     "crdtsync-sim": ("crdtsync.devtools.bench.adapters.simulated", "Simulated"),
     "fdatasync": ("crdtsync.devtools.bench.adapters.raw_disk", "Fdatasync"),
     "lmdb": ("crdtsync.devtools.bench.adapters.lmdb_raw", "Lmdb"),

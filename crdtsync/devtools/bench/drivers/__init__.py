@@ -17,6 +17,7 @@ DRIVERS = {
     "catchup": "crdtsync.devtools.bench.drivers.catchup",
     "footprint": "crdtsync.devtools.bench.drivers.footprint",
     "lifetime": "crdtsync.devtools.bench.drivers.lifetime",
+    "cluster": "crdtsync.devtools.bench.drivers.cluster",
     "gossip": "crdtsync.devtools.bench.drivers.gossip",
     "merging": "crdtsync.devtools.bench.drivers.merge",
     "sizes": "crdtsync.devtools.bench.drivers.sizes",
