@@ -142,7 +142,7 @@ def test_errors_become_exit_codes_without_a_traceback(
 
 
 def test_command_return_value_is_the_exit_code(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cli.crdtsync, "main", lambda **_: 1)
+    monkeypatch.setattr(cli.crdtsync, "main", lambda *_, **__: 1)
     assert cli.main([]) == 1
 
 
