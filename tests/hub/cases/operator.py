@@ -8,6 +8,7 @@ from crdtsync.hub.operations.errors import NotFound, Rejected
 from tests.hub.cases import operations, tables
 from tests.hub.cases.dimensions import RECOVERIES
 from tests.hub.cases.known_faults import has_one_unique_value_twice
+from tests.hub.cases.symptoms import FIRST_NAMES
 
 
 class Promise(NamedTuple):
@@ -135,7 +136,7 @@ class Operator:
         is_keyless = entity == "items" and self._run.setting.key == "keyless"
         names = ("label", "name", "note", "region") if is_keyless else ("label",)
         for row in truth.get(values.get("pair"), [[]])[0]:
-            is_there = row["table"] == entity and str(row.get("id", key)) == key
+            is_there = FIRST_NAMES.get(row["table"], row["table"]) == entity and str(row.get("id", key)) == key
             if is_there and all(row[name] == values.get(name) for name in names):
                 return row
         return None
