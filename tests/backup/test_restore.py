@@ -15,8 +15,8 @@ import crdtsync as library
 from crdtsync.backup import restore
 from crdtsync.backup.chain import Chain
 from crdtsync.backup.reader import Backup
-from crdtsync.daemon.process import ADMIN_SOCKET
 from crdtsync.errors import BackupDamaged, FileThere, ForeignDirectory, InvalidKey, JoinError, StoreInUse
+from crdtsync.sharing.sockets import ADMIN_SOCKET
 from crdtsync.storage.filenames import is_own
 from crdtsync.storage.integrity.check import check
 from tests.backup.helpers import contents, fill, opened
