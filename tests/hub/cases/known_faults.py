@@ -78,16 +78,26 @@ OF_RECOVERY = [
 FAULTS = [*OF_RECOVERY]
 
 # The reason of each is the first cell of its row in docs/limits.md.
+UNSEEN_REINSERTION = (
+    "A row is deleted and inserted again, or a value changes and changes back, and that part of the log is lost."
+)
 INVISIBLE = [
     Fault(
         "unchanged-in-lost-log",
-        "A row is deleted and inserted again, or a value changes and changes back, and that part of the log is lost.",
+        UNSEEN_REINSERTION,
         "natural-unique,unseen-21,lost-log,after edit/reinsert",
         lambda setting, pair: (
             in_lost_log(setting, pair) in REINSERTIONS
             or (is_second_unlogged(setting) and pair[0] == "delete" and pair[1] in REINSERTIONS)
         ),
         {4: {"items missing", *REPEATED_VALUES}},
+    ),
+    Fault(
+        "recount-in-lost-log",  # it leaves the row that an update would, so nothing suggests a repeat
+        UNSEEN_REINSERTION,
+        "natural-counter,restrict,unseen-21,lost-log,between,three reinsert/reinsert",
+        lambda setting, pair: {*pair} <= REINSERTIONS and (in_lost_log(setting, pair) or is_second_unlogged(setting)),
+        {4: {"items.quantity"}},
     ),
 ]
 
