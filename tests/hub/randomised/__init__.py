@@ -20,6 +20,7 @@ At each *agreement*, and at the end, all of this has to come true:
 A seed draws each of its features independently; `setups.py` lists them, and the few that exclude each other.
 
 - After a migration, the hub has to ask before a copy loses data, and may ask only what `questions` allows.
+  It may report only the edits that `stranded` allows.
 - With `contention`, the sites add to the same numbers, edit the same fields, delete and insert the same rows, and share
   a queue of jobs.  No transfer may fail.  If a site keeps rows locked, the hub has to name them and deliver the rest.
 - With `subsets`, rows move while their branches are cut off and edit them.
@@ -44,6 +45,7 @@ always one right result, and the comparison exempts no row.
 | `dialects`     | spells values and definitions for each kind of database                 |
 | `alterations`  | spells the changes of a table, and `retypings` lists those of a type    |
 | `questions`    | what the hub must or may ask about a migration, and the answers         |
+| `stranded`     | the reports about edits that a drop has overtaken                       |
 | `incidents`    | the true answers after a lost log or a restore, which `backups` makes   |
 | `application`  | runs each statement in the oracle, and then in one of the `sites`       |
 | `claims`       | keeps the writers apart                                                 |

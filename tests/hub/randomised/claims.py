@@ -45,6 +45,9 @@ class Claims:
         """Keep the other sites from any further use.  What they have done with the things may still be under way."""
         self._reserved |= dict.fromkeys(things, site)
 
+    def users_of(self, thing):
+        return [site for site, claim in self._by_site.items() if thing in claim.needs]
+
     def is_changed(self, thing):
         return any(thing in claim.changes for claim in self._by_site.values())
 

@@ -15,6 +15,10 @@ class Nodes:
         self.strict_status, self.conflicts = self._office.strict_status, self._office.conflicts
 
     @property
+    def address(self):
+        return self._office.address
+
+    @property
     def is_running(self):
         return all(node.is_running for node in self.of.values())
 

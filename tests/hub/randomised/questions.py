@@ -16,6 +16,7 @@ from tests.hub.randomised.dialects import quoted
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE
 from tests.hub.randomised.sites import Site
+from tests.hub.randomised.stranded import StrandedEdits
 from tests.hub.whole_databases.comparison import columns_of
 from tests.hub.whole_databases.databases import ERRORS
 
@@ -63,6 +64,7 @@ class Questions:
 
     def __init__(self, trial):
         self.answer, self._trial = "follow", trial
+        self.stranded_edits = StrandedEdits(trial)
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
         self._rekeyed = []  # the tables that have got another key since then
@@ -75,6 +77,7 @@ class Questions:
     # -- for the migrations, which call before they change anything
 
     def expect_about_drop(self, table, column=None):
+        self.stranded_edits.note_drop_in(table)
         at_stake = column or table.columns["order"]
         is_copied = not self._copied.isdisjoint(product(names_of(table), names_of(at_stake)))
         values = self._values(table, at_stake) if is_copied and table.key else {}
@@ -128,6 +131,7 @@ class Questions:
     # -- for an agreement
 
     def note_agreement(self):
+        self.stranded_edits.note_agreement()
         self._has_saved_whole |= self._may_save_whole()
         self._rekeyed, self._had_rows = [], [(table, self._tags(table)) for table in self._trial.schema.values()]
         self._expected, self._replaced, self._unexplained, self._views = [], [], [], []
@@ -177,6 +181,7 @@ class Questions:
                 self._drop_saved(each)
         if self._views:
             self._drop_views()
+        self.stranded_edits.drop_reports()
         if self._numbers or self._replaced or self._unexplained or not all(each.answered for each in self._expected):
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":

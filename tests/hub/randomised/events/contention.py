@@ -101,7 +101,7 @@ def end_report(trial, dice):
     """The rows that need a migration must wait until their copy has followed it."""
 
     def wrong():
-        letters = trial.dead_letters()
+        letters = [each for each in trial.dead_letters() if not trial.questions.stranded_edits.explain(each)]
         assert not letters, f"The hub has written rows to a copy that has yet to follow a migration: {letters}"
         reasons = (flow.get("waiting_for") or {} for flow in trial.hub.strict_status()[1]["flows"])
         is_waiting = any(each.get("condition") == COPY_SCHEMA.name for each in reasons)
