@@ -4,7 +4,8 @@ Two moves of a counter are *twins* if neither database had received the other's 
 
 - Their amounts are equal, and their transactions have another change in common, such as an order's new state.
 - Each came alone and has led to the same number, and neither system has made others of about that size meanwhile.
-- Each has replaced the counter's row, and the earlier one has changed the number.  Otherwise the later one stands.
+- Each has replaced the counter's row, and the earlier one has changed the number to one that the later did not start
+  from.  Otherwise the later one stands.
 
 If three systems make one change, two pairs are found, so that taking back one move of each leaves one.
 """
@@ -130,7 +131,8 @@ def _may_both_set(one: _Indexed, other: _Indexed, steps: list[_Indexed]) -> bool
     if Manner.RECREATED in manners:  # two new rows are a matter of `creations.py`
         return Manner.REPLACED in manners
     if manners == {Manner.REPLACED}:
-        return bool(min(one.step, other.step, key=lambda step: step.time).amount)
+        earlier, later = sorted((one.step, other.step), key=lambda step: step.time)
+        return bool(earlier.amount) and later.old != earlier.new
     if not (one.step.amount and other.step.amount):
         return False
     return one.step.new == other.step.new and _stands_out(one, other, steps) and _stands_out(other, one, steps)
