@@ -132,3 +132,14 @@ def test_the_echo_of_a_forgotten_insert_repeats_no_edit(driven):
     hub.a.read(hub.a.put("K", x="new"))
     hub.b.read(*map(as_echo, insert_or_replace(hub.b)))
     hub.assert_everywhere(K={"x": "new", "n": 10})
+
+
+@saves
+def test_the_row_outlasts_the_delivery_of_another_systems_earlier_deletion_and_insert(driven, save):
+    hub = driven(FIELDS, rows={"K": ROW})
+    earlier = hub.a.delete("K"), hub.a.put("K", x="of a", n=10)
+    save(hub.b, x="of b", n=45)
+    for event in earlier:
+        hub.a.read(event)
+        hub.b.deliver()
+    hub.assert_everywhere(K={"x": "of b", "n": 45})

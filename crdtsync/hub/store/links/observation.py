@@ -84,7 +84,9 @@ def _forget_fields(link: Link, rules: Rules, version: Version, own: bool) -> Non
         _note_foreign_change(link, rules, name, link.known[name], None, version)
     link.known = {name: value for name, value in link.known.items() if name == EXISTS}
     link.reverted, link.reverted_digests, link.restated = {}, {}, {}
-    deleted_by_hub_at = link.written[EXISTS].time if own and link.was_deleted_by_hub else None
+    # If the hub has created the record again before this echo, the deletion is no later than that creation.
+    written = link.written.get(EXISTS, Written())
+    deleted_by_hub_at = written.time if own and written.value is not None else None
     link.edits = after_deletion(link.edits, deleted_by_hub_at, rules.policies)
 
 
