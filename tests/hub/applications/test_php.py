@@ -103,15 +103,14 @@ def test_wordpress(install):
 
 
 def add_categories_at_both(sites):
-    """Each site inserts the option `category_children` again, whose name is unique.  The guide says to delete one."""
+    """Each site inserts the option `category_children` again, whose name is unique.  The hub merges the equal rows."""
     sites.kill_hub()
     sites.main.call("categorise", "main0a")
     sites.branch.call("categorise", "branch0a")
     sites.start_hub()
-    sites.await_status(lambda status: status["dead_letters"] == 2 and status["state"] != "healthy")
-    sites.branch.call("delete_option", "category_children")
     sites.await_equal()
     check_rows(sites)
+    assert len(sites.main.database.run("SELECT 1 FROM wp_options WHERE option_name = 'category_children'")) == 1
     assert ">category-branch0a<" in sites.main.call("open", "branch0a")
     assert ">category-main0a<" in sites.branch.call("open", "main0a")
 

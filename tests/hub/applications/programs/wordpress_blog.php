@@ -97,11 +97,6 @@ class Blog
         succeeded(wp_set_post_categories(post_named($name)->ID, succeeded(wp_create_category("category-$name"))));
     }
 
-    function delete_option(string $name)
-    {
-        succeeded(delete_option($name));
-    }
-
     function open(string $name): string
     {
         wp(['name' => $name]);
