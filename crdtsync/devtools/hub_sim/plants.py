@@ -167,7 +167,8 @@ def planted(name: str) -> Iterator[None]:
     if source.count(plant.old) != 1:
         raise LookupError(f"The bug {name} cannot be planted: {plant.function} must contain {plant.old!r} once.")
     module = compile(source.replace(plant.old, plant.new), f"<{name}>", "exec")
-    (function.__code__,) = (each for each in module.co_consts if isinstance(each, CodeType))
+    codes = (each for each in module.co_consts if isinstance(each, CodeType))  # from 3.14, annotations have one too
+    (function.__code__,) = (each for each in codes if each.co_name == original.co_name)
     try:
         yield
     finally:
