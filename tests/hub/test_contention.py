@@ -11,6 +11,7 @@ from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.stages.core.layouts import Standing
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
@@ -65,7 +66,7 @@ class Site:
         self.intake.apply([self.event(current=True, **options)], Origin("scan", self.clock.tick(), baseline=True))
 
     def open_gap(self, kind, **options):
-        verifications.note_gap(self.pipeline.state, f"{self.name}.item", kind, "A test.", **options)
+        note_gap(self.pipeline.state, f"{self.name}.item", kind, "A test.", **options)
 
     def apply(self, write):
         if write.deleted or self.row is None:

@@ -11,13 +11,13 @@ from crdtsync.hub.commerce.shops import is_action
 from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.outbound.delivery import FlowParts, Interrupted
 from crdtsync.hub.stages.outbound.dues import DueRecords
 from crdtsync.hub.stages.outbound.first_copy import is_backfilled
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
@@ -48,7 +48,7 @@ def _incomplete_source(store: State, sources: list[Route]) -> Reason | None:
     for each in sources:
         if not is_backfilled(store, each):
             return conditions.BACKFILL.about(each.flow.name)
-        if verifications.open_gap(store, each.flow.name):
+        if open_gap(store, each.flow.name):
             return conditions.GAP.about(each.flow.name)
     return None
 

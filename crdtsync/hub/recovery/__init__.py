@@ -7,8 +7,10 @@ is stored, and closes only after the last step, so a kill merely repeats the rec
 
    | module                 | job                                                                           |
    |------------------------|-------------------------------------------------------------------------------|
-   | `gaps`                 | stores what a log has missed, and holds back a burst of deletions             |
+   | `open_gaps`            | stores each flow's open gap                                                   |
+   | `gaps`                 | notes what a log has missed, and holds back a burst of deletions              |
    | `restored_hub`         | makes a restored hub read all sources before it writes                        |
+   | `lost_time`            | stores which flows it has yet to read again                                   |
 
 2. **Read.**  The log is read on, so that transactions stay whole, and the table is compared beside it.
 

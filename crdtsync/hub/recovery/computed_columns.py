@@ -9,12 +9,12 @@ from collections import Counter
 from collections.abc import Sequence
 
 from crdtsync.hub.operations.comparison import Mismatch
+from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.rules.migrations.column_notes import ColumnNote, editing_copies, load_notes, store_note
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.rules.migrations.questions import PATIENCE_SECONDS
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.store.logs.verifications import OpenGap
 
 
 class ComputedColumns:

@@ -12,11 +12,11 @@ from collections.abc import Collection
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.verifications import OpenGap
 
 RECOVERY_SECONDS = 600  # within which a recovered change of key sets off the cascade in another database
 EXAMPLES_MAX = 5
@@ -65,6 +65,6 @@ def _has_unlogged_cascades(pipeline: Pipeline, route: Route) -> bool:
 
 
 def _has_lost_log(pipeline: Pipeline, route: Route, since: float) -> bool:
-    gap = verifications.open_gap(pipeline.state, route.flow.name)
+    gap = open_gap(pipeline.state, route.flow.name)
     report = verifications.load_report(pipeline.state, route.flow.name, route.fingerprint)
     return bool(gap and gap.lost_at) or (report is not None and report.recovered >= since)

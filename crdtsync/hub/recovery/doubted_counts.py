@@ -21,6 +21,7 @@ from crdtsync.hub.records.ledger_reads import counted_at, level_at, level_of, mo
 from crdtsync.hub.records.merged import ConflictMark, doubt_name
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
@@ -95,7 +96,7 @@ class DoubtedCounts:
 
     def _origin(self, work: Work, record: Record, link: str) -> str:
         route = self._routes[link]
-        gap = verifications.open_gap(work.state, route.flow.name)
+        gap = open_gap(work.state, route.flow.name)
         is_unlogged = record.links[route.link_prefix].correlation == verifications.CORRELATION
         if gap and "restored" in gap.kinds and is_unlogged:
             return COUNT_OR_BACKUP

@@ -9,6 +9,7 @@ from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import forgotten_increments
+from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
 from crdtsync.hub.recovery.reverted import Restores
 from crdtsync.hub.recovery.rows import Recovery
 from crdtsync.hub.stages.edits import echoes
@@ -16,8 +17,6 @@ from crdtsync.hub.stages.edits.finder import EditFinder, Sighting
 from crdtsync.hub.stages.edits.removals import is_elsewhere
 from crdtsync.hub.store.links import gaps, pending_writes
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
-from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.verifications import OpenGap
 
 
 class RecoveringFinder:
@@ -27,7 +26,7 @@ class RecoveringFinder:
         self._route, self._readers, self._ordinary, self._restores = route, readers, ordinary, Restores(route)
 
     def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
-        if (gap := verifications.open_gap(work.state, self._route.flow.name)) is None:
+        if (gap := open_gap(work.state, self._route.flow.name)) is None:
             return self._ordinary.screen(work, record, snapshot, arrival)
         if (removals := self._ordinary.removals) is not None:
             if not gap.has_unknown_writes or work.link(record, self._route.link_prefix).has_refused_creation:
@@ -55,7 +54,7 @@ class RecoveringFinder:
 
     def find(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
         ordinary = self._ordinary
-        if not self._route.exact or (gap := verifications.open_gap(work.state, self._route.flow.name)) is None:
+        if not self._route.exact or (gap := open_gap(work.state, self._route.flow.name)) is None:
             return ordinary.find(work, record, snapshot, arrival)
         if (sighting := ordinary.prepare(work, record, snapshot, arrival)) is None:
             return False

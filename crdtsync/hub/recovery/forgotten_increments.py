@@ -13,13 +13,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.edit import NEVER, UNKNOWN, Snapshot, moved, next_edit, number_in
 from crdtsync.hub.store.links.marks import Basis
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
-from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.store.state import State
 
 NOTES = state.ROOT + "forgotten-increments/"  # + digests of the link and of the counter: [key, field]
@@ -31,7 +30,7 @@ def note(work: Work, route: Route, readers: Sequence[Route], record: Record, ech
     counters = (name for name in echo if route.rules.policies.get(name) == "sum")
     names = [name for name in counters if link.known.get(name, UNKNOWN) not in (echo[name], UNKNOWN)]
     for other in (each for each in readers if names and each.two_way and each.link_prefix != route.link_prefix):
-        gap = verifications.open_gap(work.state, other.flow.name)
+        gap = open_gap(work.state, other.flow.name)
         for name in names if other.exact and gap and gap.state_time else ():
             if echo[name] != link.present(name):
                 work.late[_prefix(other) + state.digest(record.key, name)] = [record.key, name]

@@ -12,8 +12,8 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.recovery.proofs import is_old_record, key_fields
-from crdtsync.hub.store.logs.verifications import OpenGap
 
 
 def may_hide_moves(gap: OpenGap, route: Route) -> bool:

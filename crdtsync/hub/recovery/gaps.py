@@ -10,6 +10,7 @@ from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery.open_gaps import GapKind, note_gap, note_refill, open_gap
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.stages.gate.addresses import awaits_preview
@@ -122,7 +123,7 @@ class Gaps:
 
     def _note_truncation(self, flow: Flow, gap: Gap) -> None:
         """A reload that is under way does not end with a later transaction."""
-        earlier = verifications.open_gap(self._store, flow.name)
+        earlier = open_gap(self._store, flow.name)
         if gap.kind == "emptied" and gap.transaction and not (earlier and earlier.is_reload):
             self._truncations[gap.resource] = gap.transaction
 
@@ -131,7 +132,7 @@ class Gaps:
         for resource, transaction in list(self._truncations.items()):
             if transactions := {event.transaction for event in events if event.resource == resource}:
                 for flow in self._flows_of(resource) if transaction in transactions else ():
-                    verifications.note_refill(self._store, flow.name, transaction)
+                    note_refill(self._store, flow.name, transaction)
                 del self._truncations[resource]
 
     def _is_at_takeover(self, flow: Flow, gap: Gap, read_until: float) -> bool:
@@ -142,7 +143,7 @@ class Gaps:
 
     def holds_writes(self, route: Route) -> bool:
         """Whether a flow has a gap in its log, which may hide edits, and a verification is about to look for them."""
-        gap = verifications.open_gap(self._store, route.flow.name)
+        gap = open_gap(self._store, route.flow.name)
         if gap is None or gap.kinds == ["held"]:
             return False
         report = verifications.load_report(self._store, route.flow.name, route.fingerprint)
@@ -163,7 +164,7 @@ class Gaps:
 
     def _answer(self, route: Route) -> str | None:
         """Return the side that was chosen after a gap in the log, "" until then, or None without such a gap."""
-        if (gap := verifications.open_gap(self._store, route.flow.name)) is None or not gap.hides_edits:
+        if (gap := open_gap(self._store, route.flow.name)) is None or not gap.hides_edits:
             return None
         report = verifications.load_report(self._store, route.flow.name, route.fingerprint)
         if report is None or report.question is None or report.question.gap != gap.id:
@@ -173,7 +174,7 @@ class Gaps:
     def _flows_of(self, resource: str) -> list[Flow]:
         return [flow for flow in self._flows if not resource or flow.resource in ("", resource)]
 
-    def hold(self, resource: str, kind: verifications.GapKind, reason: str) -> None:
+    def hold(self, resource: str, kind: GapKind, reason: str) -> None:
         """No flow of the resource gets the events, so each has to find what they have changed."""
         for flow in self._flows_of(resource):
             if flow.name in self.verified:
@@ -181,11 +182,11 @@ class Gaps:
             elif flow.deletes and not flow.dry_run:
                 flow_conflicts.open_about_gap(self._store, flow, reason)
 
-    def _open(self, flow: Flow, kind: verifications.GapKind, reason: str, **traits: bool) -> None:
+    def _open(self, flow: Flow, kind: GapKind, reason: str, **traits: bool) -> None:
         """`traits` are those of `note_gap`."""
         with self._lock:
             self._watched[flow.resource] = self._clock.monotonic()
-            verifications.note_gap(self._store, flow.name, kind, reason, **traits)
+            note_gap(self._store, flow.name, kind, reason, **traits)
 
     def screen(self, events: list[Event]) -> list[Event]:
         """The events without those that are held back.  Raises Unavailable."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from itertools import islice
 
 from crdtsync.hub.recovery.doubted_counts import HELD_LEVELS
+from crdtsync.hub.recovery.lost_time import lost_since
+from crdtsync.hub.recovery.open_gaps import is_compared, open_gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.lost_time import lost_since
 
 RECORDS_AT_ONCE = 250  # under the pipeline's lock
 
@@ -33,7 +33,7 @@ def compare_held_levels(pipeline: Pipeline) -> bool | None:
 
 def _is_being_read(pipeline: Pipeline, flow: Flow) -> bool:
     store, fingerprint = pipeline.state, pipeline.routes[flow.name].fingerprint
-    if (gap := verifications.open_gap(store, flow.name)) and gap.hides_edits:
-        return not verifications.is_compared(store, flow.name, fingerprint, gap)
+    if (gap := open_gap(store, flow.name)) and gap.hides_edits:
+        return not is_compared(store, flow.name, fingerprint, gap)
     backfill = store.rows.get(state.BACKFILLS + flow.name)
     return bool(lost_since(store.rows, flow.name) or (backfill and backfill["finished"] is None))

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from crdtsync.hub.kit.gate_policy import FEW, SHARES
+from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.logs.allowance import EMPTYINGS, LOADS, Allowance, Kind
-from crdtsync.hub.store.logs.verifications import OpenGap, Report, Rollback
+from crdtsync.hub.store.logs.verifications import Report, Rollback
 
 PAUSE_SECONDS = 20.0  # that the hub expects of a reload, unless it has seen longer ones
 PROGRESS_SHARE = 0.005  # of the missing rows.  If fewer come back, that may be the work of the application

@@ -6,12 +6,12 @@ database would reach the record that had the row's key before.  That may be anot
 
 from __future__ import annotations
 
+from crdtsync.hub.recovery.lost_time import OUTDATED, RESTORED
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.log_waits import LogWait
-from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.lost_time import OUTDATED, RESTORED
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 from crdtsync.hub.tasks.steps import Steps
 
@@ -45,5 +45,5 @@ class LogOrder:
         return None
 
     def _has_lost_log(self, flow: Flow) -> bool:
-        gap = verifications.open_gap(self._store, flow.name)
+        gap = open_gap(self._store, flow.name)
         return gap is not None and gap.lost_at > 0

@@ -19,6 +19,7 @@ from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.recovery import refills
 from crdtsync.hub.recovery.loads import Load
+from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.spec import STORE
@@ -26,7 +27,7 @@ from crdtsync.hub.stages.gate import allowances, cascades
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.allowance import Allowance
-from crdtsync.hub.store.logs.verifications import OpenGap, Question, Rollback
+from crdtsync.hub.store.logs.verifications import Question, Rollback
 from crdtsync.hub.store.pii import MASK
 
 log = logging.getLogger("crdtsync.hub")

@@ -14,12 +14,12 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.finder import RecoveringFinder
 from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves, may_hide_moves
+from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.old_deletions import POSTPONED, OldDeletions
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.extension import Reader
 from crdtsync.hub.stages.edits.records import RecordReader
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ class RecoveringReader:
         self._finder, self._deletions = RecoveringFinder(self._route, rivals, reader.finder), OldDeletions(self._route)
 
     def take(self, work: Work, reading: Reading) -> Finding:
-        arrival, gap = reading.arrival, verifications.open_gap(work.state, self._flow.name)
+        arrival, gap = reading.arrival, open_gap(work.state, self._flow.name)
         noticed_at = work.cached(OUTDATED + self._flow.name)  # the hub's own restore
         if noticed_at or (gap and gap.at_takeover):
             arrival.origin = replace(arrival.origin, follows_failure=True)
@@ -80,7 +80,7 @@ class RecoveringReader:
 
     def shortcut(self, work: Work, origin: Origin) -> SettledReader | None:
         """Return the compiled routine only if the gap cannot matter to a settled record."""
-        if gap := verifications.open_gap(work.state, self._flow.name):
+        if gap := open_gap(work.state, self._flow.name):
             has_rivals = len(work.entity(self._flow.entity).layout.links) > 1
             if self._route.two_way or gap.may_have_gone_back or (gap.hides_edits and has_rivals):
                 return None

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.logs.change_log import Entry
-from crdtsync.hub.store.logs.verifications import OpenGap
 
 
 def are_replaced(flow: Flow, gap: OpenGap | None, missing: int, log: Iterable[Entry]) -> bool:

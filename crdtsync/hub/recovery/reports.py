@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from crdtsync.hub.recovery.lost_time import OUTDATED
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
@@ -17,7 +17,7 @@ ROWS = (state.GAPS, OUTDATED)  # the prefixes of the rows that these functions r
 
 def cause(store: State, flow: str) -> str | None:
     """Return why a flow is being recovered, or None if it is not."""
-    gap = verifications.open_gap(store, flow)
+    gap = open_gap(store, flow)
     return None if gap is None else gap.reason
 
 
@@ -39,7 +39,7 @@ def about_flow(system: str, cause: str) -> Alert:
 
 def why_not_repaired(store: State, flow: Flow) -> str:
     """Return why only the recovery may take the rows of a flow's table, or ""."""
-    gap = verifications.open_gap(store, flow.name)
+    gap = open_gap(store, flow.name)
     if gap is None or not (gap.may_have_gone_back and flow.inbound):
         return ""
     what = "was restored" if "restored" in gap.kinds else "has emptied or replaced the table"
@@ -48,5 +48,5 @@ def why_not_repaired(store: State, flow: Flow) -> str:
 
 def judges_missing_rows(store: State, flow: str) -> bool:
     """Return whether the recovery has yet to decide if the rows that a flow's table lacks are deleted."""
-    gap = verifications.open_gap(store, flow)
+    gap = open_gap(store, flow)
     return gap is not None and (gap.is_reload or "held" in gap.kinds)

@@ -12,6 +12,8 @@ from collections.abc import Callable
 
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.records.merged import VERSION_STEP, next_version
+from crdtsync.hub.recovery.lost_time import LOST_SINCE, OUTDATED, RESTORED, lost_since
+from crdtsync.hub.recovery.open_gaps import GapKind, note_gap, open_gap
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow, HubConfig
@@ -19,7 +21,6 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
-from crdtsync.hub.store.logs.lost_time import LOST_SINCE, OUTDATED, RESTORED, lost_since
 from crdtsync.hub.store.state import Rows
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
@@ -96,9 +97,7 @@ def _start_of_lost_time(pipeline: Pipeline, flow: Flow, state_time: float) -> fl
     return math.nextafter(state_time // 1, 0) if any(route.rules.history for route in readers) else state_time
 
 
-def verify_at_once(
-    pipeline: Pipeline, flow: Flow, kind: verifications.GapKind, reason: str, *, state_time: float = 0
-) -> None:
+def verify_at_once(pipeline: Pipeline, flow: Flow, kind: GapKind, reason: str, *, state_time: float = 0) -> None:
     """A flow that is not verified is read again instead, if it can be.  `state_time` is that of a restored hub."""
     store = pipeline.state
     with pipeline.lock:
@@ -106,7 +105,7 @@ def verify_at_once(
             store.rows.put(state.WENT_BACK + flow.name, store.clock.time())
         if _is_verified(pipeline, flow):
             is_hub_restore = state_time > 0
-            verifications.note_gap(
+            note_gap(
                 store,
                 flow.name,
                 kind,
@@ -171,5 +170,5 @@ def _is_read_again(pipeline: Pipeline, flow: Flow, since: float) -> bool:
     if backfill is not None and backfill["finished"] is None:
         return False
     if _is_verified(pipeline, flow):
-        return verifications.open_gap(pipeline.state, flow.name) is None
+        return open_gap(pipeline.state, flow.name) is None
     return backfill is None or backfill["started"] >= since

@@ -20,6 +20,7 @@ from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.recovery.proofs import distinct_texts, is_old_record
 from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
 from crdtsync.hub.rules.ids.pairs import Pair, Pairs
@@ -27,7 +28,7 @@ from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import heartbeats, verifications
+from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import Cipher, is_sealed
@@ -52,7 +53,7 @@ class _Row(NamedTuple):
 
 def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
     """Which of `restored`, `emptied` and `replaced` has happened to a table since it was last brought in line."""
-    stored = verifications.open_gap(store, table.reader)
+    stored = open_gap(store, table.reader)
     own = [gap for gap in gaps if gap.resource in ("", table.flow.resource)]
     kinds = {*(stored.kinds if stored else ()), *(gap.kind for gap in own)} & {"restored", "emptied"}
     is_replaced = (stored is not None and stored.is_replaced) or any(gap.is_replaced for gap in own)
@@ -74,7 +75,7 @@ def require_keys_of_newcomers(store: State, table: IdColumns) -> None:
         return
     beats = (beat for _, beat in store.rows.items(state.HEARTBEATS) if system in beat["roles"])
     if (beat := max(beats, key=lambda each: each["time"], default=None)) is not None:
-        stream, gap = beat["workers"].get(f"stream/{system}"), verifications.open_gap(store, table.reader)
+        stream, gap = beat["workers"].get(f"stream/{system}"), open_gap(store, table.reader)
         if stream is None or stream["state"] == "paused":
             return
         if stream.get("waiting_for", {}).get("condition") == LATEST_CHANGES.name:
@@ -192,13 +193,13 @@ def needs_search(store: State, table: IdColumns) -> bool:
     """Return whether a table may have unlogged newcomers.  A second search would take unread edits for new rows."""
     if not table.is_read or setbacks(store, table, ()) - {"replaced"} != {"restored"}:
         return False
-    gap = verifications.open_gap(store, table.reader)
+    gap = open_gap(store, table.reader)
     return gap is not None and store.rows.get(_search_key(table)) != gap.id
 
 
 def note_search(store: State, table: IdColumns) -> None:
     """Note that the log has all further newcomers, until the table's next gap, and that they can come at any time."""
-    if (gap := verifications.open_gap(store, table.reader)) is not None:
+    if (gap := open_gap(store, table.reader)) is not None:
         store.rows.put(_search_key(table), gap.id)
         if table.is_written:  # any other has this note from its gap
             store.rows.put(state.WENT_BACK + table.reader, gap.since)

@@ -19,13 +19,12 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Item
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import OpenGap, note_logged_rows, open_gap
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import assumptions, gaps
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
-from crdtsync.hub.store.logs.verifications import OpenGap
 
 REUSED = state.ROOT + "reused/"  # + digest of link and key: a new row has taken the key of a record that was lost
 EARLIER_VALUES_MAX = 1_000_000  # that are remembered, the latest first
@@ -36,7 +35,7 @@ def note_unseen_fields(work: Work, route: Route, answered: Sequence[Item]) -> No
 
     An answer advances `Link.synced` as an event does, so the row's hidden values would then pass for logged edits.
     """
-    gap = verifications.open_gap(work.state, route.reading.flow.name) if route.exact else None
+    gap = open_gap(work.state, route.reading.flow.name) if route.exact else None
     if gap is None or not (since := max(_gone_back_at(gap), gap.lost_at)):
         return
     updates = (item for item in answered if item.intent is not None and EXISTS not in item.intent.values)
@@ -66,7 +65,7 @@ class Restores:
 
         Raises Invalid if it is a new row, which would overwrite another one.
         """
-        gap = verifications.open_gap(work.state, self._route.flow.name)
+        gap = open_gap(work.state, self._route.flow.name)
         since = _gone_back_at(gap)
         if since != self._since:
             self._since, self._earlier, self._loaded = since, None, set()
@@ -109,7 +108,7 @@ class Restores:
         if EXISTS not in known or row.items() <= known.items():
             return row
         if not gap.has_logged_rows:
-            verifications.note_logged_rows(work.state, self._route.flow.name)
+            note_logged_rows(work.state, self._route.flow.name)
         if not known[EXISTS]:
             return None
         changed = {name for name, value in row.items() if known.get(name, value) != value}

@@ -24,10 +24,11 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations.comparison import Comparison, Mismatch
 from crdtsync.hub.records.generated_keys import has_generated_key
+from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.recovery.proofs import is_old_record
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.change_log import Change, Entry
-from crdtsync.hub.store.logs.verifications import OpenGap, Rollback
+from crdtsync.hub.store.logs.verifications import Rollback
 from crdtsync.hub.store.state import State
 
 STEPS_MAX = 200_000  # changes of single fields that are looked at, the latest first

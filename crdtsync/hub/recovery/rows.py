@@ -22,6 +22,7 @@ from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves
+from crdtsync.hub.recovery.open_gaps import OpenGap, is_compared, open_gap
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.store.links import assumptions, corrections, gaps, observation, pending_writes
 from crdtsync.hub.store.links.edit import (
@@ -42,24 +43,23 @@ from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
-from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.store.state import State
 
 
 def unechoed_updates(store: State, route: Route, link: Link, version: Version) -> Snapshot:
     """Return the values that a row had certainly got by a version, and whose echoes an open gap has swallowed."""
-    gap = verifications.open_gap(store, route.flow.name) if link.pending_versions else None
+    gap = open_gap(store, route.flow.name) if link.pending_versions else None
     return _answered_before(store, route, link, version, gap) if gap and _has_lost_only_log(gap) else {}
 
 
 def doubtful_updates(store: State, route: Route, link: Link, version: Version) -> Snapshot:
     """Return the answered values without an echo that a failover or a restore may have taken from a row."""
-    gap = verifications.open_gap(store, route.flow.name) if link.pending_versions else None
+    gap = open_gap(store, route.flow.name) if link.pending_versions else None
     return _answered_before(store, route, link, version, gap) if gap and gap.may_lack_deliveries else {}
 
 
 def _answered_before(store: State, route: Route, link: Link, version: Version, gap: OpenGap) -> Snapshot:
-    if verifications.is_compared(store, route.flow.name, route.fingerprint, gap):
+    if is_compared(store, route.flow.name, route.fingerprint, gap):
         return {}
     is_unseen = link.synced <= max(gap.since, gap.lost_at)
     return {
@@ -84,11 +84,11 @@ class Recovery:
         self._work, self._route, self._writer, self._record = work, route, writer, record
         self._arrival, self._event, self._gap = arrival, arrival.event, gap
         link = self._link = work.link(record, route.link_prefix)
-        is_compared = self._is_compared = verifications.is_compared(work.state, route.flow.name, route.fingerprint, gap)
-        self._is_answer = is_compared and arrival.origin.kind == "scan"  # a person has chosen this row
-        is_in_question = "restored" in gap.kinds or (gap.loaded_at > 0 and (is_compared or gap.has_logged_rows))
+        self._is_compared = is_compared(work.state, route.flow.name, route.fingerprint, gap)
+        self._is_answer = self._is_compared and arrival.origin.kind == "scan"  # a person has chosen this row
+        is_in_question = "restored" in gap.kinds or (gap.loaded_at > 0 and (self._is_compared or gap.has_logged_rows))
         self._may_be_reverted = is_in_question and arrival.origin.kind != "scan"  # verification asks about those
-        is_unread = not (gap.is_log_whole or is_compared) or self._may_be_reverted
+        is_unread = not (gap.is_log_whole or self._is_compared) or self._may_be_reverted
         self._is_unseen = is_unread and link.synced <= max(gap.since, gap.lost_at)
         self._is_unseen |= gap.at_takeover and arrival.origin.kind == "scan"
         echoed = [each.seen for each in link.written.values()] if self._is_unseen and not gap.may_have_gone_back else []

@@ -19,6 +19,8 @@ from crdtsync.hub.recovery.doubled_rows import report_doubles
 from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves, may_hide_moves
 from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
 from crdtsync.hub.recovery.link_notes import LinkNotes
+from crdtsync.hub.recovery.lost_time import OUTDATED
+from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.recovery.questions import Questions
 from crdtsync.hub.recovery.rollbacks import LoadedTable
 from crdtsync.hub.recovery.unmerged_edits import await_merges
@@ -27,8 +29,6 @@ from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE, Repairs
 from crdtsync.hub.safety.verification.source_pass import SourcePass, Suspects
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
-from crdtsync.hub.store.logs.lost_time import OUTDATED
-from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.tasks.steps import Steps
 
 HELD_ROWS_MAX = 5000  # that wait for the end of the listing, which shows an older dump or a change of key

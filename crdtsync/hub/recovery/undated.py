@@ -19,6 +19,7 @@ from crdtsync.hub.records.flow_conflicts import result
 from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.recovery.counter_totals import DoubtedCounter
+from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, policy_of
@@ -26,7 +27,6 @@ from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, REPLACING, is_da
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.verifications import OpenGap
 
 ROUNDING_SECONDS = 1  # by which a log with whole seconds, such as MariaDB's, can date an edit too late
 UNDATED = "The hub has missed an edit or was restored, and cannot tell which of these values is the later one."
@@ -117,7 +117,7 @@ class UndatedEdits:
         return self._link(record, edit.link).basis(name, edit.time) if edit.link in self._routes else Basis.REPORTED
 
     def _gaps(self) -> list[OpenGap]:
-        gaps = (verifications.open_gap(self._conflicts.store, route.flow.name) for route in self._routes.values())
+        gaps = (open_gap(self._conflicts.store, route.flow.name) for route in self._routes.values())
         return [gap for gap in gaps if gap is not None]
 
     def _rivals(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> list[Candidate]:

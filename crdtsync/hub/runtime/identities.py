@@ -14,6 +14,7 @@ from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.actions import deliver_all
 from crdtsync.hub.recovery import restored_hub
+from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.spec import Flow, HubConfig
@@ -23,7 +24,6 @@ from crdtsync.hub.stages.core.worker import REST, Worker, WorkerContext
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
-from crdtsync.hub.store.logs.lost_time import OUTDATED
 from crdtsync.hub.store.logs.stats import CHANGES
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.activity import Poll

@@ -17,6 +17,7 @@ from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.stored import has_values
 from crdtsync.hub.recovery import old_deletions
+from crdtsync.hub.recovery.lost_time import LOST_SINCE, OUTDATED
 from crdtsync.hub.rules.privacy import dependents
 from crdtsync.hub.runtime import continuity, counters, merging
 from crdtsync.hub.spec import Entity, Field, HubConfig
@@ -26,7 +27,6 @@ from crdtsync.hub.stages.sagas import changes as saga_changes
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.logs import change_starts, cursors, runs
-from crdtsync.hub.store.logs.lost_time import LOST_SINCE, OUTDATED
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -3,9 +3,9 @@
 import pytest
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.stages.outbound.writer import Writer
-from crdtsync.hub.store.logs.verifications import note_gap
 from crdtsync.hub.tasks.lifecycle import conditions
 from tests.hub.helpers import until
 from tests.lengths import first_few

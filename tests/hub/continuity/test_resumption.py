@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.stages.inbound.resumption import Resumption
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy, Decisions, Holder
-from crdtsync.hub.store.logs import verifications
 from tests.hub.clock import clock
 from tests.hub.helpers import flow
 from tests.hub.scripted import deletion, row, system
@@ -41,7 +41,7 @@ def test_a_table_is_read_again_once_and_verified_if_no_log_has_its_edits(stages,
         rows.put(state.BACKFILLS + "b.item", {})
         list(Resumption(stages.pipeline, [route], set(), {"b.item"}).prepare(route))
         assert (rows.get(state.BACKFILLS + "b.item") is None) == is_first
-    assert (verifications.open_gap(stages.store, "b.item") is not None) == is_verified
+    assert (open_gap(stages.store, "b.item") is not None) == is_verified
 
 
 @pytest.mark.parametrize(

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 
 from crdtsync.hub.connector import Page
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.migrations.lost_keys import OutdatedCascade
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.outdated_cascades import OutdatedCascades
-from crdtsync.hub.store.logs import verifications
 from tests.hub.helpers import flow
 from tests.hub.scripted import deletion, row, system
 
@@ -41,4 +41,4 @@ def test_deletions_wait_if_their_transaction_may_have_deleted_a_parent(stages, r
     cascades = OutdatedCascades(stages.pipeline, "a", gaps)
     passed = [event.resource for page in pages for event in cascades.screen(page, SimpleNamespace(keys=keys)).events]
     is_held = len(passed) < sum(len(page.events) for page in pages)
-    assert (passed, verifications.open_gap(stages.store, reached) is not None) == (passing, is_held)
+    assert (passed, open_gap(stages.store, reached) is not None) == (passing, is_held)

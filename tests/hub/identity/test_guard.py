@@ -7,12 +7,13 @@ import pytest
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.identities import Identity
+from crdtsync.hub.recovery.lost_time import RESTORED
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.stages.core import identity_guard
 from crdtsync.hub.stages.core.identity_guard import Guard, InDoubt
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.lost_time import RESTORED
 from tests.hub import fakes
 from tests.hub.clock import clock
 from tests.hub.helpers import worker_for
@@ -69,7 +70,7 @@ class Site:
 
     @property
     def gaps(self):
-        gap = verifications.open_gap(self.hub.store, "a.item")
+        gap = open_gap(self.hub.store, "a.item")
         return list(gap.kinds) if gap else []
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from crdtsync.hub.operations import actions
-from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.recovery.open_gaps import open_gap
 from tests.hub.helpers import ready, until
 from tests.hub.identity.support import conflicts, until_healthy
 from tests.hub.ids.databases import Database, hub_file, letters, until_all, until_names
@@ -33,7 +33,7 @@ def with_archive(right_file):
 
 def until_order_is_passed_over(running):
     until(lambda: conflicts(running))
-    until(lambda: letters(running) or verifications.open_gap(running.pipeline.state, "office.orders.orders"))
+    until(lambda: letters(running) or open_gap(running.pipeline.state, "office.orders.orders"))
     assert not letters(running)
 
 

@@ -8,7 +8,7 @@ import pytest
 from crdtsync.hub import Unavailable
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.records.flow_conflicts import result
-from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.store.pii import MASK
 from tests.hub.losses.site import execute, flow, rows
 
@@ -191,7 +191,7 @@ def test_the_question_about_a_loaded_dump_stays_when_later_edits_settle_most_of_
     question = site.question()
     execute(branch, "UPDATE items SET name = 'Alison' WHERE id <> '1'")
     site.wait(3)
-    verifications.note_gap(site.store, question["flow"], "lost", "The table was created.", is_replaced=True)
+    note_gap(site.store, question["flow"], "lost", "The table was created.", is_replaced=True)
     site.until(lambda: results(site.question(), "hub") == [("items:1", "name", "Alicia")])
     assert site.question()["id"] == question["id"]
     site.answer("hub")

@@ -3,8 +3,8 @@
 import pytest
 
 from crdtsync.hub import Unavailable
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.stages.inbound.streams import PageReader
-from crdtsync.hub.store.logs import verifications
 from tests.hub.losses.site import execute, flow, rows
 
 LAMP = ("1", "Lamp", 10)
@@ -66,7 +66,7 @@ def test_a_value_that_changes_back_within_a_page_is_no_lost_echo(site, pair, is_
         execute(branch, "UPDATE items SET price = 20")
     site.wait(2)
     site.time.may_step = lambda task: not task.name.startswith("verify/")
-    verifications.note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
+    note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
     with branch.transaction() as transaction:
         for price in (21, 20):
             transaction.execute(f"UPDATE items SET price = {price}")

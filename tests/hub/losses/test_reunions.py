@@ -5,11 +5,11 @@ import pytest
 from crdtsync import errors
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.records.places import Places
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.runtime import requests
 from crdtsync.hub.stages.commit import forks
 from crdtsync.hub.stages.merge.reunion import reunite
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import verifications
 from tests.hub.clock import clock
 from tests.hub.driven import DrivenHub, hub_file
 
@@ -109,7 +109,7 @@ def test_the_total_of_a_row_that_the_former_node_has_copied_counts_once(start, r
         table.read()
     failover.take_over()
     for name in "ab":
-        verifications.note_gap(hub.store, f"{name}.item", "lost", "Another node has failed.", at_takeover=True)
+        note_gap(hub.store, f"{name}.item", "lost", "Another node has failed.", at_takeover=True)
     for name in reads:
         getattr(hub, name).read(*events[name])
     failover.reunite()

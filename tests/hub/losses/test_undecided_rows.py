@@ -7,7 +7,7 @@ from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnect
 from crdtsync.hub import Unavailable
 from crdtsync.hub.connectors.sql import delivery_numbers
 from crdtsync.hub.operations import actions
-from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.recovery.open_gaps import note_gap, open_gap
 from tests.hub.losses.site import execute, flow, rows
 
 pytestmark = pytest.mark.long
@@ -150,12 +150,12 @@ def test_a_return_to_an_echoed_value_is_an_edit_although_the_gap_is_noticed_late
         transaction.execute("UPDATE items SET name = 'Typo' WHERE id = '1'")
         transaction.execute(f"UPDATE items SET name = '{name}' WHERE id = '1'")
     site.wait(2)
-    verifications.note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
+    note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
     site.time.may_step = lambda task: not task.name.startswith("verify/")
     site.wait(2)
     site.time.may_step = lambda task: True
     site.wait(20)
-    assert verifications.open_gap(site.store, "branch.items.items") is None
+    assert open_gap(site.store, "branch.items.items") is None
     assert rows(erp)[0] == rows(branch)[0] == ("1", name, 10)
 
 
@@ -180,8 +180,8 @@ def test_an_unanswered_insert_is_in_doubt_only_if_the_log_may_lack_it(
         execute(erp, "INSERT INTO items VALUES ('3', 'Chair', 30)")
         site.wait(2)
     assert not branch.is_up
-    verifications.note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
-    verifications.note_gap(site.store, "branch.items.items", "lost", "It has changed.", is_log_whole=is_log_whole)
+    note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
+    note_gap(site.store, "branch.items.items", "lost", "It has changed.", is_log_whole=is_log_whole)
     branch.come_up()
     site.wait(60)
     assert (len(rows(branch)), len(site.conflicts())) == rows_and_conflicts
@@ -265,7 +265,7 @@ def test_a_new_row_in_a_replaced_table_clashes_with_an_insert_that_is_sent_befor
     execute(erp, "INSERT INTO items VALUES ('3', 'Chair', 30)")
     site.wait(seconds)
     assert len(site.letters()) == (seconds == 8)
-    verifications.note_gap(site.store, "branch.items.items", "lost", "", is_replaced=True, is_only_of_table=True)
+    note_gap(site.store, "branch.items.items", "lost", "", is_replaced=True, is_only_of_table=True)
     site.time.may_step = lambda task: True
     assert site.question()["kind"] == "creation"
     assert (rows(erp), rows(branch)) == ([("3", "Chair", 30)], [("3", "Rug", 40)])
@@ -282,7 +282,7 @@ def test_a_change_of_key_in_a_replaced_table_keeps_the_other_databases_edit(site
     site.start(flow("erp") + flow("branch"))
     execute(branch, "UPDATE items SET id = 'z' WHERE id = 'a'")
     branch.lineage.log.pop()  # as if the table were in no publication
-    verifications.note_gap(site.store, "branch.items.items", "lost", "", is_replaced=True, is_only_of_table=True)
+    note_gap(site.store, "branch.items.items", "lost", "", is_replaced=True, is_only_of_table=True)
     execute(erp, "UPDATE items SET price = 11 WHERE id = 'a'")
     site.wait(15)
     assert rows(erp) == rows(branch)

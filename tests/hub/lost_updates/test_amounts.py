@@ -5,9 +5,9 @@ import pytest
 from crdtsync.hub.config.counters import store_answer
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.records.counter_forms import Forms, store_forms
+from crdtsync.hub.recovery.lost_time import RESTORED
 from crdtsync.hub.stages.merge.lost_updates import LOST
 from crdtsync.hub.stages.merge.oversold import suspects
-from crdtsync.hub.store.logs.lost_time import RESTORED
 from tests.hub.clock import clock
 from tests.hub.driven import as_echo, hub_file
 

@@ -8,7 +8,7 @@ import crdtsync
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.operations import actions, status, verify, views
 from crdtsync.hub.operations.partitions import partition_state
-from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.recovery.open_gaps import note_gap
 from tests.cli.running import call
 from tests.hub.fakes import Log
 from tests.hub.helpers import events, flow, until
@@ -70,7 +70,7 @@ def test_one_answer_decides_a_restore_in_all_partitions(systems, hub):
     lost = {keys_in(number)[0]: partition_state(store, number) for number in range(3)}
     for key, partition in lost.items():
         del systems["a"].records["items", key]
-        verifications.note_gap(partition, "a.items", "restored", "It was restored.")
+        note_gap(partition, "a.items", "restored", "It was restored.")
     until(lambda: status.status(store)["open_conflicts"] == 3)
     question = views.find_conflict(store, views.incident(store)["id"])
     shown = {each["record"]: each["value"] for each in question["sides"][0]["results"]}

@@ -4,8 +4,8 @@ import pytest
 
 from crdtsync.hub.operations import actions
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs.verifications import open_gap
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until
 from tests.hub.kinds.conftest import database

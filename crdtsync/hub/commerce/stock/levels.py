@@ -12,11 +12,11 @@ from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_at, 
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.doubted_counts import is_in_doubt
+from crdtsync.hub.recovery.lost_time import RESTORED
 from crdtsync.hub.rules.extension import Levels
 from crdtsync.hub.store.links.edit import Snapshot
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs.lost_time import RESTORED
 
 
 class LevelWrites:

@@ -20,9 +20,9 @@ from crdtsync.hub.records.ledger_reads import LONG_AGO, folded_times
 from crdtsync.hub.records.record import PostedMovement, Record, Source
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.records.work import Post, Work
+from crdtsync.hub.recovery.lost_time import lost_since
 from crdtsync.hub.spec import Movements
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs.lost_time import lost_since
 
 
 class Booking(NamedTuple):

@@ -21,8 +21,8 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.lost_time import lost_since
 from crdtsync.hub.store.links.edit import EXISTS, TICK, Time
-from crdtsync.hub.store.logs.lost_time import lost_since
 
 
 class Receipts:

@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.migrations.changes import Change, Kind
 from crdtsync.hub.rules.migrations.holds import Hold, load_holds
 from crdtsync.hub.rules.migrations.models import TableModel, load_model
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import conditions
 
@@ -48,7 +48,7 @@ class KeylessCopies:
             fields.update(earlier.lost_fields)
         if not (lost := _columns_of(fields, reader, model)):
             return None
-        if (gap := verifications.open_gap(self._store, flow.name)) and "restored" in gap.kinds:
+        if (gap := open_gap(self._store, flow.name)) and "restored" in gap.kinds:
             return None  # verification asks about its rows
         return Hold(conditions.LOST_COLUMN.name, now.name, self._advice(flow, reader, lost), tuple(sorted(fields)))
 

@@ -21,6 +21,7 @@ from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.kit.migrations import Migrating
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.rules.migrations import outcomes, questions, recopies
 from crdtsync.hub.rules.migrations.changes import (
     Change,
@@ -48,7 +49,6 @@ from crdtsync.hub.rules.migrations.reading import Reading
 from crdtsync.hub.rules.migrations.values import logged_as_altered
 from crdtsync.hub.rules.presence import is_down
 from crdtsync.hub.spec import Alteration, Flow, HubConfig, Naming
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 from crdtsync.hub.store.successors import has_notice
 from crdtsync.hub.tasks.lifecycle import conditions
@@ -420,7 +420,7 @@ class Tracker:
                 if has_new_names:
                     renames.store_namings(store, self._system, look.namings)
                 for flow in (each for each in self._flows if each.verify and each.name in look.gaps):
-                    verifications.note_gap(store, flow.name, "lost", look.gaps[flow.name], is_only_of_table=True)
+                    note_gap(store, flow.name, "lost", look.gaps[flow.name], is_only_of_table=True)
         self.is_outdated = has_new_names
         self.noted_at |= {each.entity: each.time for each in look.notes}
         self._questions = [each for each in now.questions if questions.is_open(store, each)]

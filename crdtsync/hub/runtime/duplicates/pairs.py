@@ -20,12 +20,12 @@ from crdtsync.hub.records.generated_keys import has_generated_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.migrations.lost_keys import REFUSING
 from crdtsync.hub.rules.migrations.models import load_models, model_in
 from crdtsync.hub.rules.privacy.joins import KEY, Row, Texts, key_fields, row_of, stored_rows, texts
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.tasks.steps import Steps
 
 ROWS_AT_ONCE = 2000  # that a search reads before it lets other tasks run
@@ -116,7 +116,7 @@ class Pairs:
     @property
     def are_in_doubt(self) -> bool:
         """Whether a gap is open, in which one row can pass for two records."""
-        return any(verifications.open_gap(self._pipeline.state, flow.name) for flow in self.flows)
+        return any(open_gap(self._pipeline.state, flow.name) for flow in self.flows)
 
     def holds(self, work: Work, pair: Pair) -> bool:
         """Return whether the records are a pair now.  Rows from before the hub are left to the first pairing."""

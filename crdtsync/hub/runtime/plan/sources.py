@@ -17,6 +17,7 @@ from crdtsync.hub.operations.reading import is_key, record_keys
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records.flow_conflicts import Kind, open_conflicts_of
 from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.runtime.plan.outcome import Outcome, Question
 from crdtsync.hub.safety.withheld import preview
 from crdtsync.hub.schema.dry_run.scratch import Previous
@@ -29,7 +30,6 @@ from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.remapping import remap_links
 from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import verifications
 
 Progress = Callable[[str, int, int | None], None]  # a flow's name, the rows that were read, and their total if known
 
@@ -135,7 +135,7 @@ class SourceReading:
             harm = Harm("repair", table_rows, len(keys), doubt=f"The table {flow.resource} has vanished.")
         elif is_changed:
             harm = Harm("changed file", table_rows, len(keys), doubt="The flow has changed.")
-        elif self._connector.inner.can("stream") and verifications.open_gap(self._store, flow.name) is None:
+        elif self._connector.inner.can("stream") and open_gap(self._store, flow.name) is None:
             keys = vanished
             harm = Harm("event", table_rows, len(keys), reported=len(keys))
         else:

@@ -7,8 +7,8 @@ from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import has_unread_cascade
 from crdtsync.hub.safety.verification.passes import Job, Pass
-from crdtsync.hub.store.logs.verifications import has_unread_cascade
 from crdtsync.hub.tasks.steps import Steps
 
 DELETIONS_MAX = 20_000  # that wait for the end of the listing, so that the gate judges them together

@@ -15,6 +15,7 @@ from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery.open_gaps import OpenGap, has_unread_cascade, note_gap, open_gap
 from crdtsync.hub.recovery.restored_hub import why_writes_wait
 from crdtsync.hub.recovery.source import SourceRecovery
 from crdtsync.hub.recovery.target import TargetRecovery
@@ -36,7 +37,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs import heartbeats, queues, verifications
 from crdtsync.hub.store.logs.stats import CHANGES
-from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report
+from crdtsync.hub.store.logs.verifications import Question, Report
 from crdtsync.hub.tasks.activity import Poll
 from crdtsync.hub.tasks.budget import Budget, Pace
 from crdtsync.hub.tasks.steps import Signal, Steps
@@ -112,7 +113,7 @@ class Verifier:
         side.adapted.update(report.adapted)
         if report.has_changed and report.finished is None and flow.inbound and (flow.where or flow.transform):
             with self._pipeline.lock:  # until a pass, no row that leaves the filter is withdrawn
-                verifications.note_gap(
+                note_gap(
                     self._store,
                     flow.name,
                     "lost",
@@ -218,7 +219,7 @@ class Verifier:
         """Whether the flow has a gap that no pass has seen, a request or an answer, or repairs after those."""
         if schedule.request != schedule.report.request:
             return True
-        gap, question = verifications.open_gap(self._store, schedule.flow.name), schedule.report.question
+        gap, question = open_gap(self._store, schedule.flow.name), schedule.report.question
         if gap is not None and (question is None or question.gap != gap.id):
             return self._has_calmed_down(schedule, gap)
         conflict = question.conflict if question is not None else ""
@@ -245,7 +246,7 @@ class Verifier:
         flow, delivery = schedule.flow, schedule.delivery
         if schedule.is_backing_off or not self._is_running(schedule):
             return False
-        gap = verifications.open_gap(self._store, flow.name)
+        gap = open_gap(self._store, flow.name)
         if gap is not None and not self._has_calmed_down(schedule, gap):
             return False
         if self._source.gaps.awaits_other_answers(schedule.side.route):
@@ -307,7 +308,7 @@ class Verifier:
             reason = f"{flow.system} may have lost its data: it was restarted, emptied or replaced."
             log.warning("%s is verified at once. %s", flow.name, reason)
             with self._pipeline.lock:
-                verifications.note_gap(self._store, flow.name, "lost", reason)
+                note_gap(self._store, flow.name, "lost", reason)
             schedule.stop_backing_off()  # passes may have failed while the system was down
         if known != epoch:
             self._store_report(schedule, replace(schedule.report, epoch=epoch))
@@ -316,13 +317,13 @@ class Verifier:
 
     def _verify(self, schedule: Schedule) -> Steps[None]:
         flow, is_urgent = schedule.flow, self._is_urgent(schedule)
-        gap = verifications.open_gap(self._store, flow.name)
+        gap = open_gap(self._store, flow.name)
 
         def go_on() -> None:
             self._watch_epochs(is_idle=False)
             if self.worker.stopping or not self._is_running(schedule):
                 raise Abandoned
-            if verifications.open_gap(self._store, flow.name) != gap:
+            if open_gap(self._store, flow.name) != gap:
                 raise Abandoned
             if not (is_urgent or self._is_calm) and (self._most_urgent() or self._new_requests()):
                 raise Abandoned
@@ -392,8 +393,8 @@ class Verifier:
     def _close(self, flow: Flow, gap: OpenGap | None, *, was_asked: bool = False) -> None:
         """Unless a further gap has come since."""
         with self._pipeline.lock:
-            if gap is not None and verifications.open_gap(self._store, flow.name) == gap:
-                if verifications.has_unread_cascade(self._store, [flow]):
+            if gap is not None and open_gap(self._store, flow.name) == gap:
+                if has_unread_cascade(self._store, [flow]):
                     self._pass_on_cascade(flow)
                 self._store.rows.delete(state.GAPS + flow.name)
                 self._source.gaps.stop_watching(flow)
@@ -410,7 +411,7 @@ class Verifier:
                 continue
             if verifications.load_report(self._store, flow.name, route.fingerprint) is not None:  # it is verified
                 reason = f"A foreign key may have changed rows of {flow.resource}, as in {source.system}."
-                verifications.note_gap(self._store, flow.name, "cascaded", reason, is_only_of_table=True)
+                note_gap(self._store, flow.name, "cascaded", reason, is_only_of_table=True)
 
     def _note_failure(self, schedule: Schedule, message: str) -> None:
         if self.worker.stopping:

@@ -23,6 +23,7 @@ from crdtsync.hub.config.ids import is_database, is_local
 from crdtsync.hub.config.reach import is_far_copy, reaches
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.migrations.holds import Hold, Holds
 from crdtsync.hub.rules.migrations.recopies import is_yet_to_be_created, policies_have_names
 from crdtsync.hub.rules.presence import is_away, is_down
@@ -33,7 +34,6 @@ from crdtsync.hub.schema.tables.erasures import row_key_of
 from crdtsync.hub.schema.tables.questions import load_cases
 from crdtsync.hub.schema.tables.recopying.progress import Recopy, load_recopies
 from crdtsync.hub.spec import Addition, Ending, Flow, HubConfig
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 from crdtsync.hub.store.successors import Notice
 from crdtsync.hub.tasks.lifecycle import conditions
@@ -169,7 +169,7 @@ class Endings:
         created = (each for each in others if not is_yet_to_be_created(self._config, self._store, each))
         is_copied = all(map(self._is_own, created)) and len(self._config.flows_about(flow.entity)) == len(others) + 1
         is_free = not flow.table_like and policies_have_names(self._config, flow)
-        gap = verifications.open_gap(self._store, flow.name)
+        gap = open_gap(self._store, flow.name)
         awaits_key = gap and "restored" in gap.kinds and not (flow.is_keyless or self._tables[name].keys)  # of a dump
         return is_copied and is_free and not awaits_key
 

@@ -15,6 +15,7 @@ from crdtsync.hub.config import added
 from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.rules.migrations.holds import Holds, load_holds
 from crdtsync.hub.rules.migrations.models import load_models
@@ -25,7 +26,6 @@ from crdtsync.hub.schema.new_tables.placing import IsQuiet
 from crdtsync.hub.schema.new_tables.proposal import LaterTables, Proposal, Replaced, Tables
 from crdtsync.hub.spec import Addition, HubConfig
 from crdtsync.hub.store.inventory.leftovers import note_dropped
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 from crdtsync.hub.store.successors import Notice
 
@@ -158,7 +158,7 @@ class Review:
             for flow in flows:
                 if flow.entity in returning and flow.inbound and flow.verify:
                     reason = f"The table {flow.resource} was dropped from {self._system}, and has been created again."
-                    verifications.note_gap(self._store, flow.name, "restored", reason)
+                    note_gap(self._store, flow.name, "restored", reason)
         self._store.node.sync()
         for addition in additions:
             self._log(before.get(addition.entity), addition)

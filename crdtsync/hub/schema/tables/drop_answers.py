@@ -11,12 +11,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from crdtsync.hub.recovery.open_gaps import open_gap, was_replaced_since
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store.logs import verifications
 
 LOAD_SECONDS = 24 * 3600  # after a load, in which it may explain a drop.  The copy may have been down meanwhile
 
@@ -51,7 +51,7 @@ def _readers(copies: Copies, case: Case) -> list[Flow]:
 
 
 def _is_loading(copies: Copies, case: Case) -> bool:
-    gaps = (verifications.open_gap(copies.pipeline.state, flow.name) for flow in _readers(copies, case))
+    gaps = (open_gap(copies.pipeline.state, flow.name) for flow in _readers(copies, case))
     return any(gap is not None and gap.may_have_older_schema for gap in gaps)
 
 
@@ -63,4 +63,4 @@ def _may_be_due_to_load(copies: Copies, case: Case) -> bool:
         model = load_model(store, flow.system, flow.resource)
         if model is not None and flow.column_for(case.field) in model.outlived_columns:
             return False
-    return all(not flow.verify or verifications.was_replaced_since(store, flow.name, since) for flow in concerned)
+    return all(not flow.verify or was_replaced_since(store, flow.name, since) for flow in concerned)

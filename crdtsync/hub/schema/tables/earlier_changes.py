@@ -10,10 +10,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from crdtsync.hub.kit.catalogue import ObjectId
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.worker import WorkerContext
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import cursors, verifications
+from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.heartbeats import ask_for_news
 
 
@@ -54,7 +55,7 @@ class EarlierChanges:
         store = self._context.store
         wait = self._table_waits.pop(flow.name, None) or _Wait(store.clock.time())
         have_arrived = self._have_arrived(wait, [flow])
-        if verifications.open_gap(store, reader.name) is not None:
+        if open_gap(store, reader.name) is not None:
             wait.read_version, have_arrived = None, False
         if not have_arrived:
             self._table_waits[flow.name] = wait

@@ -11,6 +11,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition, tables_named
 from crdtsync.hub.kit.data_versions import data_version
 from crdtsync.hub.operations import actions
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.schema.tables.keys import note_keys_at_risk
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.redeliveries import Redeliveries
@@ -19,7 +20,6 @@ from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store.first_copies import has_had_first_copy
-from crdtsync.hub.store.logs import verifications
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -128,7 +128,7 @@ class PresentTables:
         with self._pipeline.lock:
             for reader in self._pipeline.config.flows_of(self._system):
                 if reader.inbound and reader.verify and reader.resource == flow.resource:
-                    verifications.note_gap(self._store, reader.name, "restored", reason)
+                    note_gap(self._store, reader.name, "restored", reason)
 
     def may_be_created(self, flow: Flow) -> bool:
         since = self._missing_since.get(flow.name)

@@ -14,6 +14,7 @@ from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.recovery import restored_hub
+from crdtsync.hub.recovery.open_gaps import GapKind
 from crdtsync.hub.rules.identity import checks, judgement, known
 from crdtsync.hub.rules.identity.judgement import Verdict
 from crdtsync.hub.rules.identity.known import Known
@@ -23,7 +24,7 @@ from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats
-from crdtsync.hub.store.logs.verifications import GapKind, ensure_pass
+from crdtsync.hub.store.logs.verifications import ensure_pass
 
 log = logging.getLogger("crdtsync.hub")
 

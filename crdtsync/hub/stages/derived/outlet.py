@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from crdtsync.hub.config.derived import partitioned_sources, sources_of
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
@@ -22,7 +23,6 @@ from crdtsync.hub.stages.derived.sources import RECORDS_AT_ONCE, LogLost, Positi
 from crdtsync.hub.stages.derived.waiting import completeness, until, wait_out
 from crdtsync.hub.stages.partitions import remote
 from crdtsync.hub.stages.partitions.exchange import Exchange
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Check
 from crdtsync.hub.tasks.steps import Steps
@@ -83,7 +83,7 @@ def _stream(progress: Progress, flow: Flow, moment: float) -> Check:
 
 def _has_all_changes(pipeline: Pipeline, flow: Flow) -> bool:
     """For a flow that cannot be verified, a person has to take note of the loss."""
-    gap = verifications.open_gap(pipeline.state, flow.name)
+    gap = open_gap(pipeline.state, flow.name)
     conflicts = flow_conflicts.open_conflicts_of(pipeline.state, flow.name, "gap")
     return (gap is None or "lost" not in gap.kinds) and not conflicts
 

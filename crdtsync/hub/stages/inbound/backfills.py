@@ -20,6 +20,7 @@ from crdtsync.hub.kit.page_sizes import events_at_once
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.joining import Joining
 from crdtsync.hub.recovery.gaps import FAILING_SECONDS_MAX
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.intake import Intake
@@ -28,7 +29,6 @@ from crdtsync.hub.stages.inbound.restarts import Restarts
 from crdtsync.hub.stages.partitions.keys import own_events
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import is_read
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.tasks.steps import Signal, Steps
 
 log = logging.getLogger("crdtsync.hub")
@@ -169,7 +169,7 @@ class Backfills:
         if not (route.exact and id_columns(self._pipeline.config, route.flow.system, route.flow.entity)):
             return False
         _ = worker.connector  # a new connection notices a restart
-        gap = verifications.open_gap(self._state, route.flow.name)
+        gap = open_gap(self._state, route.flow.name)
         return self.restarts.is_unread(0) or (gap is not None and "restored" in gap.kinds)
 
     def _pages(

@@ -15,6 +15,7 @@ from crdtsync.hub.mapping.pages import EXTREME, Origin
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.gaps import Gaps
+from crdtsync.hub.recovery.lost_time import lost_since
 from crdtsync.hub.recovery.reader import RecoveringReaders
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
@@ -32,7 +33,6 @@ from crdtsync.hub.stages.inbound.reporting import Reporter, summarise
 from crdtsync.hub.stages.inbound.resumption import Resumption
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.logs.lost_time import lost_since
 from crdtsync.hub.store.state import REREADS
 
 EVENTS_AT_ONCE = 1000  # under the pipeline's lock

@@ -25,6 +25,7 @@ from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.recovery.reused_ids import likeness
 from crdtsync.hub.rules.ids.former_copies import History, Row, is_alike
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -36,7 +37,7 @@ from crdtsync.hub.store.inventory.decisions import Copy
 from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import dead_letters, verifications
+from crdtsync.hub.store.logs import dead_letters
 
 MISSED = "The hub file has left it out for some time, and its changes from that time are in no log."
 
@@ -76,7 +77,7 @@ class Resumption:
         has_position = self._store.rows.get(f"{state.POSITIONS}{flow.system}/stream") is not None
         with self._pipeline.lock:
             if holder.copy is None and flow.name in self._verified and (holder.has_missed_changes or not has_position):
-                verifications.note_gap(self._store, flow.name, "lost", MISSED)
+                note_gap(self._store, flow.name, "lost", MISSED)
             self._store.rows.delete(state.BACKFILLS + flow.name)
             stored = decisions.load(self._store, flow.entity)
             stored.holders[flow.link].is_prepared = True

@@ -11,6 +11,7 @@ from crdtsync.hub.config.renames import naming_of, stored_namings
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -18,7 +19,6 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.links import assumptions, columns, corrections
 from crdtsync.hub.store.links.edit import BLANK, INITIAL, NEVER, TICK, Edit, Rules, next_edit
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import verifications
 
 # + entity/digest of the field: the number of a return, whether it has emptied all records, and else the last key
 EMPTIED = state.ROOT + "emptied-counters/"
@@ -54,7 +54,7 @@ class ReturnedCounter:
     def _number_of_return(self, model_adapted: int) -> int:
         """Return 0 if the database only lacks the total: it may be restored, or its model still has the column."""
         store, reader = self._pipeline.state, self._pipeline.config.model_of(self._flow)
-        if (gap := verifications.open_gap(store, self._flow.name)) and gap.may_have_gone_back:
+        if (gap := open_gap(store, self._flow.name)) and gap.may_have_gone_back:
             return 0
         if reader is None:
             return self._returns_in(self._flow)

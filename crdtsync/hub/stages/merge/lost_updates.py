@@ -16,6 +16,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.record import Record, Step
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.lost_time import RESTORED
 from crdtsync.hub.spec import STORE, Field, HubConfig
 from crdtsync.hub.stages.merge import counter_questions
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
@@ -24,7 +25,6 @@ from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import is_dated, moved, total
 from crdtsync.hub.store.links.marks import Basis
-from crdtsync.hub.store.logs.lost_time import RESTORED
 
 LOST = state.ROOT + "lost/"  # + entity/key: by field, the amount that its value lacks
 COUNTS = state.ROOT + "concurrent/"  # + entity: by field, the number of merges that have met concurrent edits

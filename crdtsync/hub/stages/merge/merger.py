@@ -15,6 +15,7 @@ from crdtsync.hub.records.held_deletions import has_void_edits
 from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key, next_version
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import has_unread_cascade
 from crdtsync.hub.recovery.undated import UndatedEdits
 from crdtsync.hub.spec import POLICIES, STORE, HubConfig
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
@@ -35,7 +36,7 @@ from crdtsync.hub.stages.merge.voided_edits import VoidedEdits
 from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import queues, verifications
+from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import LinkInfo
 
 log = logging.getLogger("crdtsync.hub")
@@ -153,7 +154,7 @@ class Merger:
 
     def _note_unseen_row(self, work: Work, record: Record) -> None:
         """Count a deleted row as one that the hub has had if a cascade may have made it, so that its copies go too."""
-        if verifications.has_unread_cascade(work.state, (route.flow for route in self._routes)):
+        if has_unread_cascade(work.state, (route.flow for route in self._routes)):
             record.merged.version, record.merged_changed = next_version(0, work.clock.time()), True
 
     def _merge_rows(self, work: Work, record: Record, editors: list[Editor], before: dict[str, Any]) -> None:

@@ -19,6 +19,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged, with_unmerged_edits
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.recovery.reverted import note_unseen_fields
 from crdtsync.hub.rules.extension import Levels, extension_of
 from crdtsync.hub.rules.privacy.dependents import Dependents
@@ -241,7 +242,7 @@ class TwoWay:
         """
         if not (link.is_absent and self._route.exact) or self._flow.dry_run:
             return False
-        gap = verifications.open_gap(self._pipeline.state, self._route.reading.flow.name)
+        gap = open_gap(self._pipeline.state, self._route.reading.flow.name)
         restored_at = gap.since if gap is not None and gap.may_have_gone_back else math.inf
         return link.doubted[EXISTS] >= min(restored_at, math.inf if merged.exists else merged.version / 1e6)
 

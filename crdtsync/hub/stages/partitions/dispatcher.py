@@ -22,6 +22,7 @@ import msgspec
 
 from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.kit import codec
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.partitions.divider import Divider
@@ -29,7 +30,6 @@ from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.parcels import Parcel
 from crdtsync.hub.stages.partitions.remote import Receiver
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import conditions
 
@@ -141,7 +141,7 @@ class Dispatcher:
     def _report_gaps_of_migrations(self, page: Page, worker: Worker) -> None:
         """A look notes them in the main hub's bucket, where nothing verifies these flows."""
         for flow in self.flows:
-            if (gap := verifications.open_gap(self._store, flow.name)) is not None:
+            if (gap := open_gap(self._store, flow.name)) is not None:
                 self.report_gaps([Gap(gap.reason, resource=flow.resource)], page.blocked, worker)
                 self._rows.delete(state.GAPS + flow.name)
 

@@ -15,7 +15,6 @@
 | `runs`         | when each flow with a `schedule` is due, and how its last run went    |
 | `heartbeats`   | what the hubs that could take a system over have received             |
 | `reloads`      | the request to read the hub file again, and each hub's outcome        |
-| `lost_time`    | which flows a restored hub has yet to read again                      |
 | `allowance`    | what an answer with `--always` covers                                 |
 | `histogram`    | latencies in narrow buckets, and their percentiles                    |
 | `alerts`       | early warnings, and what each receiver of notifications has been told |

@@ -1,16 +1,14 @@
-"""The rows that say how far a flow can be trusted: its open gap, and the report of its last verification.
+"""The report of a flow's last verification says how far the flow can be trusted.
 
-Both are stored as dicts, by the name of the flow.  Of the two flows of a two-way link, the one that reads has them.
+It is stored as a dict, by the name of the flow.  Of the two flows of a two-way link, the one that reads has it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Literal
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
 
 from crdtsync.hub.kit.gate_policy import Cause
 from crdtsync.hub.spec import Flow
@@ -20,62 +18,12 @@ from crdtsync.hub.store.state import State
 
 CORRELATION = "verification"  # of the edits that a pass has found
 
-# See `Gap`.  `held`: the hub has held deletions back.
-GapKind = Literal["lost", "failover", "emptied", "cascaded", "restored", "held"]
-HIDING_EDITS = frozenset(("lost", "failover", "restored"))  # the kinds after which any value may differ
 # Whether a load has undone the table's latest changes.  `exact`: it has set rows back, and has hardly anything new.
 Rollback = Literal["", "partial", "exact"]
 
 
-class OpenGap(Struct):
-    """All gaps since the flow was last verified."""
-
-    id: str  # changes with every further gap
-    kinds: list[GapKind]
-    reason: str
-    since: float
-    at_takeover: bool = False  # it may hide writes of another node, of which this one has no record
-    is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
-    state_time: float = 0  # if the hub was restored: when its state was last current
-    transaction: str = ""  # that has emptied and refilled the table, and so has deleted the rows that it lacks
-    is_log_whole: bool = False  # none of them has swallowed a write; see `Gap.is_log_whole`
-    loaded_at: float = 0  # when the hub last heard that the table was emptied or replaced, if it was
-    is_replaced: bool = False  # by another table
-    has_logged_rows: bool = False  # the log has shown loaded rows that differ from their records
-    is_only_of_table: bool = False  # as after a migration: the system has kept its log, and the hub its state
-    lost_at: float = 0  # when the hub last heard that the log has lost changes
-
-    @property
-    def may_have_gone_back(self) -> bool:
-        """Whether rows may show an earlier state.  A table that is loaded again may be getting an older dump."""
-        return "restored" in self.kinds or self.loaded_at > 0
-
-    @property
-    def may_lack_deliveries(self) -> bool:
-        """Whether the system may have lost writes that it had answered."""
-        return "restored" in self.kinds or "failover" in self.kinds
-
-    @property
-    def may_have_older_schema(self) -> bool:
-        return "restored" in self.kinds or self.is_replaced
-
-    @property
-    def has_unknown_writes(self) -> bool:
-        """Whether the log may have lost writes, or a restore has made the hub forget some that the log still has."""
-        return self.state_time > 0 or not self.is_log_whole
-
-    @property
-    def is_migration(self) -> bool:
-        """Whether only the table has changed without a trace in the log, and was neither emptied nor restored."""
-        return self.is_only_of_table and self.kinds == ["lost"]
-
-    @property
-    def hides_edits(self) -> bool:
-        return not HIDING_EDITS.isdisjoint(self.kinds)
-
-
 class Question(Struct):
-    """A conflict in which a verification has asked a person, or a wait for the rest of a reload."""
+    """A verification has asked a person in a conflict, or waits for the rest of a reload."""
 
     conflict: str  # its id; empty for such a wait
     records: int  # how many it is about
@@ -112,62 +60,6 @@ class Report(Struct):
     replaced: float = 0  # when a pass last ended that followed a restore, or the replacement of the table
 
 
-def open_gap(store: State, flow: str) -> OpenGap | None:
-    row = store.rows.get(state.GAPS + flow)
-    return None if row is None else msgspec.convert(row, OpenGap)
-
-
-def has_unread_cascade(store: State, flows: Iterable[Flow]) -> bool:
-    """Return whether any of the flows reads a table without a key whose rows a foreign key has changed unseen.
-
-    A copy's foreign key does the same, so the hub's own rows there can have values, and thus keys, that no record has.
-    """
-    gaps = (open_gap(store, flow.name) for flow in flows if flow.inbound and flow.is_keyless)
-    return any(gap is not None and "cascaded" in gap.kinds for gap in gaps)
-
-
-def note_gap(
-    store: State,
-    flow: str,
-    kind: GapKind,
-    reason: str,
-    *,
-    at_takeover: bool = False,
-    is_replaced: bool = False,
-    is_log_whole: bool = False,
-    is_only_of_table: bool = False,
-    state_time: float = 0,
-) -> None:
-    """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
-    earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time(), is_log_whole=True)
-    if "restored" in earlier.kinds and kind != "restored":
-        reason = earlier.reason
-    kinds = sorted({*earlier.kinds, kind})
-    gap = OpenGap(store.clock.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
-    is_load = is_replaced or kind == "emptied"
-    gap.is_reload, gap.is_replaced = earlier.is_reload or is_load, earlier.is_replaced or is_replaced
-    gap.loaded_at = store.clock.time() if is_load else earlier.loaded_at
-    gap.has_logged_rows = earlier.has_logged_rows
-    gap.is_log_whole = earlier.is_log_whole and (is_log_whole or kind not in HIDING_EDITS)
-    gap.is_only_of_table = is_only_of_table and (earlier.is_only_of_table or not earlier.kinds)
-    gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()
-    gap.state_time = earlier.state_time or state_time
-    store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
-
-
-def note_refill(store: State, flow: str, transaction: str) -> None:
-    """The transaction that has emptied the flow's table has also loaded it.  Hold the pipeline's lock."""
-    if (gap := open_gap(store, flow)) is not None:
-        gap.is_reload, gap.transaction = False, transaction
-        store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
-
-
-def note_logged_rows(store: State, flow: str) -> None:
-    """The log shows rows that are loaded into the flow's table.  Hold the pipeline's lock."""
-    if (gap := open_gap(store, flow)) is not None:
-        store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, has_logged_rows=True)))
-
-
 def ensure_pass(store: State, flow: Flow) -> None:
     """Request a pass over a source that has no regular ones."""
     if flow.inbound and flow.verify and flow.verify_every is not None and not flow.verify_every:
@@ -179,22 +71,8 @@ def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
     return msgspec.convert(row, Report) if row is not None and row["fingerprint"] == fingerprint else None
 
 
-def was_replaced_since(store: State, flow: str, moment: float) -> bool:
-    """Whether the flow's table was restored or replaced, and its verification had not ended by that time."""
-    if (gap := open_gap(store, flow)) is not None and gap.may_have_older_schema:
-        return True
-    row = store.logs.get(state.VERIFIED + flow)  # which is stored before the gap is closed
-    return row is not None and msgspec.convert(row, Report).replaced > moment
-
-
-def is_compared(store: State, flow: str, fingerprint: str, gap: OpenGap) -> bool:
-    """Whether a pass has read all rows since the gap, which then stays open only because a person has to decide."""
-    report = load_report(store, flow, fingerprint)
-    return report is not None and report.question is not None and report.question.gap == gap.id
-
-
 def begin_report(store: State, flow: str, fingerprint: str) -> Report:
-    """The flow's report.  A flow that is new or has changed gets an empty one."""
+    """Return the flow's report.  A flow that is new or has changed gets an empty one."""
     if (report := load_report(store, flow, fingerprint)) is None:
         report = Report(fingerprint, store.clock.time())
         if (earlier := store.logs.get(state.VERIFIED + flow)) is not None:

@@ -16,6 +16,7 @@ from crdtsync.hub.kit.catalogue import ObjectId, SchemaObject, TableDefinition
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.migrations.keyless_copies import has_lost_column
 from crdtsync.hub.rules.migrations.values import survives
 from crdtsync.hub.schema.tables import dropped_tables
@@ -29,7 +30,6 @@ from crdtsync.hub.schema.tables.recopying.progress import EDITS_LEFT_OUT, Recopy
 from crdtsync.hub.schema.tables.recopying.undelivered import Undelivered
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import verifications
 
 GAP_SECONDS = 30.0  # for which it waits until a verification has found the edits that the copy's log lacks
 
@@ -110,7 +110,7 @@ def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
         recopy.taken_at = look.store.clock.time()
         recopy.save(look.store)
     if switch and recopy.is_two_way:
-        has_gap = any(verifications.open_gap(look.store, each.name) for each in look.config.flows_on(flow.link))
+        has_gap = any(open_gap(look.store, each.name) for each in look.config.flows_on(flow.link))
         is_read = copies.worker.context.progress.streams.has_reached(flow.system, recopy.taken_at)
         if not is_read or (has_gap and look.store.clock.time() < recopy.taken_at + GAP_SECONDS):
             return False
@@ -142,7 +142,7 @@ def _losses(look: Look, recopy: Recopy, likeness: Likeness, table: TableDefiniti
     flow = likeness.flow
     if not (flow.deletes and likeness.model_flow.deletes):
         yield f"With `deletes = false`, it may have rows that {flow.table_like} has deleted."
-    gap = verifications.open_gap(look.store, likeness.model_flow.name)
+    gap = open_gap(look.store, likeness.model_flow.name)
     has_lost_key = recopy.key and not likeness.model.keys  # a dump adds the keys last
     if gap and ("restored" in gap.kinds or (gap.is_replaced and has_lost_key)):
         yield f"{flow.table_like} may have been restored."

@@ -18,6 +18,7 @@ from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
@@ -114,7 +115,7 @@ class Cascades:
         written_until = part.due.began if part is not None and part.due.is_all else child.delivered_until
         for flow in pipeline.config.flows_about(child.flow.entity):
             if (flow.inbound and not flow.dry_run) or flow.name == child.flow.name:
-                gap = verifications.open_gap(pipeline.state, flow.name)
+                gap = open_gap(pipeline.state, flow.name)
                 report = verifications.load_report(pipeline.state, flow.name, pipeline.routes[flow.name].fingerprint)
                 if (gap is not None and gap.hides_edits) or (report is not None and report.recovered > written_until):
                     return flow.name

@@ -1,4 +1,4 @@
-"""These rows say which flows a restored hub has yet to read again.  `recovery/restored_hub.py` writes them."""
+"""These rows say which flows a restored hub has yet to read again.  `restored_hub.py` writes them."""
 
 from __future__ import annotations
 
