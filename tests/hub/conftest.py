@@ -11,6 +11,7 @@ from tests.hub.clock import clock
 from tests.hub.driven import DrivenHub, hub_file
 
 # Only here: each further import of a fixture would be another fixture to pytest, with a server of its own.
+from tests.hub.scripted import scripts, stages  # noqa: F401
 from tests.hub.servers.minio import bucket, minio_server  # noqa: F401
 from tests.hub.servers.mysql import (  # noqa: F401
     hosted_mariadb_server,

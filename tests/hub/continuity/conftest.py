@@ -3,7 +3,6 @@ from contextlib import ExitStack
 import pytest
 
 from tests.hub.continuity.sites import Sites
-from tests.hub.scripted import scripts, stages  # noqa: F401
 from tests.hub.whole_databases.copying import owned
 
 

@@ -1,6 +1,5 @@
 import pytest
 
-from tests.hub.scripted import scripts, stages  # noqa: F401
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite
 
 

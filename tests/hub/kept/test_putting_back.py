@@ -19,7 +19,7 @@ CHANGED = "its row in shop has been changed since"
 
 
 class Undo(Shelf):
-    """Of the hub's tasks, only the one runs that puts rows back."""
+    """Runs only the task of the hub that puts rows back."""
 
     def destroy(self, cause, *writes):
         name = self.keep(cause, *writes)

@@ -3,7 +3,6 @@ import pytest
 from crdtsync.devtools.hub_sim.systems import Network
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from tests.hub.losses.site import Site
-from tests.hub.scripted import scripts, stages  # noqa: F401
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""For each thing that can become of a numbered delivery, whether its flow may plan again before the log is read."""
+"""What has become of a numbered delivery decides whether its flow may plan again before the log is read."""
 
 import math
 from contextlib import suppress

@@ -6,7 +6,6 @@ import pytest
 from crdtsync.devtools.hub_sim.systems import Network
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from tests.hub.ordering.pair import Pair
-from tests.hub.scripted import scripts, stages  # noqa: F401
 from tests.hub.servers import mysql
 from tests.hub.servers.postgres import execute
 

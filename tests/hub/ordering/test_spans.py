@@ -18,7 +18,7 @@ def events(*versions, transaction="t"):
 
 
 class Connection:
-    """Of the stream, in a hub that has just started."""
+    """Stands for a connection of the stream, in a hub that has just started."""
 
     def __init__(self, stages):
         self.stages = stages.start("[entities.item]" + system("a", "Stream") + flow("a", "in"))

@@ -4,7 +4,6 @@ import pytest
 
 from tests.hub.sagas.services import Services
 from tests.hub.sagas.site import Site
-from tests.hub.scripted import scripts, stages  # noqa: F401
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ NOW = 100 * pruning.DAY
 
 
 def run_at(step, **details):
-    """Of its steps, only a and c have compensations."""
+    """Return a run that is at this step.  Only the steps a and c have compensations."""
     return Run("running", str(UUID(int=1)), 1, STEPS, "abcd".index(step), **details)
 
 

@@ -1,1 +1,0 @@
-from tests.hub.scripted import scripts, stages  # noqa: F401
