@@ -13,7 +13,7 @@ from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify
-from crdtsync.hub.recovery import gaps
+from crdtsync.hub.recovery import gaps, rounds
 from crdtsync.hub.safety.verification import passes, verifier
 from crdtsync.hub.stages.core import signals
 from crdtsync.hub.store import state
@@ -76,7 +76,7 @@ def impatient(monkeypatch):
     monkeypatch.setattr(budget, "SHARE", 1)
     monkeypatch.setattr(passes, "COMMIT_SLACK", 0.05)
     monkeypatch.setattr(verifier, "EPOCH_SECONDS", 0.05)
-    monkeypatch.setattr(verifier, "QUIET_SECONDS", 0.3)
+    monkeypatch.setattr(rounds, "QUIET_SECONDS", 0.3)
     monkeypatch.setattr(gaps, "FAILING_SECONDS_MAX", 0)
 
 

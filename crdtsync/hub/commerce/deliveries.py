@@ -11,7 +11,7 @@ from crdtsync.hub.commerce.shops import is_action
 from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery import waits
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.outbound.delivery import FlowParts, Interrupted
 from crdtsync.hub.stages.outbound.dues import DueRecords
@@ -44,12 +44,12 @@ def extend(parts: FlowParts) -> None:
 
 
 def _incomplete_source(store: State, sources: list[Route]) -> Reason | None:
-    """After a gap in a source's log, a shipment may lack lines, or a restore may have brought it back."""
+    """Until a source is read completely, a shipment may lack lines, or a restore may have brought it back."""
     for each in sources:
         if not is_backfilled(store, each):
             return conditions.BACKFILL.about(each.flow.name)
-        if open_gap(store, each.flow.name):
-            return conditions.GAP.about(each.flow.name)
+        if reason := waits.reason_to_wait(store, "rely on records", [each.flow]):
+            return reason
     return None
 
 

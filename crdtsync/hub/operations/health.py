@@ -18,7 +18,6 @@ from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.recovery import reports
-from crdtsync.hub.recovery.doubted_counts import HELD_LEVELS
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.store.logs import cursors, metrics, verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
@@ -62,12 +61,12 @@ def add_questions(store: State, row: Row, flow: FlowInfo, conflicts: list[Row]) 
 
 
 def verified_flow(hub: Description, flow: FlowInfo) -> FlowInfo:
-    """Of the two flows of a two-way link, the one that reads.  Any other flow is verified under its own name."""
+    """Return the one that reads of a two-way link's flows.  Any other flow is verified under its own name."""
     return hub.reader_by_links.get(flow.links, flow) if flow.two_way else flow
 
 
 def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | None:
-    """None if the flow cannot be verified.  Both directions of a two-way link have the same.
+    """Return None if the flow cannot be verified.  Both directions of a two-way link have the same.
 
     Its `state` is the first that applies of `decision` (a conflict waits for a person), `failed`, `gap`, `drift`,
     `verified`, `off` and `pending`.
@@ -80,8 +79,8 @@ def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | Non
         state, detail = "decision", f"See: crdtsync hub conflicts show {report.question.conflict}"
     elif report.error:
         state, detail = "failed", report.error
-    elif (cause := reports.cause(store, reader.name)) is not None:
-        state, detail = "gap", cause
+    elif entry := reports.state_of(store, reader.name):
+        state, detail = entry
     elif report.unlisted:
         state, detail = "off", report.unlisted
     elif report.drift:
@@ -113,12 +112,11 @@ def _doubt_about_levels(store: State, hub: Description, flow: FlowInfo) -> tuple
         is_about_level = (row["kind"], row["entity"]) == (level_conflicts.KIND, flow.entity)
         if is_about_level and any(side["system"] == flow.system for side in row["sides"]):
             return "decision", f"See: crdtsync hub conflicts show {row['id']}"
-    is_held = store.rows.get(HELD_LEVELS + flow.links) or any(store.bucket.keys(f"{HELD_LEVELS}{flow.entity}:"))
-    return ("gap", "Stock levels differ, and are not written until they are explained.") if is_held else None
+    return reports.state_of_levels(store, flow.entity, flow.links)
 
 
 def has_fallen_behind(store: State, flow: FlowInfo) -> bool:
-    """Whether the change log has lost the next change of a flow, which may be paused or failing and not know yet."""
+    """Return whether the change log has lost the next change of a flow, which may be paused and not know yet."""
     log, cursor = ChangeLog(store), cursors.load(store, flow.name, flow.fingerprint)
     return cursor is not None and any(
         cursor.unread(segment, end) and log.page(flow.entity, segment, cursor.position(segment).page) is None
@@ -127,14 +125,14 @@ def has_fallen_behind(store: State, flow: FlowInfo) -> bool:
 
 
 class Latency(NamedTuple):
-    """The p95 of a flow in seconds, from the change in the source to the target."""
+    """Holds the p95 of a flow in seconds, from the change in the source to the target."""
 
     recent: float  # in about the last minute
     lasting: float  # the lowest of each of the last LASTING_MINUTES
 
 
 def latencies(store: State) -> dict[str, Latency]:
-    """By flow, for those that have delivered enough lately."""
+    """Return the latencies by flow, for those that have delivered enough lately."""
     now = store.clock.time()
     by_flow: dict[str, dict[int, Histogram]] = defaultdict(dict)
     for start, minute in metrics.minutes(store, now - 60 * LASTING_MINUTES):
@@ -155,7 +153,7 @@ def _p95(histogram: Histogram) -> float:
 
 
 def degradations(row: Row, flow: FlowInfo, latency: Latency | None, slack: float, up_seconds: float) -> list[Alert]:
-    """Why a flow's row in the status is degraded.
+    """Return why a flow's row in the status is degraded.
 
     `slack` is what its sources add to its latency, by their poll interval or by a clock that is behind.  `up_seconds`
     is the time since its hub started.
@@ -174,11 +172,10 @@ def _unverified(verification: Row, flow: FlowInfo) -> Iterator[Alert]:
         yield alerts.QUESTION.alert(text, flow.system, detail.rpartition(" ")[2])
     elif state == "failed":
         yield alerts.UNVERIFIED.alert(f"{CANNOT_VERIFY} {detail}", flow.system)
-    elif state == "gap":
-        yield reports.about_flow(flow.system, detail)
     elif state == "drift":
         text = f"Records that differ: {verification['drift']:,}. For example, {detail}"
         yield alerts.DRIFT.alert(text, flow.system, flow.name)
+    yield from reports.about_flow(flow.system, state, detail)
 
 
 def alerts_of_flows(rows: list[Row]) -> list[Alert]:

@@ -49,7 +49,10 @@ class LifeCycles:
         """Give a flow's row its `waiting_for`, `phase` and `ready`, and degrade it if it has waited for too long."""
         waiting = None if row["state"] == "paused" else self._wait_of(flow, row["direction"])
         row["waiting_for"] = self._described(waiting)
-        row["phase"] = phase_of(self._facts(row, flow), waiting.reason.condition.phase if waiting else None).value
+        verification = row["verification"]["state"] if row["verification"] else ""
+        of_wait = waiting.reason.condition.phase if waiting else None
+        imposed = of_wait, reports.phase_of(self._store, flow.name, verification)
+        row["phase"] = phase_of(self._facts(row, flow, verification), imposed).value
         row["ready"] = row["direction"] == "in" or flow.dry_run or flow.is_saga or self._has_copy(row, flow)
         if waiting is not None and row["waiting_for"]["overdue"]:
             row["degraded"].append(self.overdue("It", row["waiting_for"], flow))
@@ -125,8 +128,7 @@ class LifeCycles:
         survey = Claims(self._store, flow).survey()
         return not holds_records(flow) or (survey is not None and survey.is_done)
 
-    def _facts(self, row: Row, flow: FlowInfo) -> Facts:
-        verification = row["verification"]["state"] if row["verification"] else ""
+    def _facts(self, row: Row, flow: FlowInfo, verification: str) -> Facts:
         is_copying = row["backfill"] is not None and row["backfill"]["state"] == "running"
         if row["direction"] == "in":
             has_begun = row["backfill"] is not None or not self._is_scanned(flow)
@@ -137,7 +139,6 @@ class LifeCycles:
             has_backlog, is_copying = row["lag"], is_copying or lacks_copy or self._awaits_keys(flow)
         return Facts(
             has_question=flow.name in self._asked or verification == "decision",
-            has_gap=verification == "gap" or reports.is_outdated(self._store, flow.name),
             has_begun=has_begun,
             is_copying=is_copying,
             seconds_behind=(row["freshness"] or 0) if has_backlog else 0,

@@ -34,6 +34,7 @@ from crdtsync.hub.operations.sides import Difference, Side, sides_of
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.display import shown
 from crdtsync.hub.recovery import reports
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.identity.checks import require_known
 from crdtsync.hub.rules.ids.connecting import connect
 from crdtsync.hub.rules.privacy.screen import Withheld
@@ -194,7 +195,7 @@ class Reconciler:
         if fix and (refusal := reports.why_not_repaired(self._store, side.flow)):
             outcome.note(f"{refusal} {DECIDE}")
             fix = False
-        is_recovering = reports.cause(self._store, side.flow.name) is not None
+        is_recovering = open_gap(self._store, side.flow.name) is not None
         removed = self._compare_listed(comparison, outcome, fix=fix, takes_unknown=is_recovering)
         vanished = self._compare_absent(comparison, outcome, fix=fix)
         may_delete = fix and (

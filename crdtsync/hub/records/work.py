@@ -102,7 +102,7 @@ class EntityWork:
         # By key, the movements of records that are not expanded.  `stages/merge/moved_rows.py` changes their `rows`.
         self.moved: dict[str, list[PostedMovement]] = {}
         self.merged_in_rows: list[str] = []
-        self._store = store
+        self.state = store
         self.rows: dict[str, bytes | None] = {}  # by key, the records' own rows as far as they were read
         self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
         self.maps: dict[str, dict[str, Any]] | None = (
@@ -137,7 +137,7 @@ class EntityWork:
         It also returns False in a cluster, and once the unit has loaded rows.  Use it only for a first copy: it lists
         the link rows, and such a listing is slow after many of them have been removed.
         """
-        rows = self._store.rows
+        rows = self.state.rows
         if self.rows or not self.layout.alone or len(set(keys)) < len(keys) or any(rows.packed(self.prefix, keys)):
             return False
         for prefix in self.layout.links:
@@ -147,7 +147,7 @@ class EntityWork:
 
     def load(self, keys: Iterable[str]) -> None:
         """Read the rows of many records in bulk.  Any other record is read when it is asked for."""
-        rows = self._store.rows
+        rows = self.state.rows
         new = list(dict.fromkeys(filterfalse(self.rows.__contains__, keys) if self.rows else keys))
         found = rows.packed(self.prefix, new)
         self.rows.update(zip(new, found, strict=True))
@@ -163,7 +163,7 @@ class EntityWork:
         """Read the maps of many records in bulk, so that the compiled shortcut can see services' edits."""
         if self.settled is not None and self.maps is not None:
             keys = list(keys)
-            self.maps.update(zip(keys, self._store.maps([f"{self.entity}:{key}" for key in keys]), strict=True))
+            self.maps.update(zip(keys, self.state.maps([f"{self.entity}:{key}" for key in keys]), strict=True))
 
     def row(self, key: str) -> bytes | None:
         """The record's own row, as it was read or as a compiled shortcut has left it."""
@@ -192,16 +192,8 @@ class EntityWork:
         """The record as clients see it now.  It is read only for a record that is about to be merged."""
         if key in self.assumed_maps:
             return self.assumed_maps[key]
-        values: dict[str, Any] = self._store.bucket.map(f"{self.entity}:{key}").value
+        values: dict[str, Any] = self.state.bucket.map(f"{self.entity}:{key}").value
         return values
-
-    def is_compared(self, record: Record, links: Mapping[str, Link]) -> bool:
-        """Return whether no gap is open, and each two-way system has the marked values.  `links` are by name."""
-        values = record.merged.values
-        names = {name for link in links.values() for name in link.marks if name in values}
-        writers = (links[name] for name in self.layout.writers if name in links)
-        agree = all(link.has(name, values[name]) for link in writers for name in names & link.known.keys())
-        return agree and next(self._store.bucket.keys(state.GAPS), None) is None
 
     def keys_to_merge(self) -> set[str]:
         return {key for key, record in self.expanded.items() if record.to_merge}.union(self.moved)
@@ -234,9 +226,7 @@ class EntityWork:
     def review_stand_ins(self, merged: Merged) -> None:
         """Drop those that have ended.  Raises Unavailable if a link of this node has yet to follow a rename."""
         waiting = {
-            prefix: each
-            for prefix, each in merged.stand_ins.items()
-            if each.notice > position(self._store, each.system)
+            prefix: each for prefix, each in merged.stand_ins.items() if each.notice > position(self.state, each.system)
         }
         merged.stand_ins = waiting
         if not self.takes_notices and any(each.system in self.layout.own_systems for each in waiting.values()):
@@ -281,7 +271,7 @@ class EntityWork:
             elif prefix in self.layout.links and prefix not in self.layout.elsewhere:
                 row = self.link_row(record.key, prefix)
             else:
-                (row,) = self._store.rows.packed(prefix, [record.key])
+                (row,) = self.state.rows.packed(prefix, [record.key])
             link = stored.read_link(row, record.merged) if row is not None else record.inherited.get(prefix) or Link()
             if row is not None and prefix in self.layout.elsewhere:
                 link = max(link, record.inherited.get(prefix, link), key=attrgetter("version"))

@@ -3,6 +3,9 @@
 A lost log, a restore of a database or of the hub, a takeover and a reloaded table all open a *gap* for a flow.  The gap
 is stored, and closes only after the last step, so a kill merely repeats the recovery.
 
+The rest of the hub reports gaps, waits for a reason that it is given, hands a record over, or shows a finished entry.
+It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` lists the five files that do.
+
 1. **Notice, and stop writing.**  A row may be the only trace of an edit, so the table gets no write until it is read.
 
    | module                 | job                                                                           |
@@ -10,18 +13,21 @@ is stored, and closes only after the last step, so a kill merely repeats the rec
    | `open_gaps`            | stores each flow's open gap                                                   |
    | `gaps`                 | notes what a log has missed, and holds back a burst of deletions              |
    | `restored_hub`         | makes a restored hub read all sources before it writes                        |
-   | `lost_time`            | stores which flows it has yet to read again                                   |
+   | `lost_time`            | stores which flows it has yet to read again, and dates what their scans find  |
+   | `waits`                | says which steps of the other tasks a gap holds up                            |
 
 2. **Read.**  The log is read on, so that transactions stay whole, and the table is compared beside it.
 
    | module                 | job                                                                           |
    |------------------------|-------------------------------------------------------------------------------|
    | `reader`, `finder`     | stand in for the ordinary reader and finder of `stages/edits/`                |
-   | `log_order`            | lets a restored hub read the whole logs before those with a gap               |
+   | `log_order`            | has a log read first where only that log can tell which record a row is       |
    | `old_deletions`        | postpones the deletions that a restored hub reads again                       |
+   | `rounds`               | starts the comparison of a table, and closes the gap afterwards               |
    | `source`, `target`     | extend the passes of `safety/verification/` over a table                      |
    | `unmerged_edits`       | lets such a pass wait until a branch's earlier edits are merged               |
    | `computed_columns`     | notes the columns to which a migration has given other values                 |
+   | `cascades`             | follows a foreign key that has changed a table without a key unseen           |
    | `link_notes`           | stores what a pass has found, where no event can say it                       |
 
 3. **Tell which record a row is.**
@@ -47,6 +53,7 @@ is stored, and closes only after the last step, so a kill merely repeats the rec
    | `reverted`             | keeps the old values of a restored database out of the records                |
    | `loads`                | says whether the load of an emptied or replaced table is over                 |
    | `rollbacks`            | says whether that load was an older dump                                      |
+   | `older_dumps`          | says whether a dump, and no migration, may have changed a schema              |
    | `refills`              | tells a table without a key that has new values from one that has lost rows   |
 
 5. **Ask** about the rest.  `operations/incidents.py` presents all conflicts of one incident as one question.

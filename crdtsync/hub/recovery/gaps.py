@@ -1,4 +1,4 @@
-"""Notes what a system's log has missed, and holds back a burst of deletions.  `safety/verification/` acts on both."""
+"""Notes what a system's log has missed, and holds back a burst of deletions.  `rounds.py` acts on both."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats, verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle.conditions import GAP, Reason
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -39,7 +40,7 @@ def _document_parts(config: HubConfig, tables: Sequence[Route]) -> dict[str, lis
 
 
 class Gaps:
-    """Of the inbound flows of one system.  `verified` names those that can be verified."""
+    """Notes the gaps of one system's inbound flows.  `verified` names those that can be verified."""
 
     def __init__(
         self, config: HubConfig, store: State, lock: FairLock, routes: Sequence[Route], verified: Collection[str]
@@ -140,6 +141,10 @@ class Gaps:
         if gap.resource or gap.kind not in ("lost", "failover") or read_until >= self._started:
             return False
         return bool(heartbeats.standbys(self._store, self._config.systems[flow.system]))
+
+    def reason_to_wait(self, route: Route) -> Reason | None:
+        """Return None if the table that this route reads may be written now."""
+        return GAP.about(route.flow.name) if self.holds_writes(route) else None
 
     def holds_writes(self, route: Route) -> bool:
         """Whether a flow has a gap in its log, which may hide edits, and a verification is about to look for them."""

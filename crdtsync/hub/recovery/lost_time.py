@@ -1,7 +1,12 @@
-"""These rows say which flows a restored hub has yet to read again.  `restored_hub.py` writes them."""
+"""Says which flows a restored hub has yet to read again, and dates what their scans find from the lost time."""
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
+from crdtsync.hub.mapping.pages import Arrival, Origin, Reading
+from crdtsync.hub.records.ledger_reads import LONG_AGO
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import Rows
 
@@ -13,3 +18,32 @@ LOST_SINCE = state.ROOT + "lost-since/"  # + such a flow: when the restored stat
 def lost_since(rows: Rows, flow: str) -> float:
     """Return when a restored hub's state was last current, or 0 once it has read this flow again."""
     return 0 if rows.get(OUTDATED + flow) is None else float(rows.get(LOST_SINCE + flow, 0))
+
+
+def date_lost_changes(rows: Rows, origin: Origin, arrivals: list[Arrival]) -> None:
+    """Let the rows of a scan count as edits if their system has changed them in the time that a restored hub has lost.
+
+    A poll or a webhook would bring them as such, but may come later than the scan.  As first values, they would lose to
+    the older copies that the hub has written to other systems and forgotten.
+    """
+    since = lost_since(rows, origin.flow) if origin.baseline else 0
+    for arrival in arrivals if since else ():
+        event = arrival.event
+        if event.time is not None and event.time > since:
+            arrival.origin = replace(arrival.origin, baseline=False)
+
+
+def time_of_document(work: Work, reading: Reading) -> float:
+    """Return the time of a document that has none of its own.
+
+    One that a first backfill finds is part of every count.  One that a later backfill finds is from a gap, and so is
+    older than all that the log still has.
+    """
+    origin, flow = reading.arrival.origin, reading.flow.name
+    if not origin.baseline or reading.arrival.event.time is not None:
+        return reading.arrival.time
+    if flow in origin.filling:
+        return LONG_AGO
+    backfill = work.cached(state.BACKFILLS + flow)
+    is_running = backfill is not None and backfill["finished"] is None
+    return (lost_since(work.state.rows, flow) or backfill["started"]) if is_running else reading.arrival.time

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import Literal
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.connector import Gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs.verifications import Report, load_report
+from crdtsync.hub.store.logs.verifications import load_report
 from crdtsync.hub.store.state import State
 
 # See `Gap`.  `held`: the hub has held deletions back.
@@ -71,15 +72,6 @@ def open_gap(store: State, flow: str) -> OpenGap | None:
     return None if row is None else msgspec.convert(row, OpenGap)
 
 
-def has_unread_cascade(store: State, flows: Iterable[Flow]) -> bool:
-    """Return whether any of the flows reads a table without a key whose rows a foreign key has changed unseen.
-
-    A copy's foreign key does the same, so the hub's own rows there can have values, and thus keys, that no record has.
-    """
-    gaps = (open_gap(store, flow.name) for flow in flows if flow.inbound and flow.is_keyless)
-    return any(gap is not None and "cascaded" in gap.kinds for gap in gaps)
-
-
 def note_gap(
     store: State,
     flow: str,
@@ -109,6 +101,28 @@ def note_gap(
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 
+def drop_gap(store: State, flow: str) -> None:
+    store.rows.delete(state.GAPS + flow)
+
+
+def drop_other_gaps(store: State, flows: Container[str]) -> None:
+    store.rows.delete_all([state.GAPS + name for name, _ in store.rows.items(state.GAPS) if name not in flows])
+
+
+def copy_gap(store: State, former: str, flow: str) -> None:
+    """Let a flow keep its gap under a new name."""
+    if (row := store.rows.get(state.GAPS + former)) is not None:
+        store.rows.put(state.GAPS + flow, row)
+
+
+def hand_over_gaps(store: State, flows: Iterable[Flow], report: Callable[[list[Gap]], None]) -> None:
+    """Report the gaps of these flows to the partitions that verify them, and remove them from the main hub's bucket."""
+    for flow in flows:
+        if (gap := open_gap(store, flow.name)) is not None:
+            report([Gap(gap.reason, resource=flow.resource)])
+            drop_gap(store, flow.name)
+
+
 def note_refill(store: State, flow: str, transaction: str) -> None:
     """The transaction that has emptied the flow's table has also loaded it.  Hold the pipeline's lock."""
     if (gap := open_gap(store, flow)) is not None:
@@ -120,14 +134,6 @@ def note_logged_rows(store: State, flow: str) -> None:
     """The log shows rows that are loaded into the flow's table.  Hold the pipeline's lock."""
     if (gap := open_gap(store, flow)) is not None:
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, has_logged_rows=True)))
-
-
-def was_replaced_since(store: State, flow: str, moment: float) -> bool:
-    """Return whether the flow's table was restored or replaced, and its verification had not ended by that time."""
-    if (gap := open_gap(store, flow)) is not None and gap.may_have_older_schema:
-        return True
-    row = store.logs.get(state.VERIFIED + flow)  # which is stored before the gap is closed
-    return row is not None and msgspec.convert(row, Report).replaced > moment
 
 
 def is_compared(store: State, flow: str, fingerprint: str, gap: OpenGap) -> bool:

@@ -4,37 +4,56 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from crdtsync.hub.recovery.doubted_counts import HELD_LEVELS
 from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery.restored_hub import is_before_recovery
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.lifecycle.phases import Phase
 
 ROWS = (state.GAPS, OUTDATED)  # the prefixes of the rows that these functions read
+STATE = "gap"
+RESTORE_SECONDS = 300.0  # for which a restore is still news after the hub has recovered
 
 
-def cause(store: State, flow: str) -> str | None:
-    """Return why a flow is being recovered, or None if it is not."""
+def state_of(store: State, flow: str) -> tuple[str, str] | None:
+    """Return the `state` and the `detail` of a flow's verification in the status, or None if it has no gap."""
     gap = open_gap(store, flow)
-    return None if gap is None else gap.reason
+    return None if gap is None else (STATE, gap.reason)
 
 
-def is_outdated(store: State, flow: str) -> bool:
-    """Return whether a restored hub has yet to read a flow again."""
-    return store.rows.get(OUTDATED + flow) is not None
+def state_of_levels(store: State, entity: str, links: str) -> tuple[str, str] | None:
+    """Return the same for a flow whose stock levels are held."""
+    is_held = store.rows.get(HELD_LEVELS + links) or any(store.bucket.keys(f"{HELD_LEVELS}{entity}:"))
+    return (STATE, "Stock levels differ, and are not written until they are explained.") if is_held else None
+
+
+def phase_of(store: State, flow: str, verification: str) -> Phase | None:
+    """Return the phase that a recovery gives a flow whose verification has this `state`."""
+    return Phase.RECOVERING if verification == STATE or store.rows.get(OUTDATED + flow) is not None else None
 
 
 def about_hub(store: State, flows: Iterable[str]) -> list[Alert]:
     """Return an alert if a restored hub has yet to read any of these flows again."""
-    names = [name for name in flows if is_outdated(store, name)]
+    names = [name for name in flows if store.rows.get(OUTDATED + name) is not None]
     text = f"The hub's state is from an earlier copy. Writes wait until these flows are read again: {', '.join(names)}."
     return [alerts.RESTORE.alert(text)] if names else []
 
 
-def about_flow(system: str, cause: str) -> Alert:
-    return alerts.UNVERIFIED.alert(f"A gap is not verified yet. {cause}", system)
+def about_past_restore(store: State, present: list[Alert]) -> list[Alert]:
+    """Return an alert about a recent restore, which may be over before the first look, unless one is present."""
+    is_recent = is_before_recovery(store.rows, store.clock.time() - RESTORE_SECONDS)
+    is_news = is_recent and not any(alert.kind is alerts.RESTORE for alert in present)
+    return [alerts.RESTORE.alert("The hub has been restored, and has read its sources again.")] if is_news else []
+
+
+def about_flow(system: str, verification: str, detail: str) -> list[Alert]:
+    """Return an alert if a flow's verification has the `state` of a recovery."""
+    return [alerts.UNVERIFIED.alert(f"A gap is not verified yet. {detail}", system)] if verification == STATE else []
 
 
 def why_not_repaired(store: State, flow: Flow) -> str:

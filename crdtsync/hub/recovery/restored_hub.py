@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from contextlib import closing
 
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.records.merged import VERSION_STEP, next_version
+from crdtsync.hub.recovery import old_deletions
 from crdtsync.hub.recovery.lost_time import LOST_SINCE, OUTDATED, RESTORED, lost_since
 from crdtsync.hub.recovery.open_gaps import GapKind, note_gap, open_gap
 from crdtsync.hub.rules.identity.witnesses import Witnesses
@@ -19,11 +21,13 @@ from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
-from crdtsync.hub.store.state import Rows
+from crdtsync.hub.store.state import Rows, State
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
+from crdtsync.hub.tasks.steps import Signal, Steps
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -33,7 +37,7 @@ VERSION_FLOOR = state.ROOT + "version-floor"
 
 
 def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_repair: bool = False) -> Reason | None:
-    """None if an outbound flow may write now.  Ask before each batch, once the connector has been obtained.
+    """Return None if an outbound flow may write now.  Ask before each batch, once the connector has been obtained.
 
     A repair rests on the stored records alone, so it waits for a source that is down for as long as that takes.
     """
@@ -68,7 +72,7 @@ def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:
 
 
 def is_before_recovery(rows: Rows, moment: float) -> bool:
-    """Whether the records, as the hub had them at a time, may be older than what the targets have."""
+    """Return whether the records, as the hub had them at a time, may be older than what the targets have."""
     return bool(moment <= rows.get(RESTORED, 0))
 
 
@@ -144,6 +148,20 @@ def release(
                 store.rows.put(RESTORED, pipeline.clock.time())
                 store.rows.delete(OUTDATED + flow.name)
                 store.rows.delete(LOST_SINCE + flow.name)
+
+
+def rest(store: State, woken: Signal, sleep: Steps[None]) -> Steps[None]:
+    """Let the task that calls `release` sleep while there is nothing to release.  A restore sets `woken`."""
+    with closing(Changes(store, OUTDATED, woken)):
+        if next(iter(store.bucket.keys(OUTDATED)), None) is None:
+            yield from sleep
+
+
+def drop_leftovers(store: State, flows: Collection[str]) -> None:
+    """Remove the rows of all other flows, which the hub no longer reads."""
+    for prefix in (OUTDATED, LOST_SINCE):
+        store.rows.delete_all([prefix + name for name, _ in store.rows.items(prefix) if name not in flows])
+    old_deletions.drop_leftovers(store, flows)
 
 
 def _unverified_copies(pipeline: Pipeline, source: Flow) -> list[Flow]:

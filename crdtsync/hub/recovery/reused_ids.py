@@ -9,14 +9,15 @@ inserts.  There a row is the old record only if `proofs.py` says so of it, or of
 
 from __future__ import annotations
 
+import dataclasses
 from collections import ChainMap
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import groupby
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.ids import IdColumns, column_of, id_columns, path_of
-from crdtsync.hub.connector import Event, Gap
+from crdtsync.hub.connector import Backlog, Event, Gap, Page
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.work import Work
@@ -51,8 +52,8 @@ class _Row(NamedTuple):
     distinct: Collection[str] = ()  # the columns that are unique among the rows of its transaction or page
 
 
-def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
-    """Which of `restored`, `emptied` and `replaced` has happened to a table since it was last brought in line."""
+def _setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
+    """Return which of `restored`, `emptied` and `replaced` has happened to a table since it was last verified."""
     stored = open_gap(store, table.reader)
     own = [gap for gap in gaps if gap.resource in ("", table.flow.resource)]
     kinds = {*(stored.kinds if stored else ()), *(gap.kind for gap in own)} & {"restored", "emptied"}
@@ -89,14 +90,24 @@ def require_keys_of_newcomers(store: State, table: IdColumns) -> None:
 
 
 def pair_newcomers(
-    config: HubConfig, store: State, pairs: Pairs, kinds: Collection[str], events: Translated, unique: Collection[str]
+    config: HubConfig,
+    store: State,
+    table: IdColumns,
+    pairs: Pairs,
+    page: Page,
+    translated: list[Event],
+    unique_of: Callable[[IdColumns], Collection[str]],
 ) -> bool:
-    """Return whether a page of the log had a newcomer.  `unique` are the columns that are unique by themselves."""
+    """Return whether a page of the log had a newcomer.  `unique_of` gives the columns that are unique by themselves."""
+    kinds = _setbacks(store, table, page.gaps)
+    if pairs.table is None or not (kinds or store.rows.get(state.WENT_BACK + table.reader)):
+        return False
     flow, work = pairs.flow, Work(store)
     fields = _fields(config, store, flow)
     prefix, rows = state.link_prefix(flow.entity, flow.link), []
     is_load = "emptied" in kinds or "replaced" in kinds
-    inserts = list(_inserts(pairs, events))
+    unique = unique_of(table) if is_load else ()
+    inserts = list(_inserts(pairs, list(zip(page.events, translated, strict=True))))
     transactions = groupby(inserts if is_load else (), lambda insert: insert[0].transaction)
     distinct = {name: distinct_texts([row.data for _, row, _ in some]) for name, some in transactions}
     for event, row, before in inserts:
@@ -189,15 +200,31 @@ def _search_key(table: IdColumns) -> str:
     return f"{state.IDS}{table.flow.entity}/searched/{state.digest(table.flow.link)[:8]}"
 
 
-def needs_search(store: State, table: IdColumns) -> bool:
+def with_searches(
+    store: State, tables: Collection[IdColumns], log: Iterator[Page], search: Callable[[IdColumns], bool]
+) -> Iterator[Page]:
+    """Pass a log on, and search its restored tables.  `search` returns whether it has paired unlogged newcomers."""
+    for number, page in enumerate(log):
+        has_gone_back = any(gap.kind in ("restored", "failover") for gap in page.gaps)
+        is_due = has_gone_back or (number == 0 and any(_needs_search(store, table) for table in tables))
+        yield dataclasses.replace(page, backlog=Backlog(1)) if is_due else page  # so that scans wait for their keys
+        # A restored database can be scanned only once the position after its gap is stored.
+        unsearched = [table for table in tables if _needs_search(store, table)] if number == 0 or page.gaps else []
+        if sum(map(search, unsearched)):
+            yield Page(gaps=[Gap(NEWCOMERS, "restored")])  # so that verification starts again
+        for table in unsearched:
+            _note_search(store, table)
+
+
+def _needs_search(store: State, table: IdColumns) -> bool:
     """Return whether a table may have unlogged newcomers.  A second search would take unread edits for new rows."""
-    if not table.is_read or setbacks(store, table, ()) - {"replaced"} != {"restored"}:
+    if not table.is_read or _setbacks(store, table, ()) - {"replaced"} != {"restored"}:
         return False
     gap = open_gap(store, table.reader)
     return gap is not None and store.rows.get(_search_key(table)) != gap.id
 
 
-def note_search(store: State, table: IdColumns) -> None:
+def _note_search(store: State, table: IdColumns) -> None:
     """Note that the log has all further newcomers, until the table's next gap, and that they can come at any time."""
     if (gap := open_gap(store, table.reader)) is not None:
         store.rows.put(_search_key(table), gap.id)

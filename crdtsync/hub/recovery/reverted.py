@@ -12,11 +12,13 @@ has had it before.  So is all of a row that had been deleted.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Item
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.open_gaps import OpenGap, note_logged_rows, open_gap
@@ -25,6 +27,7 @@ from crdtsync.hub.store.links import assumptions, gaps
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.change_log import ChangeLog
+from crdtsync.hub.store.state import State
 
 REUSED = state.ROOT + "reused/"  # + digest of link and key: a new row has taken the key of a record that was lost
 EARLIER_VALUES_MAX = 1_000_000  # that are remembered, the latest first
@@ -44,6 +47,18 @@ def note_unseen_fields(work: Work, route: Route, answered: Sequence[Item]) -> No
         if link.known and link.synced <= since:
             gaps.hide_fields(link)
             record.dirty[route.link_prefix] = route.rules
+
+
+def is_lost_row(store: State, route: Route, merged: Merged, link: Link) -> bool:
+    """Return whether a deletion counts as applied, since all that it could hit is a new row with the lost one's id.
+
+    A verification must have missed the row since the record's deletion, or since a restore that is still open.
+    """
+    if not (link.is_absent and route.exact) or route.flow.dry_run:
+        return False
+    gap = open_gap(store, route.reading.flow.name)
+    restored_at = gap.since if gap is not None and gap.may_have_gone_back else math.inf
+    return link.doubted[EXISTS] >= min(restored_at, math.inf if merged.exists else merged.version / 1e6)
 
 
 def _gone_back_at(gap: OpenGap | None) -> float:

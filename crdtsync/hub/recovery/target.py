@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from crdtsync.hub.records import flow_conflicts
-from crdtsync.hub.recovery.open_gaps import OpenGap, has_unread_cascade
+from crdtsync.hub.recovery.cascades import has_unread_cascade
+from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.safety.verification.target_pass import TargetPass
 

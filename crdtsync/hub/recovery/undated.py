@@ -18,11 +18,14 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.flow_conflicts import result
 from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.settling import without_doubts
+from crdtsync.hub.records.work import EntityWork
 from crdtsync.hub.recovery.counter_totals import DoubtedCounter
 from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, policy_of
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, REPLACING, is_dated
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
@@ -221,3 +224,16 @@ class UndatedEdits:
                     sides = [Candidate(route.flow.system, link, NEVER, value, None, NEVER), *sides]
         results = [result(record.name, name, now, side.value) for side in sides]
         self._conflicts.open(record, name, field, "manual", sides, reason, results)
+
+
+def without_compared_marks(
+    records: EntityWork, record: Record, links: dict[str, Link], branches: dict[str, Link]
+) -> dict[str, Link]:
+    """Return the links, by name, without their doubts if no gap is open and each two-way system has the values."""
+    values, layout, every = record.merged.values, records.layout, links | branches
+    names = {name for link in every.values() for name in link.marks if name in values}
+    writers = (every[name] for name in layout.writers if name in every)
+    agree = all(link.has(name, values[name]) for link in writers for name in names & link.known.keys())
+    if not agree or next(records.state.bucket.keys(state.GAPS), None) is not None:
+        return links
+    return {name: without_doubts(link, record.merged, layout.counters) for name, link in links.items()}

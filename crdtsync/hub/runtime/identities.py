@@ -1,6 +1,6 @@
-"""The task that looks again at who a system is, renews the hub's mark there, and ends the wait after a restore.
+"""Looks again at who a system is, renews the hub's mark there, and ends the wait after a restore.
 
-The other tasks check their own connections.  This one covers the systems that have no connection to lose, and is the
+Other tasks check their own connections.  This one covers the systems that have no connection to lose, and is the
 only one that asks a system while there is a doubt.
 """
 
@@ -14,7 +14,6 @@ from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.actions import deliver_all
 from crdtsync.hub.recovery import restored_hub
-from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.spec import Flow, HubConfig
@@ -23,7 +22,6 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import REST, Worker, WorkerContext
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
-from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs.stats import CHANGES
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.activity import Poll
@@ -63,7 +61,7 @@ def _expect(systems: Iterable[str], store: State, witnesses: Witnesses) -> None:
 def with_guard(
     pipeline: Pipeline, context: WorkerContext, system: str, workers: list[Worker], source: Source
 ) -> list[Worker]:
-    """The tasks of a system, which have not started yet, and a watcher if any system can tell who it is."""
+    """Return the tasks of a system, which have not started yet, and a watcher if any system can tell who it is."""
     config, cheap = pipeline.config, {}
     for name in config.systems:
         with closing(new_connector(config, name)) as connector:
@@ -117,7 +115,7 @@ class Watcher:
         worker.succeeded()
         yield TICK_SECONDS
         if self._is_quiet(updates):
-            yield from self._rest(worker, updates)
+            yield from restored_hub.rest(self._pipeline.state, worker.woken, self._rest(worker, updates))
         if worker.stopping and self._guard is not None and not (worker.term and worker.term.is_over):
             self._watch(self._guard, is_last=True)
 
@@ -125,22 +123,17 @@ class Watcher:
         deliver_all(self._pipeline.state, flow.name, flow.entity, flow.batch_size)
 
     def _is_quiet(self, updates: int) -> bool:
-        """Whether only the next look is left to do.  Beside standbys, any task's connection can call for a mark."""
+        """Return whether only the next look is left to do.  Beside standbys, any connection can call for a mark."""
         pipeline, guard = self._pipeline, self._guard
         is_troubled = self._has_failed or (guard is not None and bool(guard.doubt or guard.has_waiting_mark))
-        if self._busy or is_troubled or pipeline.stats.updates != updates or not pipeline.layouts.standing.alone:
-            return False
-        return next(iter(pipeline.state.bucket.keys(OUTDATED)), None) is None
+        return not (self._busy or is_troubled) and pipeline.stats.updates == updates and pipeline.layouts.standing.alone
 
     def _rest(self, worker: Worker, updates: int) -> Steps[None]:
-        """Until the next look, a change or a restore."""
+        """Sleep until the next look or a change."""
         pipeline = self._pipeline
         seconds = self._looked_at + self._look_every - pipeline.clock.monotonic()
         is_skipped = seconds < -TICK_SECONDS  # as while the system is paused
-        with (
-            pipeline.stats.counted.passed_on_to(worker.woken),
-            closing(Changes(pipeline.state, OUTDATED, worker.woken)),
-        ):
+        with pipeline.stats.counted.passed_on_to(worker.woken):
             if self._is_quiet(updates):
                 yield from worker.rest(seconds=REST if is_skipped else seconds)
                 self._counted_at = max(self._counted_at, pipeline.clock.time() - TICK_SECONDS)

@@ -16,8 +16,8 @@ from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.stored import has_values
-from crdtsync.hub.recovery import old_deletions
-from crdtsync.hub.recovery.lost_time import LOST_SINCE, OUTDATED
+from crdtsync.hub.recovery import restored_hub
+from crdtsync.hub.recovery.open_gaps import drop_other_gaps
 from crdtsync.hub.rules.privacy import dependents
 from crdtsync.hub.runtime import continuity, counters, merging
 from crdtsync.hub.spec import Entity, Field, HubConfig
@@ -254,15 +254,13 @@ def drop_leftovers(pipeline: Pipeline) -> None:
         (store.rows, state.BACKFILLS, read),
         (store.rows, state.BACKFILL_REQUESTS, read),
         (store.rows, state.BRAKES, set(routes)),
-        (store.rows, state.GAPS, verified | divided),
-        (store.rows, OUTDATED, read | divided),
-        (store.rows, LOST_SINCE, read | divided),
         (store.rows, state.VERIFY_REQUESTS, verified),
         (store.logs, state.VERIFIED, verified),
         (store.rows, change_starts.STARTS, {name for name, route in routes.items() if route.flow.deliver == "changes"}),
     ):
         rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in names])
-    old_deletions.drop_leftovers(store, read | divided)
+    drop_other_gaps(store, verified | divided)
+    restored_hub.drop_leftovers(store, read | divided)
     dependents.drop_leftovers(pipeline.config, store)
     saga_changes.adopt(pipeline.config, store)
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):

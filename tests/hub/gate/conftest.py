@@ -1,6 +1,7 @@
 import pytest
 
-from crdtsync.hub.safety.verification import passes, verifier
+from crdtsync.hub.recovery import rounds
+from crdtsync.hub.safety.verification import passes
 from crdtsync.hub.safety.withheld import review
 from crdtsync.hub.tasks import budget
 from tests.hub.gate.site import Site
@@ -13,7 +14,7 @@ def site(database, hub, monkeypatch):  # noqa: F811
     """`site(kind, kind)` has a source `erp` and a target `shop`."""
     monkeypatch.setattr(budget, "SHARE", 1)
     monkeypatch.setattr(passes, "COMMIT_SLACK", 0.05)
-    monkeypatch.setattr(verifier, "QUIET_SECONDS", 0.3)
+    monkeypatch.setattr(rounds, "QUIET_SECONDS", 0.3)
     monkeypatch.setattr(review, "QUIET_SECONDS", 0.3)
     monkeypatch.setattr(review, "AGAIN_SECONDS", 0.3)
     made = []

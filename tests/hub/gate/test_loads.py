@@ -7,9 +7,8 @@ import pytest
 from crdtsync.hub.operations import remembered, views
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reconcile import Reconciler
-from crdtsync.hub.recovery import loads
+from crdtsync.hub.recovery import loads, rounds
 from crdtsync.hub.recovery.source import SourceRecovery
-from crdtsync.hub.safety.verification import verifier
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from crdtsync.hub.stages.gate import allowances
 from tests.hub.clock import clock
@@ -27,7 +26,7 @@ def shop(database, hub, tmp_path, monkeypatch):
     made = []
 
     def make(kind="sqlite"):
-        monkeypatch.setattr(verifier, "QUIET_SECONDS", 1)
+        monkeypatch.setattr(rounds, "QUIET_SECONDS", 1)
         monkeypatch.setattr(loads, "PAUSE_SECONDS", 3)
         made.append(Shop(hub, tmp_path, database(kind, "office"), database("sqlite", "branch")))
         return made[-1]

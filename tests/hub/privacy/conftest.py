@@ -1,6 +1,7 @@
 import pytest
 
-from crdtsync.hub.safety.verification import passes, verifier
+from crdtsync.hub.recovery import rounds
+from crdtsync.hub.safety.verification import passes
 from crdtsync.hub.safety.withheld import review
 from crdtsync.hub.tasks import budget
 from tests.hub.privacy.shop import Shop
@@ -11,7 +12,7 @@ from tests.hub.whole_databases.databases import SQLite
 def quick(monkeypatch):
     monkeypatch.setattr(budget, "SHARE", 1)
     monkeypatch.setattr(passes, "COMMIT_SLACK", 0.05)
-    monkeypatch.setattr(verifier, "QUIET_SECONDS", 0.3)
+    monkeypatch.setattr(rounds, "QUIET_SECONDS", 0.3)
     monkeypatch.setattr(review, "QUIET_SECONDS", 0.3)
     monkeypatch.setattr(review, "AGAIN_SECONDS", 0.3)
 

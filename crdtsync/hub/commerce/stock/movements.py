@@ -20,7 +20,7 @@ from crdtsync.hub.commerce.stock.contested import ContestedDocuments
 from crdtsync.hub.commerce.stock.documents import Document, DocumentReader, Line, Return
 from crdtsync.hub.commerce.stock.line_locations import LineLocations
 from crdtsync.hub.commerce.stock.line_records import LineRecords, is_deleted
-from crdtsync.hub.commerce.stock.new_documents import Booking, NewDocuments, time_of
+from crdtsync.hub.commerce.stock.new_documents import Booking, NewDocuments
 from crdtsync.hub.commerce.stock.posted import Posted, PostedLine, document_key, movement_id
 from crdtsync.hub.commerce.stock.receipts import Receipts
 from crdtsync.hub.config.routes import Route
@@ -30,6 +30,7 @@ from crdtsync.hub.records.departures import last_departure, present_key
 from crdtsync.hub.records.ledger_reads import counted_at, folded_times
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Post, Work
+from crdtsync.hub.recovery.lost_time import time_of_document
 from crdtsync.hub.rules.extension import BulkReader
 from crdtsync.hub.spec import HubConfig, Movements
 from crdtsync.hub.store import state
@@ -86,7 +87,7 @@ class MovementReader(BulkReader):
             return reading.finding("ignored")
         filtered = not is_gone and not self._route.mapper.matches(event.data)
         try:
-            document = self._documents.read(event.data, time_of(work, reading), empty=is_gone or filtered)
+            document = self._documents.read(event.data, time_of_document(work, reading), empty=is_gone or filtered)
         except Invalid:
             if filtered:
                 return reading.finding("filtered")

@@ -1,4 +1,4 @@
-"""A shortcut for the usual case of a flow of movements: a new document whose lines name their records and locations.
+"""Takes a shortcut for the usual case of movements: a new document whose lines name their records and locations.
 
 It reads the rows that a page needs in bulk, also for the documents that it leaves to `movements.py`.  That module is
 its reference, and tests/hub/stock/test_pages.py compares the two.
@@ -20,13 +20,12 @@ from crdtsync.hub.records.ledger_reads import LONG_AGO, folded_times
 from crdtsync.hub.records.record import PostedMovement, Record, Source
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.records.work import Post, Work
-from crdtsync.hub.recovery.lost_time import lost_since
+from crdtsync.hub.recovery.lost_time import time_of_document
 from crdtsync.hub.spec import Movements
-from crdtsync.hub.store import state
 
 
 class Booking(NamedTuple):
-    """How one flow books its lines."""
+    """Says how one flow books its lines."""
 
     route: Route
     spec: Movements
@@ -62,7 +61,7 @@ class NewDocuments:
         if arrival.duplicate or event.error or event.erase:
             return None
         try:
-            return self._booking.documents.read(event.data, time_of(self._work, reading), empty=event.deleted)
+            return self._booking.documents.read(event.data, time_of_document(self._work, reading), empty=event.deleted)
         except Invalid:
             return None
 
@@ -125,19 +124,3 @@ class NewDocuments:
             times = folded_times(self._work, record, self._booking.locations.ledgers(location))
             self._folded[key, location] = times
         return times[0] < at <= times[1]
-
-
-def time_of(work: Work, reading: Reading) -> float:
-    """Return the time of a document that has none of its own.
-
-    One that a first backfill finds is part of every count.  One that a later backfill finds is from a gap, and so is
-    older than all that the log still has.
-    """
-    origin, flow = reading.arrival.origin, reading.flow.name
-    if not origin.baseline or reading.arrival.event.time is not None:
-        return reading.arrival.time
-    if flow in origin.filling:
-        return LONG_AGO
-    backfill = work.cached(state.BACKFILLS + flow)
-    is_running = backfill is not None and backfill["finished"] is None
-    return (lost_since(work.state.rows, flow) or backfill["started"]) if is_running else reading.arrival.time

@@ -11,10 +11,8 @@ from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns, holds_rows
 from crdtsync.hub.connector import (
-    Backlog,
     Connector,
     Event,
-    Gap,
     Page,
     Range,
     Result,
@@ -40,7 +38,7 @@ from crdtsync.hub.rules.ids.referrers import Referrers, RenamedId
 from crdtsync.hub.rules.ids.tables import Tables
 from crdtsync.hub.rules.ids.writing import Writer
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.state import WENT_BACK, State
+from crdtsync.hub.store.state import State
 
 PAGES_AT_ONCE = 100  # of a cascade, whose ids are looked up together
 # What the wrapper takes from the connector as it is.  A pair outlasts its row, so `put_back` restores the same record.
@@ -94,7 +92,8 @@ class Translator(Connector):
     # -- reading
 
     def stream(self, position: Any) -> Iterator[Page]:
-        return self._referrers.among(self._log(position))
+        tables, search = self._tables.local.values(), self._pair_unlogged_newcomers
+        return self._referrers.among(reused_ids.with_searches(self._store, tables, self._log(position), search))
 
     def _log(self, position: Any) -> Iterator[Page]:
         is_first, blocked = True, None
@@ -102,32 +101,16 @@ class Translator(Connector):
             if is_first or page.gaps or page.blocked not in (None, blocked):  # it asks about every table
                 self._tables.watch()
                 blocked = page.blocked
-            may_have_gone_back = any(gap.kind in ("restored", "failover") for gap in page.gaps)
-            if may_have_gone_back or (is_first and any(self._unsearched_tables())):
-                page = dataclasses.replace(page, backlog=Backlog(1))  # so that scans wait for the newcomers' keys
             yield dataclasses.replace(page, events=self._logged(page)) if page.events else page
-            # A restored database can be scanned only once the position after its gap is stored.
-            if is_first or page.gaps:
-                tables = list(self._unsearched_tables())
-                if self._pair_unlogged_newcomers(tables):
-                    yield Page(gaps=[Gap(reused_ids.NEWCOMERS, "restored")])  # so that verification starts again
-                for table in tables:
-                    reused_ids.note_search(self._store, table)
             is_first = False
 
-    def _unsearched_tables(self) -> Iterator[IdColumns]:
-        return (table for table in self._tables.local.values() if reused_ids.needs_search(self._store, table))
-
-    def _pair_unlogged_newcomers(self, tables: list[IdColumns]) -> bool:
-        found = False
-        for table in tables:
-            pairs = self._tables.pairs(table.flow.entity) if self._tables.db.has_table(table.flow.resource) else None
-            if pairs is not None and pairs.table is not None:
-                pages = (page.events for page in self._inner.scan(table.flow, None))
-                both = (zip(events, self._reader.present(events), strict=True) for events in pages)
-                unique = self._unique_columns(table)
-                found |= reused_ids.pair_unlogged_newcomers(self._config, self._store, pairs, both, unique)
-        return found
+    def _pair_unlogged_newcomers(self, table: IdColumns) -> bool:
+        pairs = self._tables.pairs(table.flow.entity) if self._tables.db.has_table(table.flow.resource) else None
+        if pairs is None or pairs.table is None:
+            return False
+        pages = (page.events for page in self._inner.scan(table.flow, None))
+        both = (zip(events, self._reader.present(events), strict=True) for events in pages)
+        return reused_ids.pair_unlogged_newcomers(self._config, self._store, pairs, both, self._unique_columns(table))
 
     def _unique_columns(self, table: IdColumns) -> set[str]:
         definition = self._inner.catalogue().table(table.flow.resource)
@@ -142,12 +125,8 @@ class Translator(Connector):
             if pairs.spelling.is_plain:
                 origins.note_highest_id(self._store, entity, highest)
             table = self._tables.local[entity]
-            kinds = reused_ids.setbacks(self._store, table, page.gaps)
-            if pairs.table is not None and (kinds or self._store.rows.get(WENT_BACK + table.reader)):
-                both = list(zip(page.events, events, strict=True))
-                unique = self._unique_columns(table) if kinds - {"restored"} else ()
-                if reused_ids.pair_newcomers(self._config, self._store, pairs, kinds, both, unique):
-                    events = self._reader.logged(page.events).events
+            if reused_ids.pair_newcomers(self._config, self._store, table, pairs, page, events, self._unique_columns):
+                events = self._reader.logged(page.events).events
             if (matcher := self._matcher(entity)) is not None:
                 matcher.meet(page.events, self._adding_pairs, is_log=True)
                 events = self._reader.logged(page.events).events

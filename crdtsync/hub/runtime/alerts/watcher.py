@@ -9,7 +9,7 @@ import msgspec
 from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import heartbeats, status
-from crdtsync.hub.recovery.restored_hub import is_before_recovery
+from crdtsync.hub.recovery import reports
 from crdtsync.hub.runtime.alerts.causes import Causes
 from crdtsync.hub.runtime.alerts.forecasts import forecast
 from crdtsync.hub.runtime.alerts.gauges import reported_gauges
@@ -20,13 +20,13 @@ from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.logs import trends
 from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings, save_early_warnings
 from crdtsync.hub.store.state import State
-from crdtsync.hub.tasks.lifecycle.alerts import RESTORE, Alert
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
 from crdtsync.hub.tasks.steps import Steps
 
 SAMPLE_SECONDS = 60.0
 LOOK_SECONDS = 10.0  # between two readings of the status for notifications
 REST_FACTOR = 50  # with very many flows or dead letters, each task takes at most a fiftieth of the time
-RESTORE_SECONDS = 300.0  # for which a restore is still news after the hub has recovered
+
 WARNINGS_MAX = 200  # early warnings that are stored
 OF_GAUGES = ("slot/", "disk/", "ids/")  # the prefixes of the keys of the warnings about gauges
 
@@ -64,10 +64,7 @@ class Watcher:
 def present_alerts(store: State, found: Row) -> list[Alert]:
     """Return the alerts of a status, and one about a recent restore, which may be over before the first look."""
     present = msgspec.convert(found["alerts"], list[Alert])
-    is_recent = is_before_recovery(store.rows, store.clock.time() - RESTORE_SECONDS)
-    if is_recent and not any(alert.kind is RESTORE for alert in present):
-        present.append(RESTORE.alert("The hub has been restored, and has read its sources again."))
-    return present
+    return present + reports.about_past_restore(store, present)
 
 
 def _keep_history(worker: Worker) -> Steps[None]:

@@ -20,7 +20,6 @@ from crdtsync.hub.records.generated_keys import has_generated_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.migrations.lost_keys import REFUSING
 from crdtsync.hub.rules.migrations.models import load_models, model_in
 from crdtsync.hub.rules.privacy.joins import KEY, Row, Texts, key_fields, row_of, stored_rows, texts
@@ -112,11 +111,6 @@ class Pairs:
         for fields in unique_keys:
             if (values := self._values(row, fields)) is not None:
                 yield fields, tuple(map(_folded, values))
-
-    @property
-    def are_in_doubt(self) -> bool:
-        """Whether a gap is open, in which one row can pass for two records."""
-        return any(open_gap(self._pipeline.state, flow.name) for flow in self.flows)
 
     def holds(self, work: Work, pair: Pair) -> bool:
         """Return whether the records are a pair now.  Rows from before the hub are left to the first pairing."""

@@ -13,6 +13,7 @@ from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.relations import Relations
 from crdtsync.hub.records.duplicates import FORWARDS, Forward, all_forwards, forward_key, forward_of
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery import waits
 from crdtsync.hub.runtime.duplicates.children import CHILDREN_AT_ONCE, Children
 from crdtsync.hub.runtime.duplicates.likeness import Likeness
 from crdtsync.hub.runtime.duplicates.merging import Merging
@@ -97,7 +98,8 @@ class Duplicates:
             take_answers(self._store)
             for entity, (_, found) in self._found.items():
                 pairs = Pairs(self._pipeline, entity)
-                if pairs.are_in_doubt or (ids := self._merge_or_ask(pairs, found) if found else []) is None:
+                reason = waits.reason_to_wait(self._store, "rely on records", pairs.flows)
+                if reason or (ids := self._merge_or_ask(pairs, found) if found else []) is None:
                     postponed.add(entity)
                 else:
                     asked.update(ids)

@@ -1,7 +1,7 @@
 """Verifies every flow that can be read back, and repairs what the logs have missed.
 
 A *pass* compares all records of one flow with the store, by the comparison that `reconcile` uses too.  Passes run in
-the background within a budget.  After a gap, one runs at once and at full speed.
+the background within a budget.  After a gap, `recovery/rounds.py` has one run at once and at full speed.
 
 - A difference counts only if no change in flight can explain it.
 - What a system that the hub reads has is an edit that was missed.  Any other system is written to again.
@@ -13,6 +13,7 @@ the background within a budget.  After a gap, one runs at once and at full speed
 |------------------|---------------------------------------------------------------------|
 | `verifier`       | the task of one system: chooses the next flow, and watches epochs   |
 | `schedule`       | when a flow's next pass is due                                      |
+| `rounds`         | says whether it is urgent and can begin, and stores its report      |
 | `timing`         | how it waits for the changes that are in flight                     |
 | `late_changes`   | finds those that a record's version does not show                   |
 | `source_pass`    | judges the mismatches of a system that the hub reads                |

@@ -1,4 +1,4 @@
-"""When a flow's next pass is due, and why."""
+"""Says when a flow's next regular pass is due, and why."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from crdtsync.hub.safety.verification.attempts import Attempts
 from crdtsync.hub.safety.verification.passes import Memory
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store.logs.runs import Runs
-from crdtsync.hub.store.logs.verifications import Report
-from crdtsync.support.clock import Clock
+from crdtsync.hub.store.logs.verifications import Report, store_report
+from crdtsync.hub.store.state import State
 
 CONFIRMATIONS_MAX = 3  # in a row, for a flow that has no regular pass to show that its drift is gone
 SLOWING = 4  # times as long as the pause before
@@ -20,7 +20,7 @@ TARGET_PAUSE_MAX = 900.0  # s.  No log shows that somebody has edited a one-way 
 
 
 class Purpose(Enum):
-    """Of the next pass, unless a gap, a request or an answer comes first."""
+    """Says why the next pass runs, unless an urgent one comes first."""
 
     REGULAR = auto()
     CONFIRM = auto()  # to show that the deliveries of a regular pass have worked
@@ -28,20 +28,19 @@ class Purpose(Enum):
 
 
 class Schedule:
-    """What the verifier keeps in memory about one flow.  `every` is 0 if it has no regular passes."""
+    """Holds what the verifier keeps in memory about one flow.  `every` is 0 if it has no regular passes."""
 
     def __init__(
-        self, side: Side, report: Report, every: float, delivery: Delivery | None, runs: Runs | None, clock: Clock
+        self, side: Side, report: Report, every: float, delivery: Delivery | None, runs: Runs | None, store: State
     ) -> None:
         """`runs` are those of a flow with a `schedule`, whose system is left alone between them."""
         self.side, self.flow, self.report, self.every, self.delivery = side, side.flow, report, every, delivery
-        self._clock, self.memory, self._runs = clock, Memory(), runs
+        self._store, self._clock, self.memory, self._runs = store, store.clock, Memory(), runs
         self._epoch_asked_after: float | None = None  # the end of a run
         self.purpose = Purpose.REGULAR
         self.request = report.request  # an operator's last one
         self.due = self._regular_turn(0 if report.error or report.drift else report.finished or report.since)
         self._confirmations, self._failures, self._retry_at = 0, 0, 0.0
-        self._gap_id, self._gap_seen_at = "", 0.0
         self._pause = every  # after the last pass
         self.news: object = None  # as of the last `slow_down`
 
@@ -55,7 +54,7 @@ class Schedule:
         return self._runs.last.finished is not None and self.due <= self._runs.last.finished
 
     def take_epoch_turn(self) -> bool:
-        """Whether to ask the target now if it has lost its data.  With a `schedule`, that is once after each run."""
+        """Return whether to ask the target now if it has lost data.  With a `schedule`, that is once after each run."""
         if self._runs is None:
             return True
         before, self._epoch_asked_after = self._epoch_asked_after, self._runs.last.finished
@@ -63,7 +62,7 @@ class Schedule:
 
     @property
     def is_routine(self) -> bool:
-        """Whether only a gap could make it urgent."""
+        """Return whether the flow has no request, no question and no urgent repairs to confirm."""
         is_answered = self.request == self.report.request and self.report.question is None
         return is_answered and self.purpose is not Purpose.CONFIRM_AT_FULL_SPEED
 
@@ -71,11 +70,9 @@ class Schedule:
     def is_backing_off(self) -> bool:
         return self._clock.monotonic() < self._retry_at
 
-    def seconds_since(self, gap_id: str) -> float:
-        """Since this was first asked for that gap."""
-        if gap_id != self._gap_id:
-            self._gap_id, self._gap_seen_at = gap_id, self._clock.monotonic()
-        return self._clock.monotonic() - self._gap_seen_at
+    def store_report(self, report: Report) -> None:
+        store_report(self._store, self.flow.name, report)
+        self.report = report
 
     def take_request(self, request: str) -> None:
         """The operator may have removed an obstacle, so everything is tried again."""
@@ -89,9 +86,9 @@ class Schedule:
         """Have the next regular pass run now."""
         self.due = min(self.due, self._regular_turn(0))
 
-    def after_pass(self, *, to_confirm: bool, was_urgent: bool, had_gap: bool) -> None:
+    def after_pass(self, *, to_confirm: bool, was_urgent: bool, was_confirmation: bool) -> None:
         """Confirmations are few, or a repair that fails would never let the flow rest."""
-        self._confirmations = 0 if had_gap or self.purpose is Purpose.REGULAR else self._confirmations + 1
+        self._confirmations = self._confirmations + 1 if was_confirmation else 0
         if to_confirm and self._confirmations < (1 if self.every else CONFIRMATIONS_MAX):
             self.purpose = Purpose.CONFIRM_AT_FULL_SPEED if was_urgent else Purpose.CONFIRM
             self.due = 0  # before the flows that are overdue, since this one is degraded until then

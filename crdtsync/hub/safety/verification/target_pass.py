@@ -1,4 +1,4 @@
-"""A pass over a system that the hub only writes to.  Whatever differs in the hub's own rows there is written again."""
+"""Compares a system that the hub only writes to.  Whatever differs in the hub's own rows there is written again."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.open_gaps import has_unread_cascade
+from crdtsync.hub.recovery import waits
 from crdtsync.hub.safety.verification.passes import Job, Pass
 from crdtsync.hub.tasks.steps import Steps
 
@@ -55,7 +55,7 @@ class TargetPass(Pass):
     def _note_strangers(self, keys: list[str]) -> None:
         """Note that these rows are not the hub's, unless the copy's own cascade may just have made them."""
         pipeline = self._job.pipeline
-        if not has_unread_cascade(pipeline.state, pipeline.config.flows_about(self._flow.entity)):
+        if not waits.reason_to_wait(pipeline.state, "disown rows", pipeline.config.flows_about(self._flow.entity)):
             self._timing.go_on()  # if a source has just passed such a cascade on, they are left to the pass for that
             self._claims.note_foreign(keys)
 

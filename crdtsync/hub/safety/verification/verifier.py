@@ -1,4 +1,4 @@
-"""The task that verifies the flows of one system, one pass at a time."""
+"""Verifies the flows of one system, one pass at a time."""
 
 from __future__ import annotations
 
@@ -12,21 +12,16 @@ from crdtsync import errors
 from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.catalogue import one_look
-from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
 from crdtsync.hub.records import flow_conflicts
-from crdtsync.hub.recovery.open_gaps import OpenGap, has_unread_cascade, note_gap, open_gap
+from crdtsync.hub.recovery.open_gaps import drop_gap, note_gap
 from crdtsync.hub.recovery.restored_hub import why_writes_wait
-from crdtsync.hub.recovery.source import SourceRecovery
-from crdtsync.hub.recovery.target import TargetRecovery
-from crdtsync.hub.safety.verification.late_changes import LateChanges
-from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass
+from crdtsync.hub.recovery.rounds import Rounds
+from crdtsync.hub.safety.verification.passes import Abandoned, Job
+from crdtsync.hub.safety.verification.rounds import Round
 from crdtsync.hub.safety.verification.schedule import Purpose, Schedule
-from crdtsync.hub.safety.verification.source_pass import SourcePass
 from crdtsync.hub.safety.verification.tally import Tally
-from crdtsync.hub.safety.verification.target_pass import TargetPass
 from crdtsync.hub.safety.verification.timing import Timing
-from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.gate import allowances
@@ -35,9 +30,9 @@ from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
-from crdtsync.hub.store.logs import heartbeats, queues, verifications
+from crdtsync.hub.store.logs import heartbeats, verifications
 from crdtsync.hub.store.logs.stats import CHANGES
-from crdtsync.hub.store.logs.verifications import Question, Report
+from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.activity import Poll
 from crdtsync.hub.tasks.budget import Budget, Pace
 from crdtsync.hub.tasks.steps import Signal, Steps
@@ -46,20 +41,12 @@ log = logging.getLogger("crdtsync.hub")
 
 EVERY_IF_CHEAP, EVERY_OTHERWISE = 30.0, 3600.0  # s from the end of a pass to the next
 EPOCH_SECONDS = 2.0  # between the questions to a target whether it has lost its data
-QUIET_SECONDS = 3.0  # after which a reload, or a burst of deletions, counts as over
-QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes quiet
 RETRY_SECONDS_MAX = 60.0
 CONNECTED_SECONDS = 2.0  # for which it keeps its connection for the next pass.  A new one costs more than a small pass
 REST_FACTOR = 50  # times as long as the search for the next flow has taken
 # While more than MANY_DUE flows are due, regular passes are spaced out, or small tables would use the whole budget.
 MANY_DUE = 60
 PAUSE_IF_MANY = 0.5  # s between those passes
-
-
-def _pass_for(job: Job, gap: OpenGap | None) -> Pass:
-    if job.side.flow.inbound:
-        return SourcePass(job) if gap is None else SourceRecovery(job, gap)
-    return TargetPass(job) if gap is None else TargetRecovery(job, gap)
 
 
 class Verifier:
@@ -84,9 +71,9 @@ class Verifier:
         for route in routes:
             if route.flow.name not in source.verified:
                 self._forget(route.flow.name)
-        self._unusual: list[Schedule] = []  # those that are not routine, which changes only between passes
-        self._news = Signal()  # a gap or a request has changed since the last look
-        self._has_gap = False  # as of the last look
+        self._unusual: list[Schedule] = []  # those that may be urgent, as of the last choice of a flow
+        self._rounds = Rounds(pipeline, source.gaps)
+        self._news = Signal()  # a round or a request has changed since the last look
         self._epochs_due = 0.0
         self._activity = context.activity(system)
         self._is_database = is_database(pipeline.config, system)
@@ -100,7 +87,7 @@ class Verifier:
         if (report := self._store.logs.get(state.VERIFIED + flow)) is not None:
             if report["question"] is not None:
                 flow_conflicts.lapse(self._store, report["question"]["conflict"], "The flow is no longer verified.")
-            self._store.rows.delete(state.GAPS + flow)
+            drop_gap(self._store, flow)
             self._store.logs.delete(state.VERIFIED + flow)
 
     def _schedule_for(self, side: Side, deliveries: Mapping[str, Delivery], default_every: float) -> Schedule:
@@ -122,13 +109,13 @@ class Verifier:
                 )
         delivery = deliveries[side.writer.flow.name] if side.writer else None
         runs = delivery.runs if delivery and flow.outbound else self._source.runs.get(flow.name)
-        return Schedule(side, report, every, delivery, runs, self._clock)
+        return Schedule(side, report, every, delivery, runs, self._store)
 
     # -- which flow is next
 
     def _run(self, worker: Worker) -> Steps[None]:
         with (
-            closing(Changes(self._store, state.GAPS, self._news)) as gaps,
+            closing(self._rounds.watch(self._news)) as rounds,
             closing(Changes(self._store, state.VERIFY_REQUESTS, self._news)) as requests,
         ):
             self._news.set()  # nothing was watched until now
@@ -136,27 +123,22 @@ class Verifier:
                 self._watch_epochs(is_idle=True)
                 if not self._is_calm:
                     self._news.clear()
-                    gaps.take()
+                    rounds.take()
                     requests.take()
-                    self._look()
+                    for schedule, request in self._new_requests():
+                        schedule.take_request(request)
                 yield from self._verify_next(worker)
                 worker.succeeded()
                 yield 0
 
-    def _look(self) -> None:
-        for schedule, request in self._new_requests():
-            schedule.take_request(request)
-        with_gap = {key.removeprefix(state.GAPS) for key in self._store.bucket.keys(state.GAPS)}
-        self._has_gap = any(each.flow.name in with_gap for each in self._schedules)
-
     @property
     def _is_calm(self) -> bool:
-        """Whether only regular passes can be due."""
-        return not (self._news.is_set or self._has_gap or self._unusual)
+        """Return whether only regular passes can be due."""
+        return not (self._news.is_set or self._unusual)
 
     def _verify_next(self, worker: Worker) -> Steps[None]:
         now, began = self._clock.time(), self._clock.processor_time()
-        self._unusual = [each for each in self._schedules if not each.is_routine]
+        self._unusual = self._rounds.unusual(self._schedules)
         self._speed_up_changed_flows()
         due = sorted((each for each in self._schedules if each.is_due(now)), key=lambda each: each.due)
         urgent = None if self._is_calm else self._most_urgent()
@@ -198,7 +180,7 @@ class Verifier:
         return any(each is not None and each.first_copy.is_copying for each in deliveries)
 
     def _seconds_until_due(self) -> float:
-        """Until the next regular pass, or the next question to a target whether it has lost its data."""
+        """Return the time until the next regular pass, or the next question to a target whether it has lost data."""
         seconds = min(each.due for each in self._schedules) - self._clock.time()
         if all(each.flow.inbound for each in self._schedules):
             return seconds
@@ -210,59 +192,18 @@ class Verifier:
         return [(each, request) for each, request in found if request is not None and request != each.request]
 
     def _most_urgent(self) -> Schedule | None:
-        with_gap = {key.removeprefix(state.GAPS) for key in self._store.bucket.keys(state.GAPS)}
-        candidates = self._schedules if with_gap else self._unusual
-        unusual = (each for each in candidates if each.flow.name in with_gap or not each.is_routine)
-        return next((each for each in unusual if self._is_urgent(each) and self._is_ready(each)), None)
-
-    def _is_urgent(self, schedule: Schedule) -> bool:
-        """Whether the flow has a gap that no pass has seen, a request or an answer, or repairs after those."""
-        if schedule.request != schedule.report.request:
-            return True
-        gap, question = open_gap(self._store, schedule.flow.name), schedule.report.question
-        if gap is not None and (question is None or question.gap != gap.id):
-            return self._has_calmed_down(schedule, gap)
-        conflict = question.conflict if question is not None else ""
-        is_answered = bool(conflict) and self._store.rows.get(state.OPEN_CONFLICTS + conflict) is None
-        has_waited = question is not None and 0 < question.passes_at <= self._clock.time()
-        if is_answered or has_waited or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED:
-            return True
-        return gap is not None and self._may_be_reloaded(schedule, gap)
-
-    def _may_be_reloaded(self, schedule: Schedule, gap: OpenGap) -> bool:
-        """Whether rows have come since a question about an emptied table.  The looks get rarer as that ages."""
-        if not (gap.is_reload or "held" in gap.kinds) or (finished := schedule.report.finished) is None:
-            return False
-        since_pass, quiet = self._clock.time() - finished, self._source.gaps.quiet_for(schedule.flow)
-        return QUIET_SECONDS <= quiet < since_pass and since_pass > (finished - gap.since) / 2
-
-    def _has_calmed_down(self, schedule: Schedule, gap: OpenGap) -> bool:
-        """What is missing in the middle of a reload, or of a burst of deletions, is not what will be missing."""
-        if not {"emptied", "held"}.intersection(gap.kinds) or schedule.seconds_since(gap.id) >= QUIET_WAIT_MAX:
-            return True
-        return self._source.gaps.quiet_for(schedule.flow) >= QUIET_SECONDS
+        unusual = self._rounds.unusual(self._schedules)
+        return next((each for each in unusual if self._rounds.of(each).is_urgent() and self._is_ready(each)), None)
 
     def _is_ready(self, schedule: Schedule) -> bool:
         flow, delivery = schedule.flow, schedule.delivery
-        if schedule.is_backing_off or not self._is_running(schedule):
+        if not self._is_running(schedule) or (round := self._rounds.of(schedule)).is_early():
             return False
-        gap = open_gap(self._store, flow.name)
-        if gap is not None and not self._has_calmed_down(schedule, gap):
-            return False
-        if self._source.gaps.awaits_other_answers(schedule.side.route):
-            return False
-        if delivery is None or schedule.side.writer is None:
+        if delivery is None:
             return True
-        if why_writes_wait(
-            self._pipeline, self.worker.context.witnesses, schedule.side.writer.flow, to_repair=not flow.inbound
-        ):
+        if why_writes_wait(self._pipeline, self.worker.context.witnesses, delivery.flow, to_repair=not flow.inbound):
             return flow.inbound  # the writes wait for the passes over the sources
-        if flow.inbound and self._source.gaps.holds_writes(schedule.side.route):
-            return True  # the deliveries wait for this pass
-        if not flow.inbound and gap is not None and gap.kinds == ["cascaded"] and delivery.delivered_until < gap.since:
-            return False  # the write that sets off the copy's cascade may be under way
-        has_first_copy = flow.inbound or delivery.delivered_until > 0
-        return has_first_copy and not queues.depth(self._store, queues.outbox(schedule.side.writer.flow.name))
+        return not round.awaits_writes(delivery)
 
     def _is_running(self, schedule: Schedule) -> bool:
         if any(self._store.is_paused(route.flow.name) for route in schedule.side.routes):
@@ -311,19 +252,17 @@ class Verifier:
                 note_gap(self._store, flow.name, "lost", reason)
             schedule.stop_backing_off()  # passes may have failed while the system was down
         if known != epoch:
-            self._store_report(schedule, replace(schedule.report, epoch=epoch))
+            schedule.store_report(replace(schedule.report, epoch=epoch))
 
     # -- a pass
 
     def _verify(self, schedule: Schedule) -> Steps[None]:
-        flow, is_urgent = schedule.flow, self._is_urgent(schedule)
-        gap = open_gap(self._store, flow.name)
+        flow, round = schedule.flow, self._rounds.of(schedule)
+        is_urgent = round.is_urgent()
 
         def go_on() -> None:
             self._watch_epochs(is_idle=False)
-            if self.worker.stopping or not self._is_running(schedule):
-                raise Abandoned
-            if open_gap(self._store, flow.name) != gap:
+            if self.worker.stopping or not self._is_running(schedule) or self._rounds.of(schedule) != round:
                 raise Abandoned
             if not (is_urgent or self._is_calm) and (self._most_urgent() or self._new_requests()):
                 raise Abandoned
@@ -331,28 +270,30 @@ class Verifier:
         pace = None if is_urgent else Pace(self._budget, self._clock, self._system_time)
         others = (each for each in self._pipeline.config.flows_about(flow.entity) if each.system != flow.system)
         routes = (self._pipeline.routes[each.name] for each in others)
-        is_migration = gap is not None and gap.is_migration  # it may have a pass for every table, and holds the writes
-        rivals = LogWait(self._pipeline, self.worker.context.progress, routes, awaits_offline=not is_migration)
+        rivals = LogWait(
+            self._pipeline, self.worker.context.progress, routes, awaits_offline=round.awaits_offline_logs()
+        )
         timing = Timing(self.worker, flow, self._source, schedule.delivery, rivals, go_on, pace)
-        late = LateChanges.of(self._pipeline, schedule.delivery) if gap is None else None  # a gap may hold the writes
+        late = round.late_changes()
         try:
             connector, memory, report = self.worker.connector, schedule.memory, schedule.report
             job = Job(self._pipeline, schedule.side, self._source, connector, timing, memory, report, late)
-            current = _pass_for(job, gap)
+            current = round.pass_for(job)
             question = yield from current.run()
             current.retry_refused_writes()
-            drift_would_stay = current.tally.drift > 0 and not schedule.every
-            may_have_left_rows = gap is not None and gap.loaded_at > 0  # that were loaded during the pass
-            to_confirm = (current.repairs.has_queued or drift_would_stay or may_have_left_rows) and question is None
-            schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, had_gap=gap is not None)
+            to_confirm = round.needs_confirmation(current) and question is None
+            schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, was_confirmation=round.is_confirmation())
             self._choose_pause(schedule, is_clean=not (is_urgent or to_confirm or question or current.tally.different))
-            self._finish(schedule, current.tally, question, gap)
+            self._finish(round, current.tally, question)
         except Abandoned:
             self.worker.disconnect()  # it may be in the middle of a scan
         except errors.Closed:
             raise
         except NotImplementedError as error:
-            self._do_without(schedule, gap, str(error) or f"{flow.system} cannot list this flow's records.")
+            reason = str(error) or f"{flow.system} cannot list this flow's records."
+            report = replace(schedule.report, unlisted=reason, error="", drift=0, question=None)
+            round.give_up(replace(report, request=schedule.request))
+            schedule.after_pass(to_confirm=False, was_urgent=False, was_confirmation=False)
         except Exception as error:
             self.worker.disconnect()
             self._note_failure(schedule, self.worker.message_for(error))
@@ -360,8 +301,8 @@ class Verifier:
             if late is not None:
                 late.close()
 
-    def _finish(self, schedule: Schedule, tally: Tally, question: Question | None, gap: OpenGap | None) -> None:
-        flow, before = schedule.flow, schedule.report
+    def _finish(self, round: Round, tally: Tally, question: Question | None) -> None:
+        schedule, flow, before = round.schedule, round.schedule.flow, round.schedule.report
         if tally.repaired:
             log.warning("%s: verification repairs records that differed: %d", flow.name, tally.repaired)
         report = replace(
@@ -380,60 +321,15 @@ class Verifier:
             error="",
             unlisted="",
         )
-        if gap is not None and gap.hides_edits and question is None:
-            report.recovered = self._clock.time()
-        if gap is not None and gap.may_have_older_schema:
-            report.replaced = self._clock.time()
-        self._store_report(schedule, report)
-        if question is None:
-            self._close(flow, gap, was_asked=before.question is not None)
+        round.finish(report)
         if report.request != schedule.request and schedule.purpose is not Purpose.CONFIRM_AT_FULL_SPEED:
-            self._store_report(schedule, replace(report, request=schedule.request))
-
-    def _close(self, flow: Flow, gap: OpenGap | None, *, was_asked: bool = False) -> None:
-        """Unless a further gap has come since."""
-        with self._pipeline.lock:
-            if gap is not None and open_gap(self._store, flow.name) == gap:
-                if has_unread_cascade(self._store, [flow]):
-                    self._pass_on_cascade(flow)
-                self._store.rows.delete(state.GAPS + flow.name)
-                self._source.gaps.stop_watching(flow)
-        if gap is not None:
-            self._source.gaps.release_brake(flow, was_asked=was_asked)
-
-    def _pass_on_cascade(self, source: Flow) -> None:
-        """Have the one-way copies verified, since no delivery deletes the rows that their own cascades have made."""
-        config = self._pipeline.config
-        for route in self._pipeline.routes.values():
-            flow = route.flow
-            is_copy = flow.entity == source.entity and flow.outbound and not route.two_way
-            if not (is_copy and is_database(config, flow.system)):
-                continue
-            if verifications.load_report(self._store, flow.name, route.fingerprint) is not None:  # it is verified
-                reason = f"A foreign key may have changed rows of {flow.resource}, as in {source.system}."
-                note_gap(self._store, flow.name, "cascaded", reason, is_only_of_table=True)
+            schedule.store_report(replace(report, request=schedule.request))
 
     def _note_failure(self, schedule: Schedule, message: str) -> None:
         if self.worker.stopping:
             return
         if message != schedule.report.error:
             log.warning("%s cannot be verified: %s", schedule.flow.name, message)
-        self._store_report(schedule, replace(schedule.report, error=message, request=schedule.request))
+        schedule.store_report(replace(schedule.report, error=message, request=schedule.request))
         is_cheap = connector_class(self._pipeline.config.systems[schedule.flow.system].type).scans_cheaply
         schedule.after_failure(RETRY_SECONDS_MAX if is_cheap else EVERY_OTHERWISE)
-
-    def _do_without(self, schedule: Schedule, gap: OpenGap | None, reason: str) -> None:
-        """The connector cannot list this flow's records after all.  A target that has lost data gets all of them."""
-        flow = schedule.flow
-        if gap is not None and not flow.inbound and flow.repair and flow.backfill:
-            actions.backfill(self._store, flow.name, "out")
-        elif gap is not None:
-            flow_conflicts.open_about_gap(self._store, flow, gap.reason)
-        report = replace(schedule.report, unlisted=reason, error="", drift=0, question=None, request=schedule.request)
-        self._store_report(schedule, report)
-        self._close(flow, gap)
-        schedule.after_pass(to_confirm=False, was_urgent=False, had_gap=False)
-
-    def _store_report(self, schedule: Schedule, report: Report) -> None:
-        verifications.store_report(self._store, schedule.flow.name, report)
-        schedule.report = report

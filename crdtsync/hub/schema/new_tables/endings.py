@@ -23,7 +23,7 @@ from crdtsync.hub.config.ids import is_database, is_local
 from crdtsync.hub.config.reach import is_far_copy, reaches
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.records import flow_conflicts
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery import waits
 from crdtsync.hub.rules.migrations.holds import Hold, Holds
 from crdtsync.hub.rules.migrations.recopies import is_yet_to_be_created, policies_have_names
 from crdtsync.hub.rules.presence import is_away, is_down
@@ -169,9 +169,8 @@ class Endings:
         created = (each for each in others if not is_yet_to_be_created(self._config, self._store, each))
         is_copied = all(map(self._is_own, created)) and len(self._config.flows_about(flow.entity)) == len(others) + 1
         is_free = not flow.table_like and policies_have_names(self._config, flow)
-        gap = open_gap(self._store, flow.name)
-        awaits_key = gap and "restored" in gap.kinds and not (flow.is_keyless or self._tables[name].keys)  # of a dump
-        return is_copied and is_free and not awaits_key
+        lacks_key = not (flow.is_keyless or self._tables[name].keys)
+        return is_copied and is_free and not (lacks_key and waits.reason_to_wait(self._store, "drop key", [flow]))
 
     def announce(self, entities: list[str]) -> list[str]:
         """Have the copies of these entities prepared for a successor.  Returns those whose copies are ready."""

@@ -11,14 +11,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from crdtsync.hub.recovery.open_gaps import open_gap, was_replaced_since
-from crdtsync.hub.rules.migrations.models import load_model
+from crdtsync.hub.recovery import waits
+from crdtsync.hub.recovery.older_dumps import may_explain_drop
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow
-
-LOAD_SECONDS = 24 * 3600  # after a load, in which it may explain a drop.  The copy may have been down meanwhile
 
 
 def with_answer(copies: Copies, case: Case) -> Case | None:
@@ -26,13 +24,20 @@ def with_answer(copies: Copies, case: Case) -> Case | None:
     saves = _follows_drops(copies, case)
     if case.answer or not (saves or (copies.cases.has_remembered_answer(case) and not case.conflict)):
         return case
-    if not has_read_until(copies.worker.context, case.model, case.noticed) or (saves and _is_loading(copies, case)):
+    store, readers = copies.pipeline.state, _readers(copies, case)
+    is_read = has_read_until(copies.worker.context, case.model, case.noticed)
+    if not is_read or (saves and waits.reason_to_wait(store, "follow drop", readers)):
         copies.is_unfinished = True
         return None
     if saves:
         copies.cases.lapse(case, "With `follow_drops`, the hub saves the data.")
         return copies.cases.put(replace(case, answer="save", conflict=""))
-    return case if _may_be_due_to_load(copies, case) else copies.cases.put(replace(case, answer="follow"))
+    field = case.field if case.topic == "column" else None
+    return (
+        case
+        if may_explain_drop(store, readers, field, case.noticed)
+        else copies.cases.put(replace(case, answer="follow"))
+    )
 
 
 def _follows_drops(copies: Copies, case: Case) -> bool:
@@ -48,19 +53,3 @@ def _readers(copies: Copies, case: Case) -> list[Flow]:
     """Return the flows that would show a load: that of the column's table, or for a table all others."""
     readers = (flow for flow in copies.pipeline.config.flows_of(case.model) if flow.inbound)
     return [flow for flow in readers if case.topic == "table" or flow.entity == case.entity]
-
-
-def _is_loading(copies: Copies, case: Case) -> bool:
-    gaps = (open_gap(copies.pipeline.state, flow.name) for flow in _readers(copies, case))
-    return any(gap is not None and gap.may_have_older_schema for gap in gaps)
-
-
-def _may_be_due_to_load(copies: Copies, case: Case) -> bool:
-    """Whether the column's table was replaced, or for a table all others.  Without verification, nothing says so."""
-    store, since = copies.pipeline.state, case.noticed - LOAD_SECONDS
-    concerned = _readers(copies, case)
-    for flow in concerned if case.topic == "column" else ():
-        model = load_model(store, flow.system, flow.resource)
-        if model is not None and flow.column_for(case.field) in model.outlived_columns:
-            return False
-    return all(not flow.verify or was_replaced_since(store, flow.name, since) for flow in concerned)

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from crdtsync.hub.kit.catalogue import ObjectId
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery import waits
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.worker import WorkerContext
 from crdtsync.hub.store import state
@@ -34,7 +34,7 @@ class _Wait:
 
 
 class EarlierChanges:
-    """Of one model."""
+    """Waits for the changes of one model."""
 
     def __init__(self, context: WorkerContext, model: str) -> None:
         self._context, self._model = context, model
@@ -48,14 +48,14 @@ class EarlierChanges:
         return {id for id, flows in rules.items() if not self._have_arrived(self._waits[id], flows)}
 
     def has_caught_up(self, flow: Flow, reader: Flow) -> bool:
-        """Return whether the flow has delivered the changes from before the first call, also those in a gap.
+        """Return whether the flow has delivered the changes from before the first call, also those that no log has.
 
         `reader` reads the model's table.  Once this has returned true, the next call begins another wait.
         """
         store = self._context.store
         wait = self._table_waits.pop(flow.name, None) or _Wait(store.clock.time())
         have_arrived = self._have_arrived(wait, [flow])
-        if open_gap(store, reader.name) is not None:
+        if waits.reason_to_wait(store, "rely on records", [reader]):
             wait.read_version, have_arrived = None, False
         if not have_arrived:
             self._table_waits[flow.name] = wait

@@ -11,8 +11,9 @@ from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
-from crdtsync.hub.records.settling import awaits_original, settle, without_doubts
+from crdtsync.hub.records.settling import awaits_original, settle
 from crdtsync.hub.records.work import EntityWork, Work
+from crdtsync.hub.recovery.undated import without_compared_marks
 from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.links.edit import EchoedEdit
 from crdtsync.hub.store.links.link import Link
@@ -172,8 +173,8 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
     has_doubts = any(link.marks or link.restated for link in links.values())
     if has_doubts and awaits_original((links | branches).values()):
         return None
-    if has_doubts and records.is_compared(record, links | branches):
-        links = {name: without_doubts(link, record.merged, layout.counters) for name, link in links.items()}
+    if has_doubts:
+        links = without_compared_marks(records, record, links, branches)
     links = {name: link for name, link in links.items() if link != NO_LINK}
     settled = settle(record.merged, links, layout.counters, branches)
     if settled is None or len(packed := settled.pack()) > SETTLED_BYTES_MAX:

@@ -13,8 +13,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.config.derived import partitioned_sources, sources_of
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.records import flow_conflicts
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery import waits
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
@@ -68,7 +67,7 @@ def _recovery(
     """The stream comes before the gaps, since its first parcel tells a partition that it has lost changes."""
     for flow in _readers(pipeline, entity):
         yield _stream(progress, flow, started)
-        yield until(partial(_has_all_changes, pipeline, flow), conditions.GAP.about(flow.name))
+        yield partial(waits.reason_to_wait, pipeline.state, "compute", [flow])
     yield from completeness(pipeline, progress, entity, columns)
 
 
@@ -79,13 +78,6 @@ def _readers(pipeline: Pipeline, entity: str) -> list[Flow]:
 def _stream(progress: Progress, flow: Flow, moment: float) -> Check:
     reason = conditions.LATEST_CHANGES.about(flow.system)
     return until(lambda: progress.streams.has_reached(flow.system, moment), reason)
-
-
-def _has_all_changes(pipeline: Pipeline, flow: Flow) -> bool:
-    """For a flow that cannot be verified, a person has to take note of the loss."""
-    gap = open_gap(pipeline.state, flow.name)
-    conflicts = flow_conflicts.open_conflicts_of(pipeline.state, flow.name, "gap")
-    return (gap is None or "lost" not in gap.kinds) and not conflicts
 
 
 class Outlet:

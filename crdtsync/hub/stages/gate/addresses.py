@@ -14,6 +14,7 @@ import msgspec
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.claims import Claims, Survey
+from crdtsync.hub.recovery.open_gaps import copy_gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
@@ -85,9 +86,9 @@ def _follow_renaming(store: State, flow: Flow, before: list[Flow]) -> None:
     """Under a new name, a flow keeps its gap, and its report, which shows whether it has changed in other ways."""
     former = next((each.name for each in before if each.link == flow.link and each.name != flow.name), None)
     if former is not None and store.logs.get(state.VERIFIED + flow.name) is None:
-        for rows, prefix in ((store.rows, state.GAPS), (store.logs, state.VERIFIED)):
-            if (row := rows.get(prefix + former)) is not None:
-                rows.put(prefix + flow.name, row)
+        copy_gap(store, former, flow.name)
+        if (report := store.logs.get(state.VERIFIED + former)) is not None:
+            store.logs.put(state.VERIFIED + flow.name, report)
 
 
 def _note_readers(store: State, now: list[Flow], before: list[Flow]) -> None:

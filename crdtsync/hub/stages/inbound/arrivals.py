@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from msgspec.structs import replace
-
 from crdtsync.hub.connector import Event
 from crdtsync.hub.mapping.pages import Arrival, Origin
 from crdtsync.hub.store.links.edit import Version
@@ -29,18 +27,6 @@ def arrivals_of(
             seen.add(event.id)
         arrivals.append(arrival)
     return arrivals
-
-
-def date_lost_changes(arrivals: list[Arrival], lost_since: float) -> None:
-    """Let the rows of a scan count as edits if their system has changed them in the time that a restored hub has lost.
-
-    A poll or a webhook would bring them as such, but may come later than the scan.  As first values, they would lose to
-    the older copies that the hub has written to other systems and forgotten.
-    """
-    for arrival in arrivals:
-        event = arrival.event
-        if event.time is not None and event.time > lost_since:
-            arrival.origin = replace(arrival.origin, baseline=False)
 
 
 def version_of(event: Event, origin: Origin) -> Version:

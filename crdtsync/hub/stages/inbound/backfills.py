@@ -5,12 +5,12 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.kit.batching import grouped
@@ -20,7 +20,7 @@ from crdtsync.hub.kit.page_sizes import events_at_once
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.joining import Joining
 from crdtsync.hub.recovery.gaps import FAILING_SECONDS_MAX
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery.log_order import await_log_before_scan
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.intake import Intake
@@ -142,8 +142,8 @@ class Backfills:
             return
         if not (yield from self._await_backlogs(worker, joining)):
             return
-        is_in_doubt = self._may_have_reused_ids(worker, route)
-        if is_in_doubt and not (yield from _await_log(worker, has_read_until, self._clock.time())):
+        await_log = partial(_await_log, worker, has_read_until)
+        if not (yield from await_log_before_scan(self._pipeline, worker, route, self.restarts, await_log)):
             return
         for page, read_at in self._pages(worker, route, backfill, has_read_until):
             if read_at and not (yield from _await_log(worker, has_read_until, read_at)):
@@ -163,14 +163,6 @@ class Backfills:
             with self._lock:
                 joining.refresh(self._state)
             log.log(level, "%s: the backfill is complete (records: %d)", flow.name, backfill.done)
-
-    def _may_have_reused_ids(self, worker: Worker, route: Route) -> bool:
-        """Return whether a restore may have given lost local ids to new rows.  Only the stream tells those apart."""
-        if not (route.exact and id_columns(self._pipeline.config, route.flow.system, route.flow.entity)):
-            return False
-        _ = worker.connector  # a new connection notices a restart
-        gap = open_gap(self._state, route.flow.name)
-        return self.restarts.is_unread(0) or (gap is not None and "restored" in gap.kinds)
 
     def _pages(
         self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]

@@ -15,7 +15,7 @@ from crdtsync.hub.mapping.pages import EXTREME, Origin
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.gaps import Gaps
-from crdtsync.hub.recovery.lost_time import lost_since
+from crdtsync.hub.recovery.lost_time import date_lost_changes
 from crdtsync.hub.recovery.reader import RecoveringReaders
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
@@ -23,7 +23,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.cascades import ChangedKeys
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.edits.stage import find_edits, reader_for
-from crdtsync.hub.stages.inbound.arrivals import arrivals_of, date_lost_changes
+from crdtsync.hub.stages.inbound.arrivals import arrivals_of
 from crdtsync.hub.stages.inbound.counter_recorder import CounterRecorder
 from crdtsync.hub.stages.inbound.express import Express, Taken
 from crdtsync.hub.stages.inbound.other_writers import OtherWriters
@@ -43,7 +43,7 @@ Rows = dict[str, Any]
 
 
 class Intake:
-    """The inbound side of one system.  Any thread may call."""
+    """Stores the events of one system.  Any thread may call."""
 
     def __init__(self, pipeline: Pipeline, system: str, verified: Collection[str] = ()) -> None:
         """`verified` names the flows that can be verified."""
@@ -82,7 +82,7 @@ class Intake:
         self._is_quick: dict[str, bool] = {}  # by the kind of origin; see `is_quick`
 
     def is_quick(self, kind: str) -> bool:
-        """Whether the last events of a kind of origin have mostly taken the shortcut, so that more fit into a step."""
+        """Return whether the last events of a kind of origin have mostly taken the shortcut, so more fit in a step."""
         return self._is_quick.get(kind, False)
 
     def apply(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> int:
@@ -138,8 +138,8 @@ class Intake:
                 rest = [events[number] for number in taken.left]
                 seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.left)
-                if origin.baseline and self._dates_rows and (since := lost_since(work.state.rows, origin.flow)):
-                    date_lost_changes(arrivals, since)
+                if self._dates_rows:
+                    date_lost_changes(work.state.rows, origin, arrivals)
                 if has_moves:
                     self._move_effects.mark(work, arrivals)
                 if has_cascades:

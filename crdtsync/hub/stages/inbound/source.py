@@ -108,7 +108,7 @@ class Source:
     # -- for deliveries
 
     def _lack_of_baseline(self, reader: Route) -> Reason | None:
-        """None once the hub has seen what the system had when the flow began."""
+        """Return None once the hub has seen what the system had when the flow began."""
         flow = reader.flow
         if not self._ready:
             return conditions.READERS.about(flow.system)
@@ -119,7 +119,7 @@ class Source:
         return None if self._backfills.is_complete(reader) else conditions.BACKFILL.about(flow.name)
 
     def reason_to_wait(self, flow: Flow) -> Reason | None:
-        """None if a two-way flow may write now.  Ask before each batch.
+        """Return None if a two-way flow may write now.  Ask before each batch.
 
         A write can overwrite an edit that the hub has not read yet.  That is harmless as long as the log brings the
         edit afterwards.  If the log has a gap, the row is the only trace of the edit, so verification comes first.
@@ -134,8 +134,7 @@ class Source:
         awaited = max(awaited, self.tracker.noted_at.get(flow.entity, 0))  # the catalogue is ahead of the log
         if self._pages.reports_backlog and not self.has_read_until(awaited):
             return conditions.LOG.about(flow.system)
-        has_gap = self._can_find_missed_edits(reader) and self.gaps.holds_writes(reader)
-        return conditions.GAP.about(reader.flow.name) if has_gap else None
+        return self.gaps.reason_to_wait(reader) if self._can_find_missed_edits(reader) else None
 
     @property
     def has_stream_started(self) -> bool:

@@ -12,10 +12,10 @@ from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.validation import threshold
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.records.held_deletions import has_void_edits
-from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key, next_version
+from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.open_gaps import has_unread_cascade
+from crdtsync.hub.recovery.cascades import note_unseen_row
 from crdtsync.hub.recovery.undated import UndatedEdits
 from crdtsync.hub.spec import POLICIES, STORE, HubConfig
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
@@ -144,18 +144,13 @@ class Merger:
                 change.was_withdrawn = merged.withdrawn != has_turned
                 records.changes.append(change)
         elif not merged.version and merged.deleted_at > NEVER and self._has_one_way_target:
-            self._note_unseen_row(work, record)
+            note_unseen_row(work, record, self._routes)
         if existed and not merged.exists and records.layout.format >= 2:
             merged.former = Former(merged.version, sorted({*before, *merged.dropped_fields} - self.fields.ledgers))
         elif merged.former and not merged.dropped_fields:
             merged.former = None
         if has_turned and merged.exists:
             records.changes.append(withdrawal(record))
-
-    def _note_unseen_row(self, work: Work, record: Record) -> None:
-        """Count a deleted row as one that the hub has had if a cascade may have made it, so that its copies go too."""
-        if has_unread_cascade(work.state, (route.flow for route in self._routes)):
-            record.merged.version, record.merged_changed = next_version(0, work.clock.time()), True
 
     def _merge_rows(self, work: Work, record: Record, editors: list[Editor], before: dict[str, Any]) -> None:
         """Merge the edits, unless the systems' rows are different things under one key."""

@@ -19,8 +19,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged, with_unmerged_edits
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.open_gaps import open_gap
-from crdtsync.hub.recovery.reverted import note_unseen_fields
+from crdtsync.hub.recovery.reverted import is_lost_row, note_unseen_fields
 from crdtsync.hub.rules.extension import Levels, extension_of
 from crdtsync.hub.rules.privacy.dependents import Dependents
 from crdtsync.hub.rules.privacy.screen import Level, Withheld
@@ -224,7 +223,7 @@ class TwoWay:
         intent = None if wanted is None else self._intent(wanted, link, levels, force)
         if intent is None:
             return None
-        if intent.deletes and self._has_lost_row(record.merged, link):
+        if intent.deletes and is_lost_row(self._pipeline.state, self._route, record.merged, link):
             now = self._pipeline.clock.time()
             edited = own_writes.note_answer(link, self._route.rules, intent, None, None, now, applied=True)
             self._store_link(record, edited)
@@ -234,17 +233,6 @@ class TwoWay:
         elif not force and self._newly_in_doubt(link, intent, earlier.doubts.get(record.key, {})):
             return None  # its link has changed since this batch was read, so a later batch has it again
         return intent
-
-    def _has_lost_row(self, merged: Merged, link: Link) -> bool:
-        """Return whether a deletion counts as applied, since all that it could hit is a new row with the lost one's id.
-
-        A verification must have missed the row since the record's deletion, or since a restore that is still open.
-        """
-        if not (link.is_absent and self._route.exact) or self._flow.dry_run:
-            return False
-        gap = open_gap(self._pipeline.state, self._route.reading.flow.name)
-        restored_at = gap.since if gap is not None and gap.may_have_gone_back else math.inf
-        return link.doubted[EXISTS] >= min(restored_at, math.inf if merged.exists else merged.version / 1e6)
 
     def _with_own_edits(self, record: Record, seen: Merged, link: Link) -> Merged | None:
         """Return what can be written without undoing an edit that another node has yet to merge, if anything."""

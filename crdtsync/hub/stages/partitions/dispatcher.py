@@ -22,7 +22,7 @@ import msgspec
 
 from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.kit import codec
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery.open_gaps import hand_over_gaps
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.partitions.divider import Divider
@@ -106,8 +106,8 @@ class Dispatcher:
         news = None if findings is self._findings else findings
         if self._returned:
             self._report_returned_flows(worker)
-        if news is not None:
-            self._report_gaps_of_migrations(page, worker)
+        if news is not None:  # a look at the catalogue notes its gaps here, where nothing verifies these flows
+            hand_over_gaps(self._store, self.flows, lambda gaps: self.report_gaps(gaps, page.blocked, worker))
         if page.position is not None:
             self._position = codec.unpack(codec.pack(page.position))  # the connector may reuse its own
         own, shares = self._divider.divide(page)
@@ -137,13 +137,6 @@ class Dispatcher:
         for courier in self._couriers if gaps else ():
             courier.send(Page(gaps=gaps, rescan=True, blocked=blocked), None, patience)
             courier.wait(patience, until_empty=True)
-
-    def _report_gaps_of_migrations(self, page: Page, worker: Worker) -> None:
-        """A look notes them in the main hub's bucket, where nothing verifies these flows."""
-        for flow in self.flows:
-            if (gap := open_gap(self._store, flow.name)) is not None:
-                self.report_gaps([Gap(gap.reason, resource=flow.resource)], page.blocked, worker)
-                self._rows.delete(state.GAPS + flow.name)
 
     def _report_returned_flows(self, worker: Worker) -> None:
         """Like any flow that returns, they read their records again if they can."""

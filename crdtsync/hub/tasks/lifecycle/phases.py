@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -42,28 +43,27 @@ BEHIND_SECONDS = 10  # the age of a backlog from which a flow is catching up
 
 
 class Facts(NamedTuple):
-    """What is stored about one direction of a flow."""
+    """Holds what is stored about one direction of a flow."""
 
     has_question: bool
-    has_gap: bool
     has_begun: bool  # its first copy, if it gets one
     is_copying: bool
     seconds_behind: float
     is_being_removed: bool  # `hub remove` awaits its pending changes
 
 
-def phase_of(facts: Facts, of_wait: Phase | None) -> Phase:
-    """Return the flow's phase.  `of_wait` is that of the condition for which it waits, if it does."""
-    has_copy = facts.has_begun and not (facts.is_copying or facts.has_gap)  # which a removal has to await too
+def phase_of(facts: Facts, imposed: Collection[Phase | None]) -> Phase:
+    """Return the flow's phase.  `imposed` are those of the condition for which it waits, and of a recovery."""
+    has_copy = facts.has_begun and not facts.is_copying  # which a removal has to await too
     applies = {
         Phase.NEEDS_PERSON: facts.has_question,
-        Phase.DRAINING: facts.is_being_removed and has_copy and of_wait not in (Phase.RECOVERING, Phase.PREPARING),
-        Phase.RECOVERING: facts.has_gap,
+        Phase.DRAINING: facts.is_being_removed and has_copy and {Phase.RECOVERING, Phase.PREPARING}.isdisjoint(imposed),
+        Phase.RECOVERING: False,  # it is only ever imposed
         Phase.PREPARING: not facts.has_begun,
         Phase.COPYING: facts.is_copying,
         Phase.CATCHING_UP: facts.seconds_behind > BEHIND_SECONDS,
     }
-    return next((phase for phase, holds in applies.items() if holds or phase is of_wait), Phase.FOLLOWING)
+    return next((phase for phase, holds in applies.items() if holds or phase in imposed), Phase.FOLLOWING)
 
 
 def earliest(phases: list[str]) -> str:

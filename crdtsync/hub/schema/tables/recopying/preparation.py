@@ -16,7 +16,8 @@ from crdtsync.hub.kit.catalogue import ObjectId, SchemaObject, TableDefinition
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.stored import load_published
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery import waits
+from crdtsync.hub.recovery.older_dumps import risks_of_copying
 from crdtsync.hub.rules.migrations.keyless_copies import has_lost_column
 from crdtsync.hub.rules.migrations.values import survives
 from crdtsync.hub.schema.tables import dropped_tables
@@ -31,7 +32,7 @@ from crdtsync.hub.schema.tables.recopying.undelivered import Undelivered
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 
-GAP_SECONDS = 30.0  # for which it waits until a verification has found the edits that the copy's log lacks
+VERIFY_SECONDS = 30.0  # for which it waits until a verification has found the edits that the copy's log lacks
 
 
 def prepare(look: Look) -> None:
@@ -110,13 +111,13 @@ def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
         recopy.taken_at = look.store.clock.time()
         recopy.save(look.store)
     if switch and recopy.is_two_way:
-        has_gap = any(open_gap(look.store, each.name) for each in look.config.flows_on(flow.link))
+        reason = waits.reason_to_wait(look.store, "rely on records", look.config.flows_on(flow.link))
         is_read = copies.worker.context.progress.streams.has_reached(flow.system, recopy.taken_at)
-        if not is_read or (has_gap and look.store.clock.time() < recopy.taken_at + GAP_SECONDS):
+        if not is_read or (reason and look.store.clock.time() < recopy.taken_at + VERIFY_SECONDS):
             return False
         if Undelivered(copies, likeness, switch, recopy).revert() or has_lost_column(look.store, flow):
             recopy.losses.append(EDITS_LEFT_OUT)
-        elif has_gap or _has_refused_edits(look, flow):
+        elif reason or _has_refused_edits(look, flow):
             recopy.losses.append(f"It may have edits that {flow.table_like} will not get.")
     elif count := _own_rows(copies, flow):
         recopy.losses.append(f"Rows that did not come from {flow.table_like}: {count:,}.")
@@ -142,10 +143,9 @@ def _losses(look: Look, recopy: Recopy, likeness: Likeness, table: TableDefiniti
     flow = likeness.flow
     if not (flow.deletes and likeness.model_flow.deletes):
         yield f"With `deletes = false`, it may have rows that {flow.table_like} has deleted."
-    gap = open_gap(look.store, likeness.model_flow.name)
-    has_lost_key = recopy.key and not likeness.model.keys  # a dump adds the keys last
-    if gap and ("restored" in gap.kinds or (gap.is_replaced and has_lost_key)):
-        yield f"{flow.table_like} may have been restored."
+    yield from risks_of_copying(
+        look.store, likeness.model_flow, has_lost_key=bool(recopy.key and not likeness.model.keys)
+    )
     ours = look.copies.alterations.count_rows(recopy.baseline if recopy.is_two_way else flow.resource)
     if (theirs := look.models.of(flow).count_rows(likeness.model.name)) < ours:
         yield f"It had {ours:,} rows when {flow.table_like} had {theirs:,}."

@@ -18,7 +18,7 @@ from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.mapping.pages import Invalid
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery import waits
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
@@ -110,14 +110,14 @@ class Cascades:
         return [self._deliveries[name] for name in names[0 if is_own_child else 1 :]]
 
     def _unverified(self, child: Delivery, parts: Parts) -> str:
-        """A flow whose gap may hide changes of the child's rows, or has hidden some that are not written yet."""
+        """Return a flow whose verification may find changes of the child's rows, or has found unwritten ones."""
         pipeline, part = self._pipeline, parts.get(child.flow.name)
         written_until = part.due.began if part is not None and part.due.is_all else child.delivered_until
         for flow in pipeline.config.flows_about(child.flow.entity):
             if (flow.inbound and not flow.dry_run) or flow.name == child.flow.name:
-                gap = open_gap(pipeline.state, flow.name)
+                reason = waits.reason_to_wait(pipeline.state, "delete parent", [flow])
                 report = verifications.load_report(pipeline.state, flow.name, pipeline.routes[flow.name].fingerprint)
-                if (gap is not None and gap.hides_edits) or (report is not None and report.recovered > written_until):
+                if reason or (report is not None and report.recovered > written_until):
                     return flow.name
         return ""
 

@@ -1,0 +1,135 @@
+"""Has a flow with a gap compared as soon as that is of use, and closes the gap afterwards."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from crdtsync.hub.operations import actions
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery.cascades import pass_on_cascade
+from crdtsync.hub.recovery.gaps import Gaps
+from crdtsync.hub.recovery.open_gaps import OpenGap, drop_gap, open_gap
+from crdtsync.hub.recovery.source import SourceRecovery
+from crdtsync.hub.recovery.target import TargetRecovery
+from crdtsync.hub.safety.verification.passes import Job, Pass
+from crdtsync.hub.safety.verification.rounds import Round
+from crdtsync.hub.safety.verification.schedule import Schedule
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
+from crdtsync.hub.store.logs.verifications import Report
+from crdtsync.hub.tasks.steps import Signal
+
+QUIET_SECONDS = 3.0  # after which a reload, or a burst of deletions, counts as over
+QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes quiet
+
+
+@dataclass
+class RecoveryRound(Round):
+    """Stands in for the ordinary round while a flow has this gap."""
+
+    gap: OpenGap
+    gaps: Gaps
+    seen: dict[str, tuple[str, float]]  # by flow, the id of its gap and when a pass first waited for that
+
+    def is_urgent(self) -> bool:
+        """A gap that no pass has seen is urgent too."""
+        report = self.schedule.report
+        if self.schedule.request == report.request and (report.question is None or report.question.gap != self.gap.id):
+            return self._has_calmed_down()
+        return super().is_urgent() or self._may_be_reloaded()
+
+    def _may_be_reloaded(self) -> bool:
+        """Return whether rows have come since a question about an emptied table.  The looks get rarer as that ages."""
+        if not (self.gap.is_reload or "held" in self.gap.kinds) or (finished := self.schedule.report.finished) is None:
+            return False
+        since_pass, quiet = self.pipeline.clock.time() - finished, self.gaps.quiet_for(self.schedule.flow)
+        return QUIET_SECONDS <= quiet < since_pass and since_pass > (finished - self.gap.since) / 2
+
+    def _has_calmed_down(self) -> bool:
+        """What is missing in the middle of a reload, or of a burst of deletions, is not what will be missing."""
+        if not {"emptied", "held"}.intersection(self.gap.kinds):
+            return True
+        flow, now = self.schedule.flow, self.pipeline.clock.monotonic()
+        if flow.name not in self.seen or self.seen[flow.name][0] != self.gap.id:
+            self.seen[flow.name] = self.gap.id, now
+        return now - self.seen[flow.name][1] >= QUIET_WAIT_MAX or self.gaps.quiet_for(flow) >= QUIET_SECONDS
+
+    def is_early(self) -> bool:
+        route = self.schedule.side.route
+        return super().is_early() or not self._has_calmed_down() or self.gaps.awaits_other_answers(route)
+
+    def awaits_writes(self, delivery: Delivery) -> bool:
+        if self.schedule.flow.inbound:  # the deliveries may be waiting for this pass
+            return not self.gaps.holds_writes(self.schedule.side.route) and super().awaits_writes(delivery)
+        may_set_off_cascade = self.gap.kinds == ["cascaded"] and delivery.delivered_until < self.gap.since
+        return may_set_off_cascade or super().awaits_writes(delivery)
+
+    def awaits_offline_logs(self) -> bool:
+        return not self.gap.is_migration  # which may have a pass for every table, and holds the writes
+
+    def late_changes(self) -> None:
+        """The gap may hold the writes, so the pass waits for none."""
+
+    def pass_for(self, job: Job) -> Pass:
+        return SourceRecovery(job, self.gap) if job.side.flow.inbound else TargetRecovery(job, self.gap)
+
+    def needs_confirmation(self, done: Pass) -> bool:
+        return super().needs_confirmation(done) or self.gap.loaded_at > 0  # rows may have been loaded during the pass
+
+    def is_confirmation(self) -> bool:
+        return False
+
+    def finish(self, report: Report) -> None:
+        was_asked = self.schedule.report.question is not None
+        if self.gap.hides_edits and report.question is None:
+            report.recovered = self.pipeline.clock.time()
+        if self.gap.may_have_older_schema:
+            report.replaced = self.pipeline.clock.time()
+        super().finish(report)
+        if report.question is None:
+            self._close(was_asked=was_asked)
+
+    def give_up(self, report: Report) -> None:
+        """A target that has lost data gets all records again.  Otherwise a person has to take note of the loss."""
+        flow = self.schedule.flow
+        if not flow.inbound and flow.repair and flow.backfill:
+            actions.backfill(self.pipeline.state, flow.name, "out")
+        else:
+            flow_conflicts.open_about_gap(self.pipeline.state, flow, self.gap.reason)
+        super().give_up(report)
+        self._close(was_asked=False)
+
+    def _close(self, *, was_asked: bool) -> None:
+        """Remove the gap, unless a further one has come since."""
+        pipeline, flow = self.pipeline, self.schedule.flow
+        with pipeline.lock:
+            if open_gap(pipeline.state, flow.name) == self.gap:
+                pass_on_cascade(pipeline.config, pipeline.state, pipeline.routes.values(), flow)
+                drop_gap(pipeline.state, flow.name)
+                self.gaps.stop_watching(flow)
+        self.gaps.release_brake(flow, was_asked=was_asked)
+
+
+class Rounds:
+    """Chooses the rounds for the verifier of one system.  Without a recovery, they are the ordinary ones."""
+
+    def __init__(self, pipeline: Pipeline, gaps: Gaps) -> None:
+        self._pipeline, self._store, self._gaps = pipeline, pipeline.state, gaps
+        self._seen: dict[str, tuple[str, float]] = {}
+
+    def of(self, schedule: Schedule) -> Round:
+        """Return the flow's next round.  A pass is outdated once its own round is no longer equal to that."""
+        if (gap := open_gap(self._store, schedule.flow.name)) is None:
+            return Round(self._pipeline, schedule)
+        return RecoveryRound(self._pipeline, schedule, gap, self._gaps, self._seen)
+
+    def unusual(self, schedules: list[Schedule]) -> list[Schedule]:
+        """Return those whose rounds may be urgent."""
+        with_gap = {key.removeprefix(state.GAPS) for key in self._store.bucket.keys(state.GAPS)}
+        return [each for each in schedules if each.flow.name in with_gap or not each.is_routine]
+
+    def watch(self, signal: Signal) -> Changes:
+        """Set a signal whenever a round is replaced."""
+        return Changes(self._store, state.GAPS, signal)
