@@ -1,4 +1,4 @@
-"""What the order cycle and the stock levels add to the delivery of a flow."""
+"""Adds the order cycle and the stock levels to the delivery of a flow."""
 
 from __future__ import annotations
 

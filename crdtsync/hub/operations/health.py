@@ -1,4 +1,4 @@
-"""What the hub knows of how right and how current each flow is, and the reasons that make one degraded.
+"""Says how right and how current each flow is, and why one is degraded.
 
 While the status is being made, a row's `degraded` has alerts.  In the end it has their texts.
 """

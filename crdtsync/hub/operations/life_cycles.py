@@ -95,7 +95,7 @@ class LifeCycles:
         return copied_as != flow.fingerprint
 
     def _has_copy(self, row: Row, flow: FlowInfo) -> bool:
-        """Whether an application can use the outbound flow's target.  A later backfill does not change that."""
+        """Return whether an application can use the outbound flow's target.  A later backfill does not change that."""
         is_awaited = self._store.rows.get(COPIED + flow.name) == BEGUN or self._is_new(row, flow)
         is_held = row["state"] == "stopped" or row["phase"] in (Phase.PREPARING, Phase.NEEDS_PERSON)
         return not (is_awaited or is_held or self._awaits_keys(flow))
@@ -115,11 +115,11 @@ class LifeCycles:
         return bool(flow.backfill and self._hub.systems[flow.system].get("can_scan", has_task))
 
     def _is_new(self, row: Row, flow: FlowInfo) -> bool:
-        """Whether no hub has run the outbound flow yet."""
+        """Return whether no hub has run the outbound flow yet."""
         return row["lag"] is None and self._store.rows.get(COPIED + flow.name) is None
 
     def _has_begun_to_write(self, row: Row, flow: FlowInfo) -> bool:
-        """Of a flow before the end of its first copy.  If no task says so, what comes before that copy does."""
+        """Call it before the end of the first copy.  If no task says so, what comes before that copy does."""
         if row["state"] not in ("stopped", "paused"):
             return bool(row["state"] != "waiting")
         if flow.two_way:

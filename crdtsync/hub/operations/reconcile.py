@@ -290,7 +290,7 @@ class Reconciler:
         outside: list[Mismatch],
         max_deletes: int,
     ) -> bool:
-        """Whether the records that a source lacks, or no longer selects, pass the gate's policy."""
+        """Return whether the records that a source lacks, or no longer selects, pass the gate's policy."""
         side, store, keys = comparison.side, self._store, [*vanished, *(each.key for each in outside)]
         flow, fingerprint = side.flow, side.route.fingerprint
         if not keys or not flow.deletes:
@@ -388,7 +388,7 @@ class Reconciler:
         return is_restricted and isinstance(side.states(self._store, [key])[0][0], Withheld)
 
     def _has(self, side: Side, key: str, name: str, values: dict[str, Any]) -> bool:
-        """Whether a system's value is the store's, or its own form of that, or may differ."""
+        """Return whether a system's value is the store's, or its own form of that, or may differ."""
         if any(route.flow.tolerates(name) for route in side.routes):
             return True
         ((merged, link),) = side.states(self._store, [key])
@@ -398,7 +398,7 @@ class Reconciler:
 
 
 def _is_removal(side: Side, mismatch: Mismatch) -> bool:
-    """Whether it is a row that a target should not have, or one that has left a source's filter."""
+    """Return whether it is a row that a target should not have, or one that has left a source's filter."""
     if not side.flow.inbound:
         return mismatch.differences[0].kind == "extra" and bool(mismatch.merged.version)
     return mismatch.event is not None and side.leaves_out(mismatch.event)

@@ -33,7 +33,7 @@ Conversion = Callable[[Record], None]
 
 
 class Layout(Struct, frozen=True):
-    """How this node stores the records of one entity at present."""
+    """Says how this node stores the records of one entity at present."""
 
     links: dict[str, LinkInfo]  # by prefix, all whose edits are merged
     settles: bool = False  # it may write settled rows, which hold the links too
@@ -57,12 +57,12 @@ class Layout(Struct, frozen=True):
 
     @property
     def moves_records(self) -> bool:
-        """Whether this node renames a record when it reads a change of key."""
+        """Return whether this node renames a record when it reads a change of key."""
         return self.renames or (self.shares_renames and self.answers_requests)
 
     @property
     def withdraws(self) -> bool:
-        """Whether all hubs know what a withdrawn record is."""
+        """Return whether all hubs know what a withdrawn record is."""
         return self.format >= 2
 
 
@@ -347,7 +347,7 @@ class Work:
         return self.entities[record.entity].link(record, prefix)
 
     def exists(self, name: str) -> bool:
-        """Whether a record, such as `product:A-1`, is stored or was created earlier in this page."""
+        """Return whether a record, such as `product:A-1`, is stored or was created earlier in this page."""
         entity, _, key = name.partition(":")
         if (records := self.entities.get(entity)) is not None:
             if records.settled is not None and records.settled.changed.get(key):

@@ -137,7 +137,7 @@ class Gaps:
                 del self._truncations[resource]
 
     def _is_at_takeover(self, flow: Flow, gap: Gap, read_until: float) -> bool:
-        """Whether the log is gone for a time in which another node may have run the system."""
+        """Return whether the log is gone for a time in which another node may have run the system."""
         if gap.resource or gap.kind not in ("lost", "failover") or read_until >= self._started:
             return False
         return bool(heartbeats.standbys(self._store, self._config.systems[flow.system]))
@@ -147,7 +147,7 @@ class Gaps:
         return GAP.about(route.flow.name) if self.holds_writes(route) else None
 
     def holds_writes(self, route: Route) -> bool:
-        """Whether a flow has a gap in its log, which may hide edits, and a verification is about to look for them."""
+        """Return whether a gap in a flow's log may hide edits, and a verification is about to look for them."""
         gap = open_gap(self._store, route.flow.name)
         if gap is None or gap.kinds == ["held"]:
             return False
@@ -218,7 +218,7 @@ class Gaps:
         return events
 
     def _find_unread(self) -> dict[str, str]:
-        """By the name of each flow that is not read now, the name of the unaccepted flow that it waits for.
+        """Return, for each flow that is not read now, the name of the unaccepted flow that it waits for.
 
         A table that holds an entity's local ids waits too, since those would be translated as ids of the new table.
         It can wait only if verification will find what its flows have missed.

@@ -1,4 +1,4 @@
-"""What is known about a table that was emptied or replaced: which kind of event it is, and whether the load is over.
+"""Says which kind of event has emptied or replaced a table, and whether the load is over.
 
 No log says when a load ends.  If a person has allowed the table's reloads, or its rows have come back before, the hub
 waits for a while before it asks or deletes.  The wait begins again whenever more rows come back.
@@ -19,7 +19,7 @@ PROGRESS_SHARE = 0.005  # of the missing rows.  If fewer come back, that may be 
 
 
 class Load:
-    """For one pass."""
+    """Judges a load for one pass."""
 
     def __init__(self, flow: Flow, gap: OpenGap, report: Report, allowed: Mapping[str, Allowance], now: float) -> None:
         self._flow, self._gap, self._now = flow, gap, now
@@ -75,7 +75,7 @@ class Load:
 
     @property
     def asks_at(self) -> float:
-        """When a person is asked about the missing records.  A conflict that is open stays so."""
+        """Return when a person is asked about the missing records.  A conflict that is open stays so."""
         is_asked = self._earlier is not None and bool(self._earlier.conflict)
         return self.since + self._patience if self._gap.is_reload and self._is_expected and not is_asked else 0
 

@@ -275,7 +275,7 @@ def _in_clear(fields: Fields, states: Sequence[Snapshot]) -> list[Snapshot]:
 
 
 def likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dict[str, Any]) -> dict[str, bool]:
-    """By field, whether a row has its value in one of the states, each of which may have only some fields.
+    """Return, by field, whether a row has its value in one of the states, each of which may have only some fields.
 
     Encrypted and large values are not compared.
     """

@@ -67,7 +67,7 @@ def _gone_back_at(gap: OpenGap | None) -> float:
 
 
 class Restores:
-    """Of one flow that reads a database."""
+    """Protects the records of one flow that reads a database."""
 
     def __init__(self, route: Route) -> None:
         self._route = route
@@ -154,7 +154,10 @@ class Restores:
 
 
 def _has_come_back(record: Record, link: Link) -> bool:
-    """Whether the row was deleted.  The link lacks that if the restore has swallowed the echoes of the hub's writes."""
+    """Return whether the row was deleted.
+
+    The link lacks that if the restore has swallowed the echoes of the hub's writes.
+    """
     if not link.known:
         return not record.merged.exists and record.merged.deleted_at > NEVER
     return not link.exists

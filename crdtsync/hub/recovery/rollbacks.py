@@ -132,7 +132,7 @@ class LoadedTable:
             yield from ((name, old, (change.new or {}).get(name)) for name, old in (change.old or {}).items())
 
     def _moments(self, steps: Iterable[_Step], unseen: set[str]) -> Iterator[Counter[Outcome]]:
-        """For the moment before each transaction, the latest first: what has become of the changes since then.
+        """For the moment before each transaction, the latest first, say what has become of the changes since.
 
         `unseen` are the keys of the records whose loaded rows are not known.
         """
@@ -181,6 +181,6 @@ class LoadedTable:
 
 
 def _was_shown_by_update(mismatch: Mismatch, gap: OpenGap) -> bool:
-    """Whether `recovery/reverted.py` has left a differing field out of an update."""
+    """Return whether `recovery/reverted.py` has left a differing field out of an update."""
     link = mismatch.link
     return link.synced >= gap.loaded_at and any(each.field in link.versions for each in mismatch.differences)

@@ -102,7 +102,7 @@ class LevelWrites:
             self.accounts.save(work, record)
 
     def has_lapsed(self, work: Work, record: Record, name: str, account: Account) -> bool:
-        """Whether a disputed difference has gone, or a count has superseded it."""
+        """Return whether a disputed difference has gone, or a count has superseded it."""
         counted = counted_at(work, record, self._route.offers[name].ledgers)
         return not account.disputed or account.verdict is None or account.verdict.at <= counted
 

@@ -42,7 +42,7 @@ Lines = dict[tuple[str, str, str], PostedLine]  # by the key of the record, the 
 
 
 class _Wanted(Struct):
-    """What a line of a document has to add to one ledger."""
+    """Says what a line of a document has to add to one ledger."""
 
     amount: int = 0
     returns: list[Return] = []
@@ -324,7 +324,7 @@ class MovementReader(BulkReader):
     # -- from amounts to movements
 
     def _revisions(self, work: Work, line: PostedLine, goal: _Wanted, when: float) -> list[_Revision]:
-        """None if the line has that amount already.
+        """Return None if the line has that amount already.
 
         A change is a movement of its own if a count lies before it or in its second.  So is a line's first return,
         since that count may be read later.  Other changes revise the movement, which two nodes cannot double.
@@ -346,7 +346,7 @@ class MovementReader(BulkReader):
         return [_Revision(record, replace(line, amount=amount), amount - line.amount)]
 
     def _with_returns(self, work: Work, line: PostedLine, goal: _Wanted, when: float) -> list[_Revision]:
-        """For a new document: the sale at its time and each return at its own, since a count may lie between them."""
+        """A new document's sale has its time and each return its own, since a count may lie between them."""
         record = work.record(self._flow.entity, line.key)
         returns = [
             each
@@ -386,7 +386,7 @@ def _next_revision(line: PostedLine, amount: int, when: float) -> PostedLine:
 
 
 def _booked_keys(document: Document, lines: Lines) -> dict[str, str]:
-    """By the id of a line, the key on which it is booked.  An id that stands for several products is left out."""
+    """Return, by the id of a line, the key on which it is booked.  An id of several products is left out."""
     booked: dict[str, set[str]] = {}
     named: dict[str, set[str | None]] = {}
     for line in lines.values():

@@ -36,7 +36,7 @@ class Booking(NamedTuple):
 
 
 class NewDocuments:
-    """For the readings of one flow, until the unit of work is flushed."""
+    """Takes the readings of one flow, until the unit of work is flushed."""
 
     def __init__(self, work: Work, booking: Booking, readings: Sequence[Reading], *, after: float) -> None:
         """Of the documents up to the time `after`, it only loads the rows."""
@@ -66,7 +66,7 @@ class NewDocuments:
             return None
 
     def take(self, reading: Reading) -> Finding | None:
-        """None if the document needs more.  Then nothing was done."""
+        """Return None if the document needs more.  Then nothing was done."""
         work, flow, arrival, event = self._work, self._flow, reading.arrival, reading.arrival.event
         if (found := self._documents.pop(id(reading), None)) is None or event.deleted or arrival.trace:
             return None

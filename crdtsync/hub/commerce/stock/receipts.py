@@ -26,7 +26,7 @@ from crdtsync.hub.store.links.edit import EXISTS, TICK, Time
 
 
 class Receipts:
-    """For one flow of movements."""
+    """Handles the receipts of one flow of movements."""
 
     def __init__(self, route: Route, routes: Sequence[Route], field: str, fold_after: float) -> None:
         """`routes` are those of its entity, and `field` is its ledger.  `fold_after` is `retention.movements`."""
@@ -36,7 +36,7 @@ class Receipts:
         self._flow, self._field, self._fold_after = route.flow.name, field, fold_after
 
     def is_archived(self, work: Work, posted: Posted | None) -> bool:
-        """Whether the deletion of a receipt only tidies up its table."""
+        """Return whether the deletion of a receipt only tidies up its table."""
         times = [line.time for line in posted.lines if line.amount] if posted else []
         return bool(times) and max(times) < work.clock.time() - self._fold_after
 

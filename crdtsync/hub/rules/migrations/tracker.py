@@ -62,7 +62,7 @@ DROPPED_MAX = 200  # columns that a model remembers
 
 @dataclass
 class _Look:
-    """What one look has found so far."""
+    """Holds what one look has found so far."""
 
     before: dict[str, TableModel]
     now: dict[str, TableModel]
@@ -85,7 +85,7 @@ class _Conversion(NamedTuple):
 
 
 class Findings(msgspec.Struct):
-    """What the partitions need of a look.  The fields are those of `Tracker`."""
+    """Holds what the partitions need of a look.  The fields are those of `Tracker`."""
 
     holds: Holds
     columns: dict[str, frozenset[str]]
@@ -169,7 +169,7 @@ class Tracker:
             raise Unavailable(f"The table {flow.resource} is being migrated. The hub reads it again in a moment.")
 
     def has_column(self, flow: Flow, name: str) -> bool:
-        """Whether the flow's table had it at the last look."""
+        """Return whether the flow's table had it at the last look."""
         return name in self._columns.get(flow.resource, ())
 
     def warnings(self) -> list[str]:
@@ -202,7 +202,7 @@ class Tracker:
         return self._reader.reason_to_wait(flow) or self.keys.reason_to_wait(flow)
 
     def awaits_conversion(self, flow: Flow) -> bool:
-        """Whether a copy has yet to follow another type of the flow's table; see `schema/tables/conversions.py`."""
+        """Return whether a copy has yet to follow another type of the flow's table; see `tables/conversions.py`."""
         if not (self._flows and (revision := self._reader.of(self._system).converted.get(flow.entity))):
             return False
         copies = (each for each in self._copies_of(flow) if not self._store.is_paused(each.name))
@@ -237,7 +237,7 @@ class Tracker:
                 store_holds(self._store, self._system, replace(holds, followed=followed))
 
     def note_names(self, flow: Flow, change: Callable[[Naming], Naming]) -> None:
-        """For a rename that no look will find: in a table that is only written, or of what does not exist yet."""
+        """Note a rename that no look will find: in a table that is only written, or of what does not exist yet."""
         with self._lock:
             namings = renames.stored_namings(self._store, self._system)
             _replace_naming(namings, flow, change(_naming(flow, namings)))
@@ -464,7 +464,7 @@ class Tracker:
 
 
 def _conversions(config: HubConfig, flows: Sequence[Flow]) -> dict[str, dict[str, _Conversion]]:
-    """By resource and column."""
+    """Return the conversions by resource and column."""
     found: dict[str, dict[str, _Conversion]] = {}
     for flow in flows:
         naming = renames.naming_of(flow, config.namings)

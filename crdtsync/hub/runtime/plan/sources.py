@@ -35,7 +35,7 @@ Progress = Callable[[str, int, int | None], None]  # a flow's name, the rows tha
 
 
 class Source:
-    """What the flows that read one system share.  Making it takes time for each of them."""
+    """Holds what the flows that read one system share.  Making it takes time for each of them."""
 
     def __init__(self, pipeline: Pipeline, system: str) -> None:
         verified = {flow.name for flow in pipeline.config.flows_of(system) if flow.verify}
@@ -44,7 +44,7 @@ class Source:
 
 
 class SourceReading:
-    """Of one flow that reads."""
+    """Predicts the effects of one flow that reads."""
 
     def __init__(
         self, pipeline: Pipeline, previous: Previous, outcome: Outcome, side: Side, connector: ReadOnly,
@@ -95,7 +95,7 @@ class SourceReading:
             self._intake.filling.clear()
 
     def _preview(self) -> None:
-        """Of a flow that has another `resource` or `key`."""
+        """Call it for a flow that has another `resource` or `key`."""
         flow, present = self._flow, list(map(addresses.address_of, self._connector.flows))
         former = next((each for each in addresses.former_addresses(self._store, flow) if each not in present), None)
         if former is None:
@@ -165,7 +165,7 @@ def merge_service_edits(pipeline: Pipeline, entity: str) -> None:
 
 
 def _all_keys(store: state.State, entity: str) -> Iterator[str]:
-    """Of the records, and of the maps that the hub has not merged yet."""
+    """Yield the keys of the records, and of the maps that the hub has not merged yet."""
     yield from record_keys(store, entity)
     for keys in chunks(filter(is_key, (name.partition(":")[2] for name in store.bucket.keys(f"{entity}:"))), 1000):
         rows = store.rows.packed(state.merged_prefix(entity), keys)

@@ -44,7 +44,7 @@ REPLACING = (conditions.KEY.name, conditions.NEW_COPY.name)  # the holds that en
 
 
 class Endings:
-    """For one look at the `tables` of a source.  `flows` are the source's, by their tables."""
+    """Serves one look at the `tables` of a source.  `flows` are the source's, by their tables."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class Endings:
 
     @property
     def is_open(self) -> bool:
-        """Whether more may become possible without another change of the tables."""
+        """Return whether more may become possible without another change of the tables."""
         return bool(self._missing or self._held or self.returned)
 
     # -- dropped and returning tables

@@ -39,7 +39,7 @@ class Outcome(NamedTuple):
 
 
 class Review:
-    """For one look at the `tables` of a source.  Making the first one notes which tables are not new.  Close it."""
+    """Serves one look at the `tables` of a source.  Making the first one notes which tables are not new.  Close it."""
 
     def __init__(self, config: HubConfig, store: State, system: str, tables: Tables) -> None:
         self._config, self._store, self._system, self._tables = config, store, system, tables
@@ -116,7 +116,7 @@ class Review:
         return self._later.flows[table].entity not in self._config.without_additions.entities
 
     def _renaming(self, former: str) -> str:
-        """Why a table that has had this name does not follow, or an empty string."""
+        """Return why a table that has had this name does not follow, or an empty string."""
         is_covered = self._later.covers(TableDefinition(former, (), schema=former.rpartition(".")[0]))
         if former and (former in self._later.known or not is_covered):
             return f"It seems to be {former} under a new name, which is left out. To copy it, give it an entity."

@@ -19,7 +19,7 @@ from crdtsync.hub.store.logs.heartbeats import ask_for_news
 
 
 def has_read_until(context: WorkerContext, system: str, moment: float) -> bool:
-    """Whether a system's stream has brought every change from before a time.  Another node may run it."""
+    """Return whether a system's stream has brought every change from before a time.  Another node may run it."""
     if context.progress.streams.has_reached(system, moment):
         return True
     ask_for_news(context.store, system, moment)

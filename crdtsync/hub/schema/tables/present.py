@@ -103,7 +103,7 @@ class PresentTables:
         return self._pipeline.routes[flow.name].two_way and is_unnoted(self._store, flow, table)
 
     def _is_renamed(self, flow: Flow) -> bool:
-        """Whether a table that is missing has the new name of its model, or the flows are about to get new names."""
+        """Return whether a missing table has the new name of its model, or the flows are about to get new names."""
         reader, catalogue = self._pipeline.config.model_of(flow), self._worker.connector.catalogue()
         if flow.follow_renames and reader and reader.resource != flow.resource and catalogue.table(reader.resource):
             return True
@@ -112,7 +112,7 @@ class PresentTables:
         return self._tracker.is_outdated
 
     def _is_renaming(self, flow: Flow, known: Known, columns: list[str]) -> bool:
-        """Whether a column has the new name of its model, which the flow has yet to get."""
+        """Return whether a column has the new name of its model, which the flow has yet to get."""
         reader = self._pipeline.config.model_of(flow) if flow.follow_renames and known.is_ours else None
         gone = set(known.columns) - set(columns)
         return reader is not None and any(reader.renamed.get(name) in columns for name in gone)

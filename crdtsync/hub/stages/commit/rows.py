@@ -85,7 +85,7 @@ settled_columns = compiled.native.settled_columns if compiled.AVAILABLE else ref
 
 
 def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:
-    """In the order in which to write them."""
+    """The rows come in the order in which to write them."""
     yield from (Part({key: packed}) for key, packed in _packed(work.early).items())
     for records in work.entities.values():
         if records.shared_links is not None:
@@ -160,7 +160,7 @@ def _ledgers(record: Record) -> dict[str, list[dict[str, Any]]]:
 
 
 def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
-    """None unless the record is to be stored, and can be settled."""
+    """Return None unless the record is to be stored, and can be settled."""
     layout = records.layout
     if not (layout.settles and record.merged.exists and _is_worth_settling(records, record)):
         return None

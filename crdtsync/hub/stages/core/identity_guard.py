@@ -38,7 +38,7 @@ class InDoubt(Unavailable):
 
 
 class Guard:
-    """For one term of a system's role.  All its tasks share it."""
+    """Guards one term of a system's role.  All its tasks share it."""
 
     def __init__(
         self,
@@ -198,7 +198,7 @@ class Guard:
 
     @property
     def has_waiting_mark(self) -> bool:
-        """Whether a mark is postponed, or waits until its counter has reached the nodes that could take over."""
+        """Return whether a mark is postponed, or waits until its counter has reached the nodes that could take over."""
         return self.is_mark_postponed or self._reserved_at is not None
 
     def renew_mark(self, connector: Connector, *, busy: float = 0, is_stopping: bool = False) -> None:

@@ -54,7 +54,7 @@ class Backfill(Struct):
 
 
 class Backfills:
-    """Of the inbound flows of one system."""
+    """Runs the backfills of the inbound flows of one system."""
 
     def __init__(self, pipeline: Pipeline, intake: Intake, *, can_scan: bool) -> None:
         self._pipeline, store = pipeline, pipeline.state
@@ -70,7 +70,7 @@ class Backfills:
 
     @property
     def are_finished(self) -> bool:
-        """Whether `advance` has nothing to do until the next `restart`."""
+        """Return whether `advance` has nothing to do until the next `restart`."""
         return not self._unfinished
 
     def _latest(self, route: Route) -> Backfill | None:
@@ -78,7 +78,7 @@ class Backfills:
         return None if row is None else Backfill(**row)
 
     def is_complete(self, route: Route) -> bool:
-        """Whether the flow, as it is now, has had its backfill or gets none."""
+        """Return whether the flow, as it is now, has had its backfill or gets none."""
         if not (self.can_scan and route.flow.backfill):
             return True
         return is_read(self._state, route.flow.name, route.fingerprint)

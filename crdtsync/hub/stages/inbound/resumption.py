@@ -43,7 +43,7 @@ MISSED = "The hub file has left it out for some time, and its changes from that 
 
 
 class Resumption:
-    """Of the inbound flows of one system.  A flow concerns it only until its backfill is complete."""
+    """Resumes the inbound flows of one system.  A flow concerns it only until its backfill is complete."""
 
     def __init__(
         self, pipeline: Pipeline, routes: Sequence[Route], filling: Collection[str], verified: Collection[str]
@@ -62,7 +62,7 @@ class Resumption:
 
     @property
     def is_under_way(self) -> bool:
-        """Whether events need the calls below, for which the compiled shortcut has no place."""
+        """Return whether events need the calls below, for which the compiled shortcut has no place."""
         return any(name in self._filling for name in self._resumed)
 
     # -- before the first event
@@ -168,13 +168,16 @@ class _CopiedRows:
         return {record: reading for key, reading in by_row.items() for record in places.records_at(key)[-1:]}
 
     def _has_arrived(self, moving: list[str], reading: Reading) -> bool:
-        """Whether a row is that of a move which the hub had sent to the copy, and whose answer was lost."""
+        """Return whether a row is that of a move which the hub had sent to the copy, and whose answer was lost."""
         event, records = reading.arrival.event, self._work.records(self._flow.entity, moving)
         states = [record.merged.values for record in records]
         return not event.deleted and is_alike(self._config, self._flow, states, event.data)
 
     def _replaces_copied_row(self, record: Record) -> bool:
-        """For an insert.  SQLite logs a REPLACE as one, with no deletion of the row that the hub had delivered."""
+        """Call it for an insert.
+
+        SQLite logs a REPLACE as one, with no deletion of the row that the hub had delivered.
+        """
         if self._config.systems[self._flow.system].type != "sqlite":
             return False
         is_filtered = any(each.where or each.restriction for each in self._config.flows_on(self._flow.link))
@@ -210,7 +213,7 @@ class _CopiedRows:
         return not self._copy.deletes or is_refused or is_withheld or is_unchanged or self._flow.is_keyless
 
     def _is_in_doubt(self, record: Record, values: Snapshot) -> bool:
-        """Whether the row may differ only because a change has not been delivered."""
+        """Return whether the row may differ only because a change has not been delivered."""
         ours = record.merged.values
         is_recent = record.merged.version >= self._copy.delivered_until
         return is_recent and any(values[name] != ours[name] for name in values.keys() & ours.keys())
@@ -250,7 +253,7 @@ class _CopiedRows:
             assumptions.assume_form(link, name, value, stored, time)
 
     def _is_form(self, found: object, written: object) -> bool:
-        """Whether a table can have one value after the hub has written the other."""
+        """Return whether a table can have one value after the hub has written the other."""
         if self._has_json_null and (found, written) in ((JSON_NULL, None), (None, JSON_NULL)):
             return False
         return same(found, written) or (None not in (found, written) and is_stored_form(found, written))

@@ -205,7 +205,7 @@ class Source:
     # -- for verification
 
     def is_following(self, flow: Flow) -> bool:
-        """Whether the hub has read all of a flow's records, and now only follows their changes."""
+        """Return whether the hub has read all of a flow's records, and now only follows their changes."""
         if flow.name in self._backfills.blocked or self._backfills.is_running(self._reader_of(flow)):
             return False
         if self.tracker.awaits_conversion(flow):
@@ -213,7 +213,7 @@ class Source:
         return self._lack_of_baseline(self._reader_of(flow)) is None and not self._pages.unstarted
 
     def has_read_until(self, moment: float) -> bool:
-        """Whether the stream, if there is one, has brought every change from before a time."""
+        """Return whether the stream, if there is one, has brought every change from before a time."""
         if "stream" not in self.workers or self._pages.read_until >= moment:
             return True
         self._await_stream(moment)

@@ -133,7 +133,10 @@ class TwoWay:
 
     @property
     def _expects_stamps(self) -> bool:
-        """Whether each write leaves a note for `stamps.py`.  Without an exact log, the write is repeated instead."""
+        """Return whether each write leaves a note for `stamps.py`.
+
+        Without an exact log, the write is repeated instead.
+        """
         return bool(self._mapper.stamped_fields) and not (self._route.rules.history or self._flow.dry_run)
 
     def _take_unanswered_stamps(self, keys: Sequence[str]) -> None:
@@ -152,7 +155,7 @@ class TwoWay:
                     self._store_link(record, take_unanswered_stamps(link, write) if is_read else [])
 
     def _seen(self, record: Record, link: Link) -> Merged | None:
-        """What the flow may see of a record.  None while its person is unread: the row may have been entered there."""
+        """Return what the flow may see of a record, or None while its person is unread: the row may be from there."""
         if self._dependents is None:
             return record.merged
         verdict = self._dependents.planned_verdict(record.key, record.merged)
@@ -161,7 +164,7 @@ class TwoWay:
         return self._dependents.screen.view_in(self._route, record.key, record.merged, link, verdict)
 
     def _is_refusal_moot(self, merged: Merged, link: Link) -> bool:
-        """Whether the system has what it has refused after all, or the record no longer needs it."""
+        """Return whether the system has what it has refused after all, or the record no longer needs it."""
         if not merged.exists:
             return not link.exists
         if link.refused.get(EXISTS) is False:  # it has come back since its deletion was refused
@@ -264,7 +267,7 @@ class TwoWay:
         return Intent(self._pipeline.clock.unique_id(), values, times, known, link.version)
 
     def _differences(self, merged: Merged, link: Link, levels: Levels) -> Snapshot:
-        """What the system lacks of a record, as far as the flow may write it."""
+        """Return what the system lacks of a record, as far as the flow may write it."""
         flow, is_withheld = self._flow, isinstance(merged, Withheld)
         if not merged.exists:
             may_delete = (flow.deletes and not merged.open_conflict(EXISTS)) or merged.erased or is_withheld
@@ -290,7 +293,7 @@ class TwoWay:
         return report is not None and report.question is not None
 
     def _newly_in_doubt(self, link: Link, intent: Intent, doubts: Snapshot) -> bool:
-        """Whether a snapshot that came after the earlier plan disputes a field, which must be read before a write.
+        """Return whether a snapshot since the earlier plan disputes a field, which must be read before a write.
 
         Stock is left out: a product that sells all the time would never be written.
         """
@@ -301,7 +304,7 @@ class TwoWay:
         )
 
     def _stock_is_unexplained(self, link: Link, intent: Intent, levels: Levels) -> bool:
-        """Whether a stock level without an account is not the one that the hub gave the system, as after a sale."""
+        """Return whether a stock level without an account is not what the hub gave the system, as after a sale."""
         given = {name: written.stored for name, written in link.written.items()}
         return any(
             given.get(name) != intent.known[name] for name in (self._ledgers & intent.known.keys()) - levels.keys()

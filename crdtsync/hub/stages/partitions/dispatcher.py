@@ -41,7 +41,7 @@ Stage = Literal["sent", "done", "dropped"]  # of a parcel
 
 
 class Dispatcher:
-    """Of one system.  Only the thread of its stream uses it."""
+    """Divides one system's pages among the partitions.  Only the thread of its stream uses it."""
 
     def __init__(self, store: State, divider: Divider, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
         """`flows` are the partitioned ones that read it."""
@@ -152,7 +152,7 @@ class Dispatcher:
         self._cuts.count_parcels(1 if stage == "sent" else -1)
 
     def _has_passed_all(self, page: Page) -> bool:
-        """Whether the stream has brought again all that any partition had got through an earlier connection."""
+        """Return whether the stream has brought again all that any partition had got through an earlier connection."""
         if self._furthest is not None:
             has_caught_up = not page.events if page.backlog is None else not page.backlog.size
             version = page.events[-1].version if page.events else None
@@ -166,7 +166,7 @@ def _about(partition: int, error: Exception) -> Unavailable:
 
 
 class _Patience:
-    """For waiting on partitions.  It ends FINISHING_SECONDS after the thread was first seen to be stopping."""
+    """Limits a wait for partitions.  It ends FINISHING_SECONDS after the thread was first seen to be stopping."""
 
     def __init__(self, worker: Worker) -> None:
         self._worker, self._ends_at = worker, math.inf
@@ -210,7 +210,7 @@ class _Courier:
             self._changed.notify_all()
 
     def wait(self, patience: _Patience, *, until_empty: bool) -> None:
-        """Until all parcels are stored, or there is room for another.  Raises Unavailable."""
+        """Wait until all parcels are stored, or there is room for another.  Raises Unavailable."""
         most = 0 if until_empty else PARCELS_AHEAD - 1
         with self._changed:
             while self._waiting > most and self._error is None and not patience.is_over():

@@ -1,4 +1,4 @@
-"""What the hub keeps beside its records: logs, queues and statistics.
+"""Holds what the hub keeps beside its records: logs, queues and statistics.
 
 | module         | holds                                                                 |
 |----------------|-----------------------------------------------------------------------|

@@ -102,7 +102,7 @@ class Cascades:
         return {key: _refusal(reached.replace("{}", listed(tables))) for key, tables in found.items() if tables}
 
     def _reached(self, flow: str) -> list[Delivery]:
-        """By the cascades of its deletions, at any depth."""
+        """Return the deliveries that the cascades of a flow's deletions reach, at any depth."""
         names = [flow]
         for name in names:  # which grows
             names += dict.fromkeys(child for child, _ in self._tables[name].cascades if child not in names)
@@ -138,7 +138,7 @@ class Cascades:
 
 
 def _is_behind(child: Delivery, parent: Delivery, *, takes_part: bool) -> bool:
-    """Whether the child's table may lack earlier changes.  Flows that catch up together keep their order."""
+    """Return whether the child's table may lack earlier changes.  Flows that catch up together keep their order."""
     if not child.first_copy.is_done:
         return False
     if takes_part:
