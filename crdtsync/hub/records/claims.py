@@ -113,6 +113,12 @@ class Claims:
         """When a write was last withheld, or 0 if none waits."""
         return float(self._rows.get(WITHHELD + self._id, 0))
 
+    def withheld_repairs(self) -> Iterator[str]:
+        """Yield the keys of the hub's own rows that a repair would delete, once it has been reviewed."""
+        for key, claim in self.items() if self.withheld_at else ():
+            if claim.is_own and claim.cause == "repair" and claim.status in ("held", "allowed"):
+                yield key
+
     def note_withheld(self, when: float) -> None:
         if when:
             self._rows.put(WITHHELD + self._id, when)

@@ -54,6 +54,27 @@ def test_one_deletion_waits_if_its_cascade_has_many_rows(site, system, kind):
     assert (count(site.shop), count(site.shop, "review")) == (20, 169)
 
 
+def test_a_parent_stays_while_the_repair_of_its_children_waits(site):
+    """Its cascade would decide the question, and in a table without a key SET NULL would make the rows strangers."""
+    site, flows = site(), '[entities.review]\nresource = "review"\n'
+    for system, direction in (("erp", "in"), ("shop", "out")):
+        flows += f'[[flows]]\nsystem = "{system}"\nentity = "review"\ndirection = "{direction}"\nlatency_max = 0\n'
+        getattr(site, system).run(REVIEWS)
+    site.filled(20, more=flows)
+    reviews = "INSERT INTO review VALUES " + ", ".join(f"({id}, 1)" for id in range(150))
+    site.erp.run(reviews)
+    until(lambda: count(site.shop, "review") == 150)
+    site.erp.run("DELETE FROM review")
+    until(lambda: count(site.shop, "review") == 0)
+    site.shop.run(reviews)
+    until(lambda: site.verify() and site.conflicts("open"))
+    site.erp.run("DELETE FROM item WHERE id IN (1, 2)")
+    has(site.shop, "SELECT id FROM item WHERE id < 3", [(1,)])
+    assert count(site.shop, "review") == 150
+    site.decide("removals", "hub")
+    site.await_equal()
+
+
 @long
 def test_a_typo_in_a_sources_where_withdraws_no_record_that_changes(site):
     site = site().filled(20, erp='where = "kind >= `0`"')

@@ -4,7 +4,7 @@ A source has moved a row to another parent, and has deleted the old one.  Until 
 `ON DELETE CASCADE` would take the row and all below it, and a two-way flow would carry the loss back to the source.
 
 The move may be unwritten, because its flow is behind, the target has refused it, or a conflict holds it.  Or a gap or a
-restore hides it from the hub until the child's table has been verified.
+restore hides it from the hub until the child's table has been verified, and the repairs have been written.
 """
 
 from __future__ import annotations
@@ -12,12 +12,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
+from itertools import chain
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.recovery import waits
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Part
@@ -147,9 +149,10 @@ def _is_behind(child: Delivery, parent: Delivery, *, takes_part: bool) -> bool:
 
 
 def _unwritten(child: Delivery, results: Mapping[str, Result]) -> list[str]:
-    """The records whose last write has failed."""
+    """Return the records whose last write has failed, and those whose repair the gate has yet to let through."""
     failed = [key for key, result in results.items() if not result.is_written]
-    return failed + [key for key in child.failures.lettered() if key not in results]
+    earlier = chain(child.failures.lettered(), Claims(child.worker.context.store, child.flow).withheld_repairs())
+    return failed + [key for key in earlier if key not in results]
 
 
 def _refusal(reached: str) -> Result:
