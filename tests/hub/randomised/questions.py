@@ -47,6 +47,7 @@ class Question:
     values: dict = field(default_factory=dict)  # by tag, those that the copy would lose
     read: object = str  # the `read` of their type
     is_required: bool = False
+    may_be_dump: bool = False  # so the hub may ask in spite of an answer for always
     answered: str = ""  # the id of its conflict
     is_kept: bool = False  # the operator has yet to drop the column or the table
     saved: str = ""  # the end of the name of a table that the hub has promised, and the operator has yet to drop
@@ -72,6 +73,7 @@ class Questions:
         self._has_saved_whole = False  # before then; see `_is_saved_whole`
         self._views = []  # that the source has dropped since the last agreement, and the hub leaves to a person
         self._always = set()  # (site, topic)
+        self._loaded = []  # the tables that have ever been replaced or restored in the source
         self._numbers = dict(IS_COUNTER) if trial.setup.is_contended else {}  # that the hub may still ask about
 
     # -- for the migrations, which call before they change anything
@@ -109,7 +111,12 @@ class Questions:
     def note_replaced(self, table):
         """The hub cannot tell a rename in such a table from a drop and an addition."""
         self._replaced.append(table)
+        self.note_loaded(table)
         self.note_lost_rows(table)
+
+    def note_loaded(self, *tables):
+        """For a day, what these tables lack may be missing from an older dump."""
+        self._loaded += tables
 
     def note_lost_rows(self, table):
         """The table may lose rows whose deletion is not in the log."""
@@ -118,11 +125,15 @@ class Questions:
     def _follows_drops(self):
         return self._trial.hub.file.exists() and FOLLOW_DROPS in self._trial.hub.file.read_text()
 
-    def _expect(self, topic, *details):
+    def _expect(self, topic, table, *details):
         if self._follows_drops():
             return
-        sites = (site for site in self._trial.sites[1:] if (site, topic) not in self._always)
-        self._expected += [Question(site, topic, *details) for site in sites]
+        may_be_dump = any(each is table for each in self._loaded)
+        questions = (Question(site, topic, table, *details, may_be_dump=may_be_dump) for site in self._trial.sites[1:])
+        self._expected += filter(self._may_be_asked, questions)
+
+    def _may_be_asked(self, question):
+        return question.may_be_dump or (question.site, question.topic) not in self._always
 
     def _values(self, table, column):
         rows = self._trial.oracle.read(table, ["tag", column.name])
@@ -194,7 +205,7 @@ class Questions:
                     self._answer(conflict, questions)
 
     def _is_about(self, conflict, question):
-        if question.answered or (question.site, question.topic) in self._always:
+        if question.answered or not self._may_be_asked(question):
             return False
         system = commands.system_of(self._trial, question.site)
         systems = [conflict.get("flow"), *(each["system"] for each in conflict.get("effects", ()))]

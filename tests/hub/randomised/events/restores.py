@@ -69,6 +69,8 @@ def restore_database(trial, dice):
         backups.restore(trial.oracle, of_oracle, in_place=True)
         trial.migrate([])
     trial.ids.note_restore(trial.sites if goes_back else [site], trial.schema)
+    if site is trial.source:
+        trial.questions.note_loaded(*trial.schema.values())
     trial.incidents.begin(restored=site, goes_back=goes_back)
     if not goes_back:
         _work_before_the_answer(trial, dice, site)
