@@ -46,6 +46,15 @@ def has_generated_key(store: State, flow: Flow) -> bool:
     return bool(store.rows.get(_key(flow)))
 
 
+def keeps_keys_apart(store: State, route: Route) -> bool:
+    """Return whether new rows of different systems get different keys.
+
+    `hub init` gives ranges or interleaving to all tables, but those do nothing for a key that the application chooses.
+    """
+    ids = route.mapper.fields.entity.ids
+    return ids == "local" or (ids != "shared" and has_generated_key(store, route.flow))
+
+
 def guards_creations(store: State, reader: Flow) -> bool:
     """Return whether a creation must leave alone a row that has its key.
 

@@ -1,6 +1,8 @@
-"""An office and a branch with SQLite databases and the file of `hub init`, in virtual time."""
+"""An office and a branch with the file of `hub init`, on SQLite in virtual time or on database servers."""
 
 from contextlib import closing, contextmanager
+
+import pytest
 
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.status import status
@@ -8,14 +10,22 @@ from crdtsync.hub.store.first_copies import COPIED
 from tests.hub.cases.dimensions import BRANCH, OFFICE
 from tests.hub.cases.hubs import VirtualHubs
 from tests.hub.cases.sites import Site
+from tests.hub.cases.threaded_hubs import ThreadedHubs
 from tests.hub.clock import clock
+
+ROUNDS_MAX = 40  # of a second each, in which a condition has to come true on servers
+LAYOUTS = ("one-hub", "sites")
+ON_SERVERS = ("ranges-plain,sites,postgres", "interleaved-plain,sites,mariadb")
+also_on_servers = pytest.mark.parametrize(
+    "business", [*LAYOUTS, *(pytest.param(each, marks=pytest.mark.long) for each in ON_SERVERS)], indirect=True
+)
 
 
 class Business:
     HUBS = VirtualHubs
 
     def __init__(self, setting, folder, stack):
-        self._setting, self._folder, self._stack = setting, folder, stack
+        self._setting, self._folder, self._stack, self.engine = setting, folder, stack, setting.engine
         self.sites = {name: self._site(name) for name in setting.sites}
 
     def _site(self, name):
@@ -69,3 +79,24 @@ class Business:
 
     def letters(self):
         return list(views.dead_letters(self.hubs.store))
+
+
+class ServerBusiness(Business):
+    HUBS = ThreadedHubs
+
+    def __init__(self, servers, *arguments):
+        self._servers = servers
+        super().__init__(*arguments)
+
+    def _site(self, name):
+        site = self._servers.site(name, self._setting)
+        self._stack.callback(site.drop)
+        return site
+
+    def until(self, condition):
+        for _ in range(ROUNDS_MAX):
+            if condition():
+                return
+            self.hubs.work(1)
+        letters = [(each.get("flow"), each["key"], each["reason"]) for each in self.letters()]
+        pytest.fail(f"The open conflicts are {self.conflicts()}, and the dead letters are {letters}.")

@@ -3,12 +3,13 @@
 import pytest
 
 from tests.hub.cases.dimensions import BRANCH, OFFICE
+from tests.hub.created_twice.business import also_on_servers
 
 long = pytest.mark.long
 TABLES = (
     "CREATE TABLE orders (number int PRIMARY KEY, customer text)",
-    "CREATE TABLE items (number int REFERENCES orders ON UPDATE CASCADE ON DELETE CASCADE, position int, article text, "
-    "quantity int, PRIMARY KEY (number, position))",
+    "CREATE TABLE items (number int, position int, article text, quantity int, PRIMARY KEY (number, position), "
+    "FOREIGN KEY (number) REFERENCES orders (number) ON UPDATE CASCADE ON DELETE CASCADE)",
 )
 LINES = "SELECT customer, number, position, article, quantity FROM orders JOIN items USING (number)"
 ADA = {1: "tea", 2: "cup", 5: "jam"}  # the first position is equal in both orders, and the second differs
@@ -40,6 +41,7 @@ def ends_with(business, expected, query=LINES):
 
 
 @pytest.mark.parametrize("heard_first", [OFFICE, pytest.param(BRANCH, marks=long)])
+@also_on_servers
 def test_each_order_keeps_its_lines_when_one_gets_another_number(business, heard_first):
     order_at_both_sites(business, heard_first)
     business.run(BRANCH, "UPDATE orders SET number = 3")

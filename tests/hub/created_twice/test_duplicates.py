@@ -11,9 +11,10 @@ from tests.hub.cases.dimensions import BRANCH, OFFICE, THIRD, Setting
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import check
 from tests.hub.cases.run import run_on_sqlite
+from tests.hub.cases.tables import GENERATED
 from tests.hub.clock import clock
 from tests.hub.created_twice import duplicate_rows as rows
-from tests.hub.created_twice.business import Business
+from tests.hub.created_twice.business import Business, also_on_servers
 
 long = pytest.mark.long
 
@@ -37,7 +38,7 @@ def at_both_sites(business, statements_of, heard_first=OFFICE):
     with business.outage(heard_first):
         for site in OFFICE, BRANCH:
             business.run(site, *statements_of(site))
-            business.hubs.work(0.5)
+            business.hubs.work(1)  # MariaDB's log has whole seconds, and the office's rows have to be the older ones
 
 
 @pytest.mark.parametrize(
@@ -233,8 +234,8 @@ def test_children_in_a_table_that_the_hub_does_not_read_survive_a_merger(busines
 
 
 KEYS = {  # the columns of the key, and each site's values for them
-    "natural": ({"sku": "TEXT"}, "'{site}'"),
-    "composite": ({"shelf": "INTEGER", "sku": "TEXT"}, "1, '{site}'"),
+    "natural": ({"sku": "VARCHAR(20)"}, "'{site}'"),
+    "composite": ({"shelf": "INTEGER", "sku": "VARCHAR(20)"}, "1, '{site}'"),
     "of-references": ({"shelf": "INTEGER", "user_id": "INTEGER"}, "1, (SELECT id FROM users WHERE name = '{site}')"),
 }
 
@@ -247,16 +248,18 @@ KEYS = {  # the columns of the key, and each site's values for them
         pytest.param("of-references", "CASCADE", marks=long),
     ],
 )
+@also_on_servers
 def test_rows_with_keys_of_their_own_become_one_after_the_answer(business, key, on_delete):
     columns, values = KEYS[key]
     names, declared = ", ".join(columns), ", ".join(f"{name} {type} NOT NULL" for name, type in columns.items())
     unique = "shelf, code" if "shelf" in columns else "code"
     owner = f", {rows.reference('user_id', 'users')}" if "user_id" in columns else ""
     reference = f"FOREIGN KEY ({names}) REFERENCES items ({names}) ON DELETE {on_delete}"
+    id, keys = GENERATED[business.engine], f"PRIMARY KEY ({names}), UNIQUE ({unique}){owner}"
     business.start(
-        USERS,
-        f"CREATE TABLE items ({declared}, code TEXT, quantity INT, PRIMARY KEY ({names}), UNIQUE ({unique}){owner})",
-        f"CREATE TABLE sales (id INTEGER PRIMARY KEY, {declared}, site TEXT, {reference})",
+        f"CREATE TABLE users (id {id}, name VARCHAR(20) NOT NULL UNIQUE)",
+        f"CREATE TABLE items ({declared}, code VARCHAR(20), quantity INT, {keys})",
+        f"CREATE TABLE sales (id {id}, {declared}, site TEXT, {reference})",
     )
 
     def stock(site):
@@ -273,15 +276,17 @@ def test_rows_with_keys_of_their_own_become_one_after_the_answer(business, key, 
 
 
 @long
+@also_on_servers
 def test_equal_rows_are_not_merged_on_a_guess_if_their_keys_mean_something(business):
-    business.start("CREATE TABLE lands (code TEXT PRIMARY KEY, name TEXT UNIQUE)")
+    business.start("CREATE TABLE lands (code VARCHAR(20) PRIMARY KEY, name VARCHAR(20) UNIQUE)")
     at_both_sites(business, lambda site: [f"INSERT INTO lands VALUES ('{site}', 'Peru')"])
     assert question(business)["kind"] == "duplicates"
 
 
 @long
+@also_on_servers
 def test_without_a_key_the_older_row_stays_whole_and_the_other_values_are_logged(business):
-    business.start("CREATE TABLE customers (email text UNIQUE, name text, phone text)")
+    business.start("CREATE TABLE customers (email varchar(40) UNIQUE, name text, phone text)")
     at_both_sites(business, sign_up("a@example.com"))
     answer(business, "same")
     ends_with(business, "SELECT * FROM customers", [("a@example.com", "Ada", None)])

@@ -7,41 +7,12 @@ import pytest
 
 from crdtsync.hub.operations import views
 from tests.hub.cases.dimensions import BRANCH, OFFICE, Setting
-from tests.hub.cases.servers import Servers
-from tests.hub.cases.threaded_hubs import ThreadedHubs
 from tests.hub.created_twice import duplicate_rows as rows
-from tests.hub.created_twice.business import Business
+from tests.hub.created_twice.business import ServerBusiness
 
 pytestmark = pytest.mark.long
 
-ROUNDS_MAX = 40
 DAY = date(2027, 1, 4)
-
-
-class ServerBusiness(Business):
-    HUBS = ThreadedHubs
-
-    def __init__(self, servers, *arguments):
-        self._servers = servers
-        super().__init__(*arguments)
-
-    def _site(self, name):
-        site = self._servers.site(name, self._setting)
-        self._stack.callback(site.drop)
-        return site
-
-    def until(self, condition):
-        for _ in range(ROUNDS_MAX):
-            if condition():
-                return
-            self.hubs.work(1)
-        pytest.fail(str([(each.get("flow"), each["key"], each["reason"]) for each in self.letters()]))
-
-
-@pytest.fixture(scope="module")
-def servers():
-    with Servers() as started:
-        yield started
 
 
 @pytest.mark.timeout(600)

@@ -8,14 +8,16 @@ from crdtsync.hub.runtime import repeats
 from crdtsync.hub.stages.inbound import intake
 from crdtsync.hub.store.logs import counter_log
 from tests.hub.cases.dimensions import BRANCH, OFFICE
+from tests.hub.created_twice.business import also_on_servers
 
 SHOP = (
-    "CREATE TABLE items (id TEXT PRIMARY KEY, quantity INTEGER, state TEXT, updated_at TEXT)",
-    "CREATE TABLE orders (id TEXT PRIMARY KEY, item TEXT, state TEXT, closed TEXT, updated_at TEXT)",
+    "CREATE TABLE items (id VARCHAR(20) PRIMARY KEY, quantity INTEGER, state TEXT, updated_at TEXT)",
+    "CREATE TABLE orders (id VARCHAR(20) PRIMARY KEY, item TEXT, state TEXT, closed TEXT, updated_at TEXT)",
     "INSERT INTO items VALUES ('tea', 100, 'new', NULL), ('rum', 100, 'new', NULL)",
     "INSERT INTO orders VALUES ('o', 'tea', 'open', NULL, NULL)",
 )
 RESTOCK = "UPDATE items SET quantity = quantity + 6 WHERE id = 'tea'"
+RETURN = "INSERT INTO orders VALUES ('return', 'tea', 'returned', NULL, NULL)"
 CANCEL, REOPEN = "UPDATE orders SET state = 'cancelled'", "UPDATE orders SET state = 'open'"
 
 
@@ -110,7 +112,7 @@ def test_the_first_change_is_remembered_through_a_restart_and_a_long_absence(sho
     [
         "DELETE FROM orders",
         "UPDATE orders SET closed = '2026-01-01 10:00:0' || unicode('SITE') % 10",
-        "INSERT INTO orders VALUES ('return', 'tea', 'returned', NULL, NULL)",
+        RETURN,
     ],
     ids=["deletion", "time stamp", "insertion"],
 )
@@ -123,6 +125,18 @@ def test_other_common_changes_are_found_although_the_transaction_fills_two_pages
     assert shop.previews() == {"both": 112, "once": 106} and " orders:" in shop.questions()[0]["cause"]
 
 
+@pytest.mark.long
+@also_on_servers
+def test_one_return_that_both_sites_enter_under_its_key_can_count_once(shop):
+    with shop.business.outage():
+        shop.at_both(RESTOCK, RETURN)
+    shop.business.until(shop.questions)
+    assert shop.previews() == {"both": 112, "once": 106} and " orders:return" in shop.questions()[0]["cause"]
+    shop.answer(side="once")
+    shop.reach(106)
+
+
+@also_on_servers
 def test_ordinary_work_raises_no_question(shop):
     bookkeeping = "UPDATE items SET state = 'low' WHERE id = 'tea'", "UPDATE orders SET updated_at = 7 WHERE id = 'o'"
     with shop.business.outage():
@@ -140,13 +154,14 @@ def test_ordinary_work_raises_no_question(shop):
 
 
 NUMBERS = (
-    "CREATE TABLE tills (id TEXT PRIMARY KEY, next_invoice INTEGER, bon TEXT, stamp INTEGER, status INTEGER)",
-    "CREATE TABLE sequences (id TEXT PRIMARY KEY, value INTEGER)",
+    "CREATE TABLE tills (id VARCHAR(20) PRIMARY KEY, next_invoice INTEGER, bon TEXT, stamp INTEGER, status INTEGER)",
+    "CREATE TABLE sequences (id VARCHAR(20) PRIMARY KEY, value INTEGER)",
     "INSERT INTO tills VALUES ('t', 3, 'B-0099/x', 40, 1)",
     "INSERT INTO sequences VALUES ('invoice', 0)",
 )
 
 
+@also_on_servers
 def test_sales_that_draw_the_same_next_numbers_are_no_repeat_but_a_numbered_state_shows_one(business):
     business.start(*SHOP, *NUMBERS)
     shop, draw = Shop(business), "UPDATE tills SET next_invoice = next_invoice + 1"
@@ -160,6 +175,7 @@ def test_sales_that_draw_the_same_next_numbers_are_no_repeat_but_a_numbered_stat
     assert "the same change to status of tills:t" in repeat["cause"] and "by +7" in repeat["cause"]
 
 
+@also_on_servers
 def test_small_equal_updates_are_noted_and_are_asked_about_only_where_sales_have_receipts(shop):
     shop.take_at_both(3)
     shop.reach(94)

@@ -5,6 +5,7 @@ import pytest
 from crdtsync.hub import parse
 from crdtsync.hub.stages.merge.time_stamps import ignorable_stamps
 from tests.hub.cases.dimensions import BRANCH, OFFICE
+from tests.hub.created_twice.business import also_on_servers
 
 EARLY, LATE = "2030-05-06 09:00:00", "2030-05-06 09:30:00"
 FILE = """
@@ -56,22 +57,30 @@ def test_stamps_tell_numbered_documents_apart(ignored, entity, key, are_ignored)
     assert bool(ignored(entity, key, {"created_at": EARLY})) == are_ignored
 
 
+def as_texts(rows_by_site):
+    """SQLite returns a time as a text, and a server does not."""
+    return [[tuple(map(str, row)) for row in rows] for rows in rows_by_site]
+
+
+@also_on_servers
 def test_totals_add_up_and_orders_stay_apart(business):
     business.start(
         "CREATE TABLE items (day date PRIMARY KEY, quantity int, created_at timestamp, updated_at timestamp)",
         "CREATE TABLE orders (number int PRIMARY KEY, customer text, created_at timestamp)",
-        "CREATE TABLE bookings (name text PRIMARY KEY, booked_on timestamp)",
+        "CREATE TABLE bookings (name varchar(20) PRIMARY KEY, booked_on timestamp)",
     )
+    upsert = "ON DUPLICATE KEY UPDATE" if business.engine == "mariadb" else "ON CONFLICT (day) DO UPDATE SET"
     with business.outage():
         for site, sales, now in (OFFICE, 3, EARLY), (BRANCH, 4, LATE):
-            sale = f"INSERT INTO items VALUES ('2030-05-06', 1, '{now}', '{now}') ON CONFLICT (day) DO UPDATE SET "
-            business.run(site, *[sale + "quantity = quantity + 1"] * sales)
+            sale = f"INSERT INTO items VALUES ('2030-05-06', 1, '{now}', '{now}') {upsert} "
+            business.run(site, *[sale + "quantity = items.quantity + 1"] * sales)
             business.run(site, f"INSERT INTO orders VALUES (2, 'Ada', '{now}')")
             business.run(site, f"INSERT INTO bookings VALUES ('Ada', '{now}')")
             business.hubs.work(1)
-    assert business.rows("SELECT quantity, updated_at FROM items") == [[(7, LATE)]] * 2
+    assert as_texts(business.rows("SELECT quantity, updated_at FROM items")) == [[("7", LATE)]] * 2
     assert business.conflicts().keys() == {"orders:2", "bookings:Ada"}
-    assert business.rows("SELECT created_at, booked_on FROM orders, bookings") == [[(EARLY, EARLY)], [(LATE, LATE)]]
+    times = business.rows("SELECT created_at, booked_on FROM orders, bookings")
+    assert as_texts(times) == [[(EARLY, EARLY)], [(LATE, LATE)]]
 
 
 @pytest.mark.long

@@ -134,7 +134,7 @@ class Pairs:
     def is_mere_id(self, key: str) -> bool:
         """Return whether a key means nothing.  Any other, such as an article's number, tells two rows apart."""
         is_generated = any(has_generated_key(self._pipeline.state, flow) for flow in self.flows)
-        is_id = is_generated or self._fields.entity.ids != "shared" or _UUID.fullmatch(key) is not None
+        is_id = is_generated or self._fields.entity.ids == "local" or _UUID.fullmatch(key) is not None
         return is_id and len(self._key_fields) == 1 and not self.is_keyless
 
     def systems_with(self, work: Work, record: Record) -> list[str]:

@@ -20,6 +20,7 @@ from crdtsync.hub.stages.inbound.row_steps import RowSteps, Table
 from crdtsync.hub.stages.merge.repeats import contested_counters
 from crdtsync.hub.store.logs import counter_log
 from crdtsync.hub.store.logs.counter_log import Manner, Transaction
+from crdtsync.hub.store.state import State
 
 PAUSE_MAX = 0.1  # s between two statements of one transaction, in a database that does not name its transactions
 DURATION_MAX = 1.0  # s, over which that pause shrinks to nothing, so that steady writes do not make one transaction
@@ -33,11 +34,11 @@ _decode_evidence = codec.decoder(Evidence)
 class CounterRecorder:
     """Looks at the pages of one system's stream, in order.  `routes` are those that read the system."""
 
-    def __init__(self, config: HubConfig, system: str, routes: Sequence[Route]) -> None:
+    def __init__(self, config: HubConfig, store: State, system: str, routes: Sequence[Route]) -> None:
         counters, self._system, self._pages_written = contested_counters(config), system, 0
         followed = (each for each in routes if each.two_way and each.exact and not each.flow.dry_run)
         self._tables = {
-            each.flow.resource: Table(each, counters.get(each.flow.entity, frozenset()))
+            each.flow.resource: Table(store, each, counters.get(each.flow.entity, frozenset()))
             for each in followed
             if not each.flow.is_keyless
         }

@@ -78,7 +78,7 @@ class Intake:
             AddedNulls(config, self.routes, pipeline.routes),
         )
         self._changed_keys = ChangedKeys(self.routes)
-        self._counter_recorder = CounterRecorder(config, system, self.routes)
+        self._counter_recorder = CounterRecorder(config, store, system, self.routes)
         self._is_quick: dict[str, bool] = {}  # by the kind of origin; see `is_quick`
 
     def is_quick(self, kind: str) -> bool:

@@ -9,21 +9,27 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.generated_keys import keeps_keys_apart
 from crdtsync.hub.records.glances import Glance, glance_at
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.inbound.counter_evidence import SOME_TIME, Evidence, digest_of, is_bookkeeping, rise_from
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, TICK, Time, number_in, time_of
 from crdtsync.hub.store.logs.counter_log import ABSENT, PRESENT, Manner, Move, Step
+from crdtsync.hub.store.state import State
 
 
 class Table:
     """Says how the events of one two-way table are read."""
 
-    def __init__(self, route: Route, counters: frozenset[str]) -> None:
+    def __init__(self, store: State, route: Route, counters: frozenset[str]) -> None:
         self.route, self.entity, self.counters = route, route.flow.entity, counters
-        self.personal = route.mapper.fields.personal
-        self.shares_new_keys = route.mapper.fields.entity.ids == "shared" and not counters
+        self._store, self.personal = store, route.mapper.fields.personal
+
+    @property
+    def shares_new_keys(self) -> bool:
+        """Whether another site can have inserted the same row.  That is known only once the stream has begun."""
+        return not (self.counters or keeps_keys_apart(self._store, self.route))
 
     def key_of(self, event: Event) -> str | None:
         try:

@@ -13,7 +13,7 @@ from functools import cached_property
 
 from crdtsync.hub.connector import Result
 from crdtsync.hub.mapping.pages import Item
-from crdtsync.hub.records.generated_keys import keys_can_clash
+from crdtsync.hub.records.generated_keys import keeps_keys_apart, keys_can_clash
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.stored import is_settled, read_creator, read_link
 from crdtsync.hub.records.work import Work
@@ -80,8 +80,8 @@ class DisputedParents:
 
     def _looks_at_all(self, parent: Delivery) -> bool:
         """Return whether a parent can be disputed although no insert of this node has found a row."""
-        has_shared_keys = parent.route.mapper.fields.entity.ids == "shared"
-        return (has_shared_keys and self._pipeline.layouts.is_spread) or self._has_conflicts
+        store, is_spread = self._pipeline.state, self._pipeline.layouts.is_spread
+        return (is_spread and not keeps_keys_apart(store, parent.route)) or self._has_conflicts
 
     def _disputed(self, parent: Delivery, keys: set[str]) -> set[str]:
         """Read the conflicts last, since a row that is read meanwhile opens one."""
