@@ -103,6 +103,46 @@ def test_a_table_without_a_key_gets_an_id_and_keeps_the_edits_of_its_copy(site, 
 
 
 @pairs("postgres postgres", "mariadb mariadb")
+@pytest.mark.parametrize("rule", ["SET NULL", "CASCADE"])
+@pytest.mark.parametrize("has_key", [False, True], ids=["keyless", "keyed"])
+def test_the_deletion_of_a_parent_reaches_the_children_that_only_the_old_table_has(
+    site, kinds, monkeypatch, rule, has_key
+):
+    """SQLite gives the id of bob to dan."""
+    columns = f"mark int, word varchar(20){' PRIMARY KEY' * has_key}, {REFERENCE} ON DELETE {rule}"
+    source, target = start_with(site, kinds, columns, TWO_WORDS)
+    source.run("INSERT INTO customer (name) VALUES ('cat'), ('bob')")
+    source.run("INSERT INTO item SELECT id, 'mug' FROM customer WHERE name = 'cat'")
+    has(target, "SELECT count(*) FROM item", [(3,)])
+    site.stop()
+    if isinstance(source, SQLite):
+        rebuild(source, "item", f"id INTEGER PRIMARY KEY, {columns.replace(' PRIMARY KEY', '')}", "NULL, *")
+    else:
+        key = "CONSTRAINT item_pkey" if isinstance(source, Postgres) else "PRIMARY KEY"
+        source.run(f"ALTER TABLE item {f'DROP {key}, ' * has_key}ADD {numbered(source)}")
+    adding = "INSERT INTO item (mark, word) SELECT id, '{}' FROM customer WHERE name = '{}'".format
+    target.run(adding("cup", "bob"))
+    with before_the_switch(site, monkeypatch) as await_rows:
+        site.start()
+        await_rows()
+        target.run(
+            adding("jug", "cat"),
+            "UPDATE item SET mark = (SELECT id FROM customer WHERE name = 'bob') WHERE word = 'kettle'",
+            "DELETE FROM customer WHERE name = 'bob'",
+            "INSERT INTO customer (name) VALUES ('dan')",
+            "DELETE FROM customer WHERE name = 'cat'",
+            adding("pan", "dan"),
+            "UPDATE item SET word = 'wok' WHERE word = 'pan'",
+            "DELETE FROM item WHERE word = 'mug'",
+        )
+        has(source, "SELECT name FROM customer ORDER BY 1", [("ann",), ("dan",)])
+    orphans = [("cup", None), ("jug", None), ("kettle", None)] if rule == "SET NULL" else []
+    query = "SELECT word, name FROM item LEFT JOIN customer c ON c.id = mark WHERE item.id > 0 ORDER BY word"
+    ends_with(site, query, [*orphans, ("teapot", None), ("wok", "dan")])
+    assert target.run(f"SELECT count(*) FROM {saved_tables(target)[0]}") == [(5,)]
+
+
+@pairs("postgres postgres", "mariadb mariadb")
 def test_edits_reach_the_rows_under_a_new_key_and_one_that_is_contested_is_saved(site, kinds, monkeypatch):
     source, target = start_with(site, kinds, "id int PRIMARY KEY, n int", "(1, 7), (2, 2)")
     source.run("INSERT INTO item VALUES (3, 3), (4, 4), (5, 5)")

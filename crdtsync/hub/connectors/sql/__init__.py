@@ -16,6 +16,7 @@
 | `multisets`, `row_names`                          | tables without a key                                    |
 | `enums`                                           | the values that a declared type lists                   |
 | `switching`, `replay`, `journal`, `tally`         | a new copy of a table, with the edits of the old one    |
+| `orphans`                                         | those of the edits whose parents have been deleted      |
 | `fences`, `hub_marks`, `own_tables`               | who may write, the hub's marks, and its own tables      |
 """
 

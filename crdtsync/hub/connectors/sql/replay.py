@@ -2,7 +2,7 @@
 
 The statements carry no mark, so the hub reads them as the application's edits, and delivers them.  An edit is left out
 if its row cannot be told from others, if the source has changed the same value, or if the new table refuses it.  A
-counter gets the difference.
+counter gets the difference, and a row whose parent has been deleted gets what its foreign key would have done.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ from typing import Any
 
 from crdtsync.hub.connectors.sql.dialect import Unreadable
 from crdtsync.hub.connectors.sql.journal import Journal, as_text
+from crdtsync.hub.connectors.sql.orphans import RULES, Orphans, ruled
 from crdtsync.hub.connectors.sql.refusals import Refused
-from crdtsync.hub.connectors.sql.switching import Replayed, Switch, insertion, updating
+from crdtsync.hub.connectors.sql.switching import Reference, Replayed, Switch, insertion, updating
 from crdtsync.hub.connectors.sql.tally import Difference, Values, new_tally
 from crdtsync.hub.kit.catalogue import SchemaRefused
 from crdtsync.hub.kit.waiting import pause
@@ -28,11 +29,17 @@ ROUNDS_MAX = 10  # before the lock, since the application may write faster than 
 
 
 class Replay:
-    """It calls `on_loss` when it leaves an edit out.  Each method may raise SchemaRefused and Unavailable."""
+    """It calls `on_loss` when it leaves an edit out, and `on_orphan` when it applies a foreign key's rule to one.
 
-    def __init__(self, switch: Switch, flow: Flow, tables: Replayed, on_loss: Callable[[], None]) -> None:
+    Each method may raise SchemaRefused and Unavailable.
+    """
+
+    def __init__(
+        self, switch: Switch, flow: Flow, tables: Replayed, on_loss: Callable[[], None], on_orphan: Callable[[], None]
+    ) -> None:
         self._switch, self._flow, self._key, self._db = switch, flow, tables.key, switch.rows()
-        self._tables, self._on_loss = tables, on_loss
+        self._tables, self._on_loss, self._on_orphan = tables, on_loss, on_orphan
+        self._orphans = Orphans(switch, self._db, flow, tables)
         with self._db.session():
             self._old, self._new = self._db.table_of(tables.old), self._db.table_of(tables.new)
             earlier = self._db.table_of(tables.baseline).columns
@@ -122,15 +129,39 @@ class Replay:
     def _repeat(self, edit: list[Difference]) -> bool:
         first, last = edit[0], edit[-1]
         if not self._key:
-            return self._add_copies(*first) if first.gain > 0 else self._remove_copies(*first)
+            return self._insert(*first) if first.gain > 0 else self._remove(*first)
         match [each.gain for each in edit]:
             case [-1]:
                 return self._delete(first.row)
             case [-1, 1]:
-                return self._update(first.row, last.row)
+                return self._change(first.row, last.row)
             case [1]:
-                return self._add_copies(last.row, 1, 0 if self._has_key else None)
+                return self._insert(last.row, 1, 0 if self._has_key else None)
         return False  # the old table's key is not unique
+
+    def _insert(self, row: Values, gain: int, had: int | None) -> bool:
+        if not self._can_apply_rules(broken := self._orphans.broken(row)):
+            return False
+        left = ruled(row, broken)
+        return left is None or self._add_copies(left, gain, had if self._has_key or not broken else None)
+
+    def _change(self, before: Values, after: Values) -> bool:
+        if not self._can_apply_rules(broken := self._orphans.broken(after, before)):
+            return False
+        left = ruled(after, broken)
+        return self._delete(before) if left is None else self._update(before, left)
+
+    def _remove(self, row: Values, gain: int, had: int | None) -> bool:
+        """The source may have applied a foreign key's rule to the row, which gives a row without a key other values."""
+        if self._remove_copies(row, gain, had):
+            return True
+        left = ruled(row, self._orphans.broken(row))
+        return left is None or (left != row and self._remove_copies(left, gain, None))
+
+    def _can_apply_rules(self, broken: list[Reference]) -> bool:
+        if broken:
+            self._on_orphan()
+        return all(each.on_delete in RULES for each in broken)
 
     def _delete(self, row: Values) -> bool:
         if where := self._only_row(row):

@@ -26,6 +26,16 @@ ENTRIES = {"insert": {"NEW": 1}, "update": {"OLD": -1, "NEW": 1}, "delete": {"OL
 INDEXED_MAX = 16  # columns
 
 
+class Reference(NamedTuple):
+    """It describes a foreign key to another table's generated id, which the old table has lost."""
+
+    column: str
+    parent: str
+    first_parent: str  # its name before any rename
+    id: str  # the parent's column
+    on_delete: str
+
+
 class Replayed(NamedTuple):
     """It names the objects of a replay, and says how the rows of its tables correspond."""
 
@@ -36,6 +46,8 @@ class Replayed(NamedTuple):
     new: str
     key: Sequence[str]  # of the old table; empty if it has none
     names: Mapping[str, str]  # the new table's columns, by those of the old one whose values they take
+    references: Sequence[Reference]
+    parent_notes: str  # the table of `Switch.watch_parents`
 
 
 @dataclass
@@ -112,6 +124,25 @@ class Switch(ABC):
     @abstractmethod
     def drop_triggers(self, journal: str) -> None:
         """Drop those that exist."""
+
+    # -- the parents of the old table's rows
+
+    def has_parent(self, reference: Reference) -> bool:
+        """Return False if a later migration has taken the parent's table or its id away."""
+        table = self._catalogue.table(reference.parent)
+        return table is not None and table.column(reference.id) is not None
+
+    def watch_parents(self, flow: Flow, notes: str, references: Sequence[Reference]) -> None:  # noqa: B027
+        """Begin to note what `means_former_parent` needs.  Only a database that reuses ids has anything to do."""
+
+    def unwatch_parents(self, system: str, notes: str) -> None:  # noqa: B027
+        """Drop what `watch_parents` has created, if it exists."""
+
+    def means_former_parent(
+        self, db: SqlRows[Any], flow: Flow, tables: Replayed, reference: Reference, row: Mapping[str, Any]
+    ) -> bool:
+        """Return whether a row of the old table refers to a deleted row whose id another row has got."""
+        return False
 
     # -- the index with which a replay finds rows in the new table
 

@@ -2,26 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from operator import itemgetter
 from typing import Any
 
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import key_columns, quote
 from crdtsync.hub.connectors.sql.dialect import SqlRows
-from crdtsync.hub.connectors.sql.switching import DONE, ENTRIES, GAIN, Exchange, Switch, journaling
+from crdtsync.hub.connectors.sql.switching import DONE, ENTRIES, GAIN, Exchange, Reference, Replayed, Switch, journaling
 from crdtsync.hub.connectors.sql.tables import Table
 from crdtsync.hub.connectors.sql.tokens import find, tokens
 from crdtsync.hub.connectors.sqlite import object_writer
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.definitions import editing_schema
 from crdtsync.hub.connectors.sqlite.guards import LEXICON
-from crdtsync.hub.connectors.sqlite.layout import Layout
+from crdtsync.hub.connectors.sqlite.layout import Layout, layout_of
 from crdtsync.hub.connectors.sqlite.objects import SQLiteObject
+from crdtsync.hub.connectors.sqlite.parent_notes import ParentNotes
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import Catalogue, ForeignKey, SchemaObject
+from crdtsync.hub.spec import Flow
 
 BELONGINGS = (
     "SELECT type, name FROM sqlite_master WHERE type != 'table' AND sql NOT NULL AND tbl_name = ? COLLATE NOCASE"
@@ -103,6 +105,19 @@ class SQLiteSwitch(Switch):
                 "SELECT name FROM sqlite_master WHERE type = 'trigger' AND name GLOB ?", f"{journal}:*"
             ):
                 db.execute(f"DROP TRIGGER {quote(name)}")
+
+    def watch_parents(self, flow: Flow, notes: str, references: Sequence[Reference]) -> None:
+        with self._changing() as db:
+            ParentNotes(flow.system, notes).start(db, layout_of(db, flow.resource), key_columns(flow), references)
+
+    def unwatch_parents(self, system: str, notes: str) -> None:
+        self.drop_triggers(ParentNotes(system, notes).prefix)
+        self._run(f"DROP TABLE IF EXISTS {quote(notes)}")
+
+    def means_former_parent(
+        self, db: SqlRows[Any], flow: Flow, tables: Replayed, reference: Reference, row: Mapping[str, Any]
+    ) -> bool:
+        return ParentNotes(flow.system, tables.parent_notes).means_former_parent(db, tables.old, reference, row)
 
     def index_condition(self, db: SqlRows[Any], table: Layout, name: str, value: Any) -> str:
         return f"{quote(name)} IS {db.literal(table, name, value)}"

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sql.replay import Replay
 from crdtsync.hub.connectors.sql.switching import Replayed, Switch
 from crdtsync.hub.kit.catalogue import SchemaRefused
-from crdtsync.hub.schema.tables.recopying.progress import EDITS_LEFT_OUT, Recopy
+from crdtsync.hub.schema.tables.recopying.progress import EDITS_LEFT_OUT, ORPHANS, Recopy
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.state import State
 
@@ -20,8 +21,10 @@ class OwnEdits:
     def __init__(self, store: State, recopy: Recopy, switch: Switch, flow: Flow, old: str, new: str) -> None:
         self._store, self._recopy, self._switch = store, recopy, switch
         names = {name: later for name, later in recopy.names.items() if name != recopy.local_id}
-        tables = Replayed(recopy.baseline, recopy.journal, recopy.index, old, new, recopy.key, names)
-        replay = Replay(switch, flow, tables, self._note_loss) if recopy.is_two_way else None
+        parents = recopy.references, recopy.parent_notes
+        tables = Replayed(recopy.baseline, recopy.journal, recopy.index, old, new, recopy.key, names, *parents)
+        on_loss, on_orphan = partial(self._note, EDITS_LEFT_OUT), partial(self._note, ORPHANS)
+        replay = Replay(switch, flow, tables, on_loss, on_orphan) if recopy.is_two_way else None
         self._replay = replay if replay and replay.has_common_columns else None
 
     def create_index(self) -> None:
@@ -61,7 +64,7 @@ class OwnEdits:
         if self._replay and self._recopy.has_triggers:
             self._replay.check()
 
-    def _note_loss(self) -> None:
-        if EDITS_LEFT_OUT not in self._recopy.losses:
-            self._recopy.losses.append(EDITS_LEFT_OUT)
+    def _note(self, loss: str) -> None:
+        if loss not in self._recopy.losses:
+            self._recopy.losses.append(loss)
             self._recopy.save(self._store)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.sql.switching import CanSwitch
+from crdtsync.hub.connectors.sql.switching import CanSwitch, Reference
 from crdtsync.hub.kit.alterations import is_unique_key
 from crdtsync.hub.kit.catalogue import ObjectId, SchemaObject, TableDefinition
 from crdtsync.hub.kit.sentences import listed
@@ -22,7 +22,7 @@ from crdtsync.hub.rules.migrations.keyless_copies import has_lost_column
 from crdtsync.hub.rules.migrations.values import survives
 from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.copies import Copies, successions
-from crdtsync.hub.schema.tables.keys import key_id
+from crdtsync.hub.schema.tables.keys import key_id, with_keys_of_model
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
@@ -93,6 +93,17 @@ def _is_added_unique_key(found: SchemaObject, flow: Flow, known: Known) -> bool:
     return is_unique_key(found) and not NAMED_BY_HUB.fullmatch(found.id.name) and key_id(flow, columns) not in of_hub
 
 
+def _references(look: Look, likeness: Likeness, table: TableDefinition) -> Iterator[Reference]:
+    """Yield the table's foreign keys to the generated ids of other tables, if its model still has them."""
+    flow = likeness.flow
+    kept = with_keys_of_model(Known.load(look.store, flow), look.config, likeness).foreign_keys
+    first_names = {each.resource: each.first_resource for each in look.config.flows_of(flow.system)}
+    for key in (each for each in table.foreign_keys if key_id(flow, each.columns) in kept):
+        parent = look.catalogue.table(key.table) if len(key.columns) == 1 and key.table != table.name else None
+        if parent and (id := parent.column(key.referenced[0])) and id.generated:
+            yield Reference(key.columns[0], key.table, first_names.get(key.table, key.table), id.name, key.on_delete)
+
+
 def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
     """Return whether the copy is ready.  The baseline is taken first, and the copy's log is read up to then."""
     copies, flow, table = look.copies, likeness.flow, look.tables[likeness.flow.resource]
@@ -101,6 +112,10 @@ def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
         # A cascade from the source's deletions would pass for an edit, and new children would find no parent.
         dropped_tables.drop_references_to(copies, flow.resource)
         _note_added_keys(look, recopy, flow, table)
+        if switch and recopy.is_two_way:
+            recopy.references = recopy.references or list(_references(look, likeness, table))
+            recopy.save(look.store)
+            switch.watch_parents(flow, recopy.parent_notes, recopy.references)
         dropped_tables.detach(copies, flow, table)
         if copies.refusals.has_any and (found := look.catalogue.table(flow.resource)) and found.foreign_keys:
             return False

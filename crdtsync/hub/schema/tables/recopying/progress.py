@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub.connectors.sql.switching import REPLACED
+from crdtsync.hub.connectors.sql.switching import REPLACED, Reference
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow, HubConfig, RowKey
 from crdtsync.hub.store import state
@@ -15,6 +15,7 @@ from crdtsync.hub.store.state import State
 
 RECOPIES = state.ROOT + "recopies/"  # + system/entity: a `Recopy`
 EDITS_LEFT_OUT = "It has edits that the hub could not repeat in the new table."  # a loss that needs a person
+ORPHANS = "It has rows whose parents have been deleted."
 
 
 class Recopy(Struct):
@@ -32,6 +33,7 @@ class Recopy(Struct):
     digest: str = ""
     columns: dict[str, str] = {}  # of the old table, by the names in its model when `ready_for` was set
     local_id: str = ""  # the column whose values only this database has
+    references: list[Reference] = []  # of a two-way table
     losses: list[str] = []  # a sentence for each reason to save the old table
     ready_for: str = ""  # the entity whose successor may begin: the first, or a successor whose model has changed again
     new_table: str = ""
@@ -50,6 +52,10 @@ class Recopy(Struct):
     @property
     def journal(self) -> str:
         return self._beside(f"crdtsync_journal_{self.case.id}")
+
+    @property
+    def parent_notes(self) -> str:
+        return self._beside(f"crdtsync_parents_{self.case.id}")
 
     @property
     def index(self) -> str:

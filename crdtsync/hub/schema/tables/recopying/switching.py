@@ -195,6 +195,7 @@ def _end(look: Look, recopy: Recopy) -> None:
     """The rows that the former flows could not deliver have been copied, repeated or saved."""
     if recopy.is_two_way:
         _switch_of(look).drop_triggers(recopy.journal)
+        _switch_of(look).unwatch_parents(recopy.system, recopy.parent_notes)
         look.copies.alterations.drop_table(recopy.journal)
         look.copies.alterations.drop_table(recopy.baseline)
     letters = look.store.rows.items(state.DEAD_LETTERS)
