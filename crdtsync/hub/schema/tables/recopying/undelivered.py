@@ -27,6 +27,17 @@ from crdtsync.hub.store.links.edit import EXISTS, moved
 from crdtsync.hub.store.links.link import Link
 
 
+def _lacks_answer(merged: Merged, model: Link) -> bool:
+    """Return whether a conflict is open, or the source has yet to get a person's answer."""
+    if any(map(merged.open_conflict, merged.conflicts)):
+        return True
+    values = merged.values | {EXISTS: merged.exists}
+    chosen = {name for name, decision in merged.decisions.items() if decision.edit.value == values.get(name)}
+    if EXISTS in chosen and model.exists != merged.exists:
+        return True
+    return not all(model.has(name, values.get(name)) for name in chosen - {EXISTS})
+
+
 class Undelivered:
     def __init__(self, copies: Copies, likeness: Likeness, switch: Switch, recopy: Recopy) -> None:
         self._copies, self._flow, self._switch, self._baseline = copies, likeness.flow, switch, recopy.baseline
@@ -110,7 +121,7 @@ class Undelivered:
             behind |= lacking
         behind -= starts.keys()
         is_unmerged = own.unmerged not in ("", merged.inputs.get(flow.link))
-        if is_unmerged or merged.conflicts or behind & lacking or STORE in authors.values():
+        if is_unmerged or _lacks_answer(merged, model) or behind & lacking or STORE in authors.values():
             self._doubtful.add(key)
         # The baseline may have an edit that the application has undone since, so that the record no longer shows it.
         is_recent = own.synced >= self._began

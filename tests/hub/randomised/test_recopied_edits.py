@@ -1,0 +1,32 @@
+"""What becomes of a copy's edits when its table is copied again, in virtual time."""
+
+import pytest
+
+from tests.hub.clock import clock
+from tests.hub.randomised.test_findings import ITEMS, rows_of, start
+
+__all__ = ["start"]
+pytestmark = pytest.mark.long
+
+
+def widen_key(source):
+    source.run("CREATE TABLE new (name text, price int, place int NOT NULL DEFAULT 1, PRIMARY KEY (name, place))")
+    source.run("INSERT INTO new SELECT *, 1 FROM item UNION ALL VALUES ('lamp', 9, 2)")
+    source.run("DROP TABLE item")
+    source.run("ALTER TABLE new RENAME TO item")
+
+
+@pytest.mark.parametrize("edits_again", [False, True])
+def test_a_conflict_that_was_settled_earlier_is_no_lost_edit(start, edits_again):
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1)")
+    source, copy = trial.sites
+    source.run("UPDATE item SET price = 2")
+    copy.run("UPDATE item SET price = 3")
+    clock.sleep(3)
+    ((price,),) = source.run("SELECT price FROM item")
+    widen_key(source)
+    if edits_again:
+        copy.run(f"UPDATE item SET price = {(price := 4)}")
+    clock.sleep(5)
+    assert rows_of(trial, "SELECT * FROM item") == [[("lamp", price, 1), ("lamp", 9, 2)]] * 2
+    assert trial.dead_letters() == []
