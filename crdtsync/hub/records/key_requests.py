@@ -10,7 +10,7 @@ from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.merged import PARKING
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.store.logs.site_renames import Notice, Request, request_key
+from crdtsync.hub.store.logs.site_renames import KeyEdit, Notice, Request, request_key
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -34,10 +34,10 @@ def open_request(work: Work, link: str, key: str) -> Request | None:
     return request
 
 
-def request_rename(work: Work, link: str, key: str, to: str, arrival: Arrival) -> None:
+def request_rename(work: Work, link: str, key: str, to: str, arrival: Arrival, unseen: KeyEdit | None = None) -> None:
     version, event = (open_request(work, link, key) or arrival).version, arrival.event
     work.late[request_key(link, key)] = Request(
-        work.clock.unique_id(), link, key, to, arrival.time, version, arrival.correlation, event.transaction
+        work.clock.unique_id(), link, key, to, arrival.time, version, arrival.correlation, event.transaction, unseen
     )
 
 
@@ -52,7 +52,8 @@ def follow_notice(work: Work, link: str, notice: Notice) -> None:
     if (request := open_request(work, link, notice.key)) is None:
         return
     work.late[request_key(link, notice.key)] = None
-    if notice.source != link and request.time < notice.time:
+    if notice.source != link and notice.key_edit.overrules(request.time):
         log.warning("The change of a key to %r has lost to another site's later change to %r", request.to, notice.to)
     elif notice.to and request.id != notice.answers:
-        work.late[request_key(link, notice.to)] = replace(request, key=notice.to)
+        unseen = None if notice.source == link else notice.key_edit
+        work.late[request_key(link, notice.to)] = replace(request, key=notice.to, unseen=unseen)

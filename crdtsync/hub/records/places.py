@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
@@ -34,6 +34,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Time, Version
 from crdtsync.hub.store.logs import cursors, dead_letters
 from crdtsync.hub.store.logs.copies import Copy, PlaceCopy
+from crdtsync.hub.store.logs.site_renames import KeyEdit
 from crdtsync.hub.store.state import State
 
 
@@ -70,6 +71,14 @@ class Place(Struct, array_like=True, frozen=True):
     renamed_at: Time = 0  # while it has a `location`: when another system gave it this key
     # About the system's row again, while it has `records`.
     vacated_by: str = ""  # the site's system whose rename has taken the row's record away from this key
+    # About the record again, like `renamed_at`.
+    renamed_by: str = ""
+    is_undated: bool = False
+
+    @property
+    def key_edit(self) -> KeyEdit | None:
+        """Return the rename that the record's row has yet to follow."""
+        return KeyEdit(self.renamed_by, self.renamed_at, self.is_undated) if self.renamed_at else None
 
     @property
     def is_taken(self) -> bool:
@@ -200,15 +209,15 @@ class Places:
         changed = {row: place is not None for row, place in self._work.late.items() if row.startswith(self._prefix)}
         return sum((stored | changed).values())
 
-    def follow(self, key: str, new_key: str, time: Time) -> None:
-        """A record has a new key in the hub.  Its row stays where it is.  `time` is that of the rename."""
+    def follow(self, key: str, new_key: str, edit: KeyEdit) -> None:
+        """A record has a new key in the hub.  Its row stays where it is."""
         location = self.system_key(key)
         if location is None:
             return
         records = tuple(new_key if each == key else each for each in self.records_at(location))
         self._set_location(key, "")
         self.put(location, replace(self.without_refusal(location), records=records))
-        self._set_location(new_key, location, time)
+        self._set_location(new_key, location, edit)
 
     def note_vacated(self, key: str, new_key: str, system: str) -> None:
         """Note which system has renamed a record, if its row is still under the old key.  Call it after `follow`."""
@@ -217,11 +226,11 @@ class Places:
 
     def relocate(self, key: str, location: str) -> None:
         """The system has a record under another key now."""
-        renamed_at = self.get(key).renamed_at
+        edit = self.get(key).key_edit
         self.release(key)
         place = self.get(location)
         self.put(location, replace(place, records=(*place.records, key)))
-        self._set_location(key, location, renamed_at)
+        self._set_location(key, location, edit)
 
     def release(self, key: str) -> None:
         """The system no longer has a row for a record."""
@@ -284,10 +293,11 @@ class Places:
             self._work.late[state.DEAD_LETTERS + place.refusal.letter] = None
         return replace(place, refusal=None)
 
-    def _set_location(self, key: str, location: str, renamed_at: Time = 0) -> None:
+    def _set_location(self, key: str, location: str, edit: KeyEdit | None = None) -> None:
         if location == key:
-            location, renamed_at = "", 0
-        self.put(key, replace(self.get(key), location=location, renamed_at=renamed_at))
+            location, edit = "", None
+        by, at, is_undated = astuple(edit or KeyEdit("", 0))
+        self.put(key, replace(self.get(key), location=location, renamed_at=at, renamed_by=by, is_undated=is_undated))
 
 
 def copy_places(store: State, name: str, to: str) -> None:

@@ -46,6 +46,7 @@ It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` li
    |------------------------|-------------------------------------------------------------------------------|
    | `rows`                 | separates a row's edits from the hub's deliveries, and marks the undated ones |
    | `undated`              | compares the sides of a field, and holds it if several may be the latest      |
+   | `undated_keys`         | asks which key a record gets if several may be the latest                     |
    | `counter_totals`       | works out the totals that a doubtful counter may have                         |
    | `forgotten_increments` | doubts a counter whose changes may have cancelled out                         |
    | `doubted_counts`       | does the same for stock levels                                                |

@@ -129,16 +129,21 @@ class LinkNotes:
     def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
         """Note that rows have the keys which the hub has given them, although no echo has said so.
 
-        A move without an answer was made if its row has left the old key.
+        A move without an answer was made if its row has left the old key.  One that has shown no row, and whose row is
+        not under the new key either, is given up: the application may have renamed or deleted the row before it.
         """
         route, before = self._side.route, Places(Work(self._pipeline.state), self._side.route)
         for some in chunks(before.all_keys(), RECORDS_AT_ONCE // 2):
             moves = {key: move for key in some if (move := before.get(key).move) and move.answered < answered_before}
             moves = {key: move for key, move in moves.items() if move.answered or lacks_row(key)}
+            missed = {key for key, move in moves.items() if move.to and move.version is None and lacks_row(move.to)}
             with self._pipeline.work() as work:
                 work.atomic, places = True, Places(work, route)
                 for key, move in moves.items():
                     if places.get(key).move != move:
+                        continue
+                    if key in missed:
+                        places.abandon_move(key)
                         continue
                     if not move.to and route.exact:
                         self._note_deletion(work, places.records_at(key))

@@ -13,7 +13,9 @@ from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.merged import Merged, Winner, doubt_name
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.undated_keys import KEY
 from crdtsync.hub.runtime import counters, undoing
+from crdtsync.hub.runtime.key_answers import choose_key
 from crdtsync.hub.runtime.repeats import accept_always, choose_side, repeats_of
 from crdtsync.hub.runtime.upkeep import pieces
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -86,7 +88,7 @@ def resolve(
                 value = next((each["value"] for each in row["sides"] if each["system"] == side), value)
             elif seen not in ("", digest_of_sides(row)):
                 raise Invalid("A system has edited the field meanwhile. Look at the conflict again.")
-            if name == EXISTS and not side:
+            if name in (EXISTS, KEY) and not side:
                 raise Invalid("Choose one of the sides.")
             value = merger.fields.stored_form(record.key, name, value)
             if value is None and name in merger.fields.ledgers:
@@ -94,6 +96,9 @@ def resolve(
         except (Invalid, ValueError) as error:
             work.late[state.OPEN_CONFLICTS + id] = row | {"reason": f"The resolution by {by} was refused: {error}"}
         else:
+            if name == KEY:
+                choose_key(pipeline, work, row, value, by, reason)
+                return
             record.cause.correlation = f"conflict-{id}"
             if row["kind"] == starts.KIND:
                 merger.starts.resolve(work, record, row, value, by, reason)

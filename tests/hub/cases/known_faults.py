@@ -66,16 +66,7 @@ def in_lost_log(setting, pair):
     return {"before": None, "between": pair[0], "after": pair[1]}[setting.moment]
 
 
-OF_RECOVERY = [
-    Fault(
-        "lost-change-of-key-counts-as-later",
-        "A change of key in a lost log wins against the other site's later change of that key, without a question.",
-        "unseen-12,lost-log,between rekey/rekey",
-        lambda setting, pair: in_lost_log(setting, pair) and {*pair} == {"rekey"},
-        {4: {"items.id"}},
-    ),
-]
-FAULTS = [*OF_RECOVERY]
+FAULTS = []
 
 # The reason of each is the first cell of its row in docs/limits.md.
 UNSEEN_REINSERTION = (

@@ -5,6 +5,7 @@ from typing import NamedTuple
 from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
+from crdtsync.hub.recovery.undated_keys import KEY
 from tests.hub.cases import operations, tables
 from tests.hub.cases.dimensions import RECOVERIES
 from tests.hub.cases.known_faults import has_one_unique_value_twice
@@ -130,9 +131,10 @@ class Operator:
         self.promises += [Promise(each["record"], each["field"], each["value"]) for each in best.get("results", ())]
         return {"side": best["system"]}
 
-    def _true_row(self, record, truth):
-        """Return the right row for a record, or None if it should have none."""
+    def _true_row(self, record, truth, new_key=""):
+        """Return the right row for a record, or None if it should have none under its key, or under the `new_key`."""
         (entity, _, key), values = record.partition(":"), self._rows.get(record, {})
+        key = new_key or key
         is_keyless = entity == "items" and self._run.setting.key == "keyless"
         names = ("label", "name", "note", "region") if is_keyless else ("label",)
         for row in truth.get(values.get("pair"), [[]])[0]:
@@ -143,6 +145,8 @@ class Operator:
 
     def _is_true(self, result, truth):
         row, field = self._true_row(result["record"], truth), result["field"]
+        if field == KEY:
+            return self._true_row(result["record"], truth, result["value"]) is not None
         if not field:
             return (result["value"] == "kept") == (row is not None)
         return row is not None and (field in ("id", "item") or row.get(field) == result["value"])
@@ -152,6 +156,11 @@ class Operator:
         bucket, promises = self._run.hubs.store.bucket, {each[:2]: each for each in self.promises}
         self.promises = []
         for record, field, value in promises.values():
+            if field == KEY:
+                renamed = f"{record.partition(':')[0]}:{value}"
+                if (bucket.get(renamed) or {}).get("pair") != self.pair_of(record):
+                    yield self.pair_of(record), f"the preview gave {record} the key {value!r}, but it has another"
+                continue
             values = bucket.get(record)
             found = (values or {}).get(field) if field else "kept" if values else "deleted"
             is_deleted_as_promised = not values and Promise(record, "", "deleted") in promises.values()

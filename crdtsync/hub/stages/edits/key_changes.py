@@ -72,12 +72,13 @@ class KeyChanges:
             return None
         if holder.merged.exists and self._link(work, key).exists and places.system_key(key) == key:
             self._renamer.move(work, holder, parking_key(key, holder.merged.version), arrival)
+        unseen = places.get(record_key).key_edit
         location = self._note_new_location(work, arrival, record_key, key)
         if holder.merged.exists:
             places.put(key, replace(places.get(key), claimed=True))
             located = Located([record_key], refusal=self._collision(record_key, key))
         else:
-            self._renamer.move(work, record, key, arrival)
+            self._renamer.take_edit(work, record, key, arrival, unseen)
             located = Located([key], is_renamed=True)
         work.flush(atomic=True)
         if is_parking_key(record_key):
@@ -88,8 +89,9 @@ class KeyChanges:
     def request(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
         """Ask the office for the rename.  Until it answers, the row's events go to the record under its old key."""
         self._merge_first(work, arrival, record_key, key)
+        unseen = Places(work, self._route).get(record_key).key_edit
         self._move_only_row(work, arrival, record_key, key)
-        request_rename(work, self._route.link_prefix, record_key, key, arrival)
+        request_rename(work, self._route.link_prefix, record_key, key, arrival, unseen)
         work.flush(atomic=True)
         return Located([record_key], is_renamed=True)
 
@@ -221,13 +223,14 @@ class KeyChanges:
         )
 
     def is_outdated(self, work: Work, arrival: Arrival, record_key: str, key: str) -> bool:
-        """Whether another system has renamed the record later, and this row has not followed that yet.
+        """Whether another system has certainly renamed the record later, and this row has not followed that yet.
 
         A change to a key that is in use is part of a shift or a collision, and is carried out as it comes.
         """
         places = Places(work, self._route)
         latest = arrival.time + (SHOP_SECOND if self._route.rules.history else 0)
-        if latest >= places.get(record_key).renamed_at or is_parking_key(record_key):
+        unseen = places.get(record_key).key_edit
+        if unseen is None or not unseen.overrules(latest) or is_parking_key(record_key):
             return False
         holder = work.record(self._entity, key)
         is_in_use = holder.merged.exists or self._link(work, key).may_exist or places.is_moving(key)

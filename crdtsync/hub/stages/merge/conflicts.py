@@ -58,8 +58,8 @@ def _is_later_answer(mark: ConflictMark, own: ConflictMark | None) -> bool:
 class Conflicts:
     """Writes conflicts into the record's unit of work, so that they are stored together with its merge."""
 
-    def __init__(self, store: State, stats: Stats) -> None:
-        self.store, self._rows, self._stats = store, store.rows, stats
+    def __init__(self, store: State, stats: Stats | None = None) -> None:
+        self.store, self._rows, self._stats = store, store.rows, stats or Stats()
 
     def logged(self, record: Record, name: str, candidates: list[Candidate]) -> bool:
         """Whether a policy has already decided between these very edits."""

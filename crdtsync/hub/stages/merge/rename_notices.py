@@ -33,6 +33,7 @@ from crdtsync.hub.store.logs.site_renames import (
     NOTICES,
     POSITIONS,
     RECEIPTS,
+    KeyEdit,
     Notice,
     Receipt,
     numbered,
@@ -98,7 +99,7 @@ def move_own_link(work: Work, route: Route, notice: Notice) -> None:
         if is_provisional(record.key):
             record.links[prefix], has_left = _link_of_new_row(work, route, record, notice), True
             withdraw_request(work, prefix, target.key)  # it was about the key's former record
-        renamer.move_link(work, prefix, record, target, arrival, is_source=has_left)
+        renamer.move_link(work, prefix, record, target, arrival, notice.key_edit, is_source=has_left)
         if source := work.entity(record.entity).layout.links.get(notice.source):
             Places(work, route).note_vacated(record.key, target.key, source.system)
         renamer.move_letters(work, record.key, target)
@@ -134,7 +135,8 @@ def _spare_own_row(work: Work, route: Route, target: Record, notice: Notice) -> 
             work.record(target.entity, provisional_key(work)),
             _arrival(link.created_at, link.version),
         )
-        Renamer(route, [route]).move_link(work, notice.link, target, provisional, arrival, is_source=True)
+        edit = KeyEdit(route.flow.system, arrival.time)
+        Renamer(route, [route]).move_link(work, notice.link, target, provisional, arrival, edit, is_source=True)
         withdraw_request(work, notice.link, target.key)
         request_rename(work, notice.link, provisional.key, location, arrival)
     else:

@@ -125,7 +125,7 @@ class _Answer:
                     self._report(request, obstacle)
                 renamer.refuse(work, record, request.id)
             else:
-                renamer.move(work, record, request.to, _arrival(request), request.id)
+                renamer.take_edit(work, record, request.to, _arrival(request), request.unseen, request.id)
             self._commit()
         return len(chain)
 

@@ -23,9 +23,12 @@ from crdtsync.hub.records.merged import PARKING, Merged, Moved, StandIn, Winner,
 from crdtsync.hub.records.places import Places, may_have_row
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.undated_keys import is_undated, review_key
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.merge import oversold
+from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.lost_updates import lost_amounts, set_lost_amounts
+from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import has_read_all_rows
 from crdtsync.hub.store.inventory import decisions
@@ -35,7 +38,7 @@ from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.store.logs.change_log import Change, ChangeKind
 from crdtsync.hub.store.logs.copies import Rename
-from crdtsync.hub.store.logs.site_renames import LAST_NOTICE, NOTICES, Notice, numbered
+from crdtsync.hub.store.logs.site_renames import LAST_NOTICE, NOTICES, KeyEdit, Notice, numbered
 from crdtsync.hub.store.pii import is_sealed
 
 T = TypeVar("T", Link, Merged)
@@ -48,8 +51,9 @@ NO_LINK = Link()
 class Renamer:
     """Carries out the renames of one system's flow.  Use it in an atomic unit of work that merges nothing."""
 
-    def __init__(self, source: Route, routes: Sequence[Route]) -> None:
-        """`routes` are those of its entity."""
+    def __init__(self, source: Route, routes: Sequence[Route], *, is_answer: bool = False) -> None:
+        """`routes` are those of its entity.  With `is_answer`, a person chooses the keys, and all systems follow."""
+        self._system, self._prefix = (RESOLUTION, "") if is_answer else (source.flow.system, source.link_prefix)
         self._source, self._entity, self._fields = source, source.flow.entity, source.mapper.fields
         own = [route for route in routes if not route.flow.movements]
         self._outbound = [route for route in own if route.flow.outbound]
@@ -57,20 +61,32 @@ class Renamer:
         self._linked = {route.link_prefix: route for route in own if route.flow.inbound}
         self._linked |= {route.link_prefix: route for route in self._outbound if route.two_way}
 
+    def take_edit(
+        self, work: Work, record: Record, key: str, arrival: Arrival, unseen: KeyEdit | None, answers: str = ""
+    ) -> None:
+        """Move a record whose key the system has changed.  `unseen` is a rename that its row had not got by then."""
+        self.move(work, record, key, arrival, answers)
+        review_key(Conflicts(work.state), work.record(self._entity, key), record.key, self._edit(arrival), unseen)
+
+    def _edit(self, arrival: Arrival) -> KeyEdit:
+        return KeyEdit(self._system, arrival.time, is_undated(self._source, arrival))
+
     def move(self, work: Work, record: Record, key: str, arrival: Arrival, answers: str = "") -> None:
         """No record that exists may have the key.  `answers` is the id of a site's request for it."""
         target, layout = work.record(self._entity, key), work.entity(self._entity).layout
-        notice = Notice(record.key, key, arrival.time, self._source.link_prefix, answers, target.merged.deleted_at)
+        notice = Notice(record.key, key, arrival.time, self._prefix, answers, target.merged.deleted_at)
+        edit = self._edit(arrival)
+        notice = replace(notice, renamed_by=edit.system, is_undated=edit.is_undated)
         remote = {prefix: work.link(record, prefix) for prefix in sorted(layout.elsewhere)}
         for route in self._one_way:
             self._make_room(work, route, target, may_have_row(work, route, target))
-            Places(work, route).follow(record.key, key, arrival.time)
+            Places(work, route).follow(record.key, key, edit)
         for prefix in (each for each in layout.links if each not in remote):
-            self.move_link(work, prefix, record, target, arrival, is_source=prefix == notice.source)
+            self.move_link(work, prefix, record, target, arrival, edit, is_source=prefix == notice.source)
             if layout.branches:
                 follow_notice(work, prefix, notice)
-            if layout.branches and prefix in self._linked:
-                Places(work, self._linked[prefix]).note_vacated(record.key, key, self._source.flow.system)
+            if layout.branches and notice.source and prefix in self._linked:
+                Places(work, self._linked[prefix]).note_vacated(record.key, key, self._system)
         record.inherited, target.inherited = {}, {}
         record.is_renamed = target.is_renamed = True
         version = Places(work, self._source).last_change
@@ -151,7 +167,15 @@ class Renamer:
         return False
 
     def move_link(
-        self, work: Work, prefix: str, record: Record, target: Record, arrival: Arrival, *, is_source: bool
+        self,
+        work: Work,
+        prefix: str,
+        record: Record,
+        target: Record,
+        arrival: Arrival,
+        edit: KeyEdit,
+        *,
+        is_source: bool,
     ) -> None:
         """`is_source` says that the link's own system has taken the row away from the old key."""
         route = self._linked.get(prefix)
@@ -170,7 +194,7 @@ class Renamer:
             work.moved_links.append((prefix, record.key, target.key))
             if route is not None:
                 extension_of(route).follow_rename(work, route, record, target)
-                Places(work, route).follow(record.key, target.key, arrival.time)
+                Places(work, route).follow(record.key, target.key, edit)
         else:  # the rows stay under their keys and get their new records' values, so only the edits move
             moved = moves.with_edits(other if other.may_exist else Link(other.version), link.edits)
             left = moves.with_edits(record.links[prefix], {})
@@ -181,7 +205,7 @@ class Renamer:
 
     def _may_have_unlinked_row(self, work: Work, route: Route | None, record: Record) -> bool:
         """Whether a former one-way copy may have the record's row, which its backfill has yet to reach."""
-        if route is None or not route.moves_rows or route.link_prefix == self._source.link_prefix:
+        if route is None or not route.moves_rows or route.link_prefix == self._prefix:
             return False
         holder, merged = decisions.holder_of(work.state, route.flow), record.merged
         if holder.copy is None or has_read_all_rows(work.state, holder):
@@ -209,8 +233,8 @@ class Renamer:
     # -- the record
 
     def _move_merged(self, work: Work, record: Record, target: Record, arrival: Arrival) -> None:
-        merged, system = resealed(self._fields, record.merged, target.key), self._source.flow.system
-        former = merged.moved or Moved(record.key, merged.version, self._source.link_prefix)
+        merged, system = resealed(self._fields, record.merged, target.key), self._system
+        former = merged.moved or Moved(record.key, merged.version, self._prefix)
         version = next_version(max(former.version, target.merged.version), work.clock.time())
         merged = replace(merged, time=arrival.time, correlation=arrival.correlation, inputs={}, traces=[], stand_ins={})
         merged.mirrored = merged.last_settled = None
@@ -228,7 +252,7 @@ class Renamer:
             note_departure(work, self._entity, record.key, Departure(version, arrival.time, target.key))
 
     def _log(self, work: Work, key: str, moved: Merged, kind: ChangeKind, arrival: Arrival, other: Moved) -> None:
-        system, transaction = self._source.flow.system, arrival.event.transaction
+        system, transaction = self._system, arrival.event.transaction
         change = Change(key, moved.version, kind, arrival.time, system, transaction, arrival.correlation, {}, {})
         change.values, change.was_withdrawn = dict(moved.values) if kind == "rename" else None, moved.withdrawn
         work.entity(self._entity).changes.append(replace(change, other_key=other.key, other_version=other.version))

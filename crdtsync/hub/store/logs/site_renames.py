@@ -28,6 +28,18 @@ RECEIPTS = FOR_OFFICE + "receipts/"  # + system/number
 REQUESTS = FOR_OFFICE + "requests/"  # + digest of link and key
 
 
+class KeyEdit(Struct, array_like=True, frozen=True):
+    """Says who has given a record its key, and when."""
+
+    system: str
+    time: Time
+    is_undated: bool = False  # it may be older than its time; see `recovery/undated_keys.py`
+
+    def overrules(self, time: Time) -> bool:
+        """Return whether it has certainly followed a change of this time."""
+        return time < self.time and not self.is_undated
+
+
 class Request(Struct, array_like=True, frozen=True):
     """A system has the row of the record `key` under `to`.  Only that system's node writes the request."""
 
@@ -39,6 +51,7 @@ class Request(Struct, array_like=True, frozen=True):
     version: Version  # in which the row left the record's key
     correlation: str
     transaction: str
+    unseen: KeyEdit | None = None  # the record's last rename, if the row had not got it
 
 
 class Notice(Struct, array_like=True, frozen=True):
@@ -56,6 +69,12 @@ class Notice(Struct, array_like=True, frozen=True):
     number: int = 0
     previous: int = 0
     versions: dict[str, int] = {}
+    renamed_by: str = ""
+    is_undated: bool = False
+
+    @property
+    def key_edit(self) -> KeyEdit:
+        return KeyEdit(self.renamed_by, self.time, self.is_undated)
 
 
 class Receipt(Struct, array_like=True, frozen=True):
