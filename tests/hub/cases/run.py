@@ -165,7 +165,7 @@ class Run:
 
     def settle(self):
         """Let the hub work and the operator answer until nothing changes any more, and judge the result."""
-        truth, waits = self.expectations.after(self._done), self.hubs.WAITS
+        truth, waits = self._truth(), self.hubs.WAITS
         began = changed = self.hubs.now()
         seen, has_cleared = None, False
         while self.hubs.now() < min(changed + waits.patience, began + SETTLE_SECONDS_MAX):
@@ -188,6 +188,12 @@ class Run:
             if not questions and calm >= waits.patience / 2 and self._have_letters(laws.differing(rows)):
                 break
         self._judge(truth)
+
+    def _truth(self):
+        """Return by pair the right results.  One that has come about is first, since the operator goes by that."""
+        reached = next(iter(self._agreed.values()), {})
+        truth = self.expectations.after(self._done)
+        return {number: sorted(some, key=lambda rows: rows != reached.get(number)) for number, some in truth.items()}
 
     def _have_letters(self, numbers):
         """Return whether these pairs, and at least one, wait as dead letters.  The hub has tried them again by now."""

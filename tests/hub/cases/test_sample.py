@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.stages.inbound import intake
 from tests.hub.cases.covering import covering
 from tests.hub.cases.dimensions import Setting
 from tests.hub.cases.operations import pairs_of
@@ -23,3 +24,25 @@ def test_a_broken_delivery_of_increments_keeps_the_laws(incident):
     """An incident strikes the first commit.  Among all pairs, that one need not have an increment."""
     setting = Setting(table="natural-counter", timing="unseen-12", incident=incident, moment="between")
     check(run_on_sqlite(setting, [pair for pair in pairs_of(setting) if {*pair[1:]} <= {"nothing", "add", "upsert"}]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("timing", ["unseen-12", "unseen-21"])
+def test_a_person_chooses_between_a_lost_change_of_key_and_a_logged_one(timing):
+    """The other pairs' rows let the hub recognise the change.  If it reads the branch first, its move finds no row."""
+    setting = Setting(timing=timing, incident="lost-log", moment="between")
+    pairs = [pair for pair in pairs_of(setting) if str(pair) == "rekey/rekey" or pair.first == "nothing"]
+    check(run := run_on_sqlite(setting, pairs))
+    assert [str(pair) for pair in pairs if pair.number in run.operator.asked] == ["rekey/rekey"]
+
+
+@pytest.mark.slow
+def test_an_addition_that_has_gone_with_a_deleted_row_stays_away_after_a_restore_of_the_hub(monkeypatch):
+    """Both 450 and 451 are right at first.  Pages of one event lead to 450, which the operator then has to confirm."""
+    for name in "EVENTS_AT_ONCE", "EXPRESS_EVENTS_AT_ONCE":
+        monkeypatch.setattr(intake, name, 1)
+    setting = Setting(timing="unseen-12", incident="restored-hub-one-log", moment="after")
+    (pair,) = (pair for pair in pairs_of(setting) if str(pair) == "add/recreate")
+    check(run := run_on_sqlite(setting, [pair]))
+    assert run.operator.asked == {pair.number}
+    assert [rows[pair.number][0]["quantity"] for rows in run.last_rows.values()] == [450, 450]
