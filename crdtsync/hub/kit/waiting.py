@@ -14,6 +14,8 @@ STOP_LOOK_SECONDS = 0.25
 is_stopping: ContextVar[Callable[[], bool]] = ContextVar("is_stopping", default=lambda: False)
 # Whether the stream of the current task has reason to ask its server where the log ends.  If so, it must ask now.
 takes_look: ContextVar[Callable[[], bool]] = ContextVar("takes_look", default=lambda: True)
+# By this factor, that stream shortens its waits for events and its pauses between looks, while urgent work awaits it.
+haste: ContextVar[Callable[[], float]] = ContextVar("haste", default=lambda: 1)
 
 
 def pause(seconds: float, clock: Clock = SYSTEM_CLOCK) -> None:

@@ -21,7 +21,7 @@ from crdtsync.hub.connectors.sql.log_progress import LogProgress
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.kit.page_sizes import events_at_once
-from crdtsync.hub.kit.waiting import takes_look
+from crdtsync.hub.kit.waiting import haste, takes_look
 
 PAGE_EVENTS = 1000
 PAGE_BYTES = 8 << 20
@@ -66,11 +66,11 @@ class Replication:
         yield from self._pages(is_due=True)
         store_at = time.monotonic() + LOOK_SECONDS
         while True:
-            is_learning = self._cascades.learn()
+            is_learning, speed = self._cascades.learn(), haste.get()()
             try:
-                self._read(0 if is_learning else IDLE_SECONDS)
+                self._read(0 if is_learning else IDLE_SECONDS / speed)
                 now = time.monotonic()
-                if looks := now >= self._progress.looked + LOOK_SECONDS and takes_look.get()():
+                if looks := now >= self._progress.looked + LOOK_SECONDS / speed and takes_look.get()():
                     self._look()
                 if is_due := looks or now >= store_at:
                     store_at = now + LOOK_SECONDS

@@ -31,7 +31,7 @@ from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.log_progress import LogProgress
 from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.kit.page_sizes import events_at_once
-from crdtsync.hub.kit.waiting import takes_look
+from crdtsync.hub.kit.waiting import haste, takes_look
 from crdtsync.support.portable.sockets import is_readable
 
 PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one row
@@ -121,11 +121,12 @@ class Replication:
         decoder = self.decoder
         self._start()
         yield from self._pages()
-        stored, confirm_at, look_at = decoder.lsn, 0.0, time.monotonic() + LOOK_SECONDS
+        stored, confirm_at, looked_at, look_pause = decoder.lsn, 0.0, time.monotonic(), LOOK_SECONDS
         acknowledges = True  # the last page did, so all pages are on disk
         while True:
+            speed = haste.get()()
             try:
-                sync_can_wait = self._read(stored if acknowledges else None)
+                sync_can_wait = self._read(stored if acknowledges else None, IDLE_SECONDS / speed)
             except psycopg2.Error as error:
                 # A server that shuts down asks for a last confirmation, and psycopg2 gives it without waiting for us.
                 self._note_keepalive()
@@ -136,11 +137,11 @@ class Replication:
                 self._read_text_as_stored(error)
                 sync_can_wait = False
             now, changed = time.monotonic(), False
-            if (
-                decoder.gaps or decoder.has_new_layout or (now >= look_at and takes_look.get()())
-            ):  # a gap goes before the events after it
+            is_due = now >= looked_at + look_pause / speed
+            # A gap goes before the events after it.
+            if decoder.gaps or decoder.has_new_layout or (is_due and takes_look.get()()):
                 changed, decoder.has_new_layout = self._look(), False
-                look_at = now + max(LOOK_SECONDS, LOOK_SECONDS_PER_TABLE * len(decoder.sources))
+                looked_at, look_pause = now, max(LOOK_SECONDS, LOOK_SECONDS_PER_TABLE * len(decoder.sources))
             is_behind = sync_can_wait and bool(decoder.events)
             confirms = now >= confirm_at + (SKIPPED_CONFIRMATIONS * CONFIRM_SECONDS if is_behind else 0)
             acknowledges = confirms or not is_behind
@@ -231,12 +232,12 @@ class Replication:
         self.confirmed = 0
         self._start()
 
-    def _read(self, stored: int | None) -> bool:
-        """Decode until a page is full, or nothing more is waiting after a commit, or IDLE_SECONDS have passed.
+    def _read(self, stored: int | None, patience: float) -> bool:
+        """Decode until a page is full, or nothing more is waiting after a commit, or for `patience` seconds.
 
         `stored` and the result are those of `read_page`.
         """
-        decoder, deadline = self.decoder, time.monotonic() + IDLE_SECONDS
+        decoder, deadline = self.decoder, time.monotonic() + patience
 
         def waits() -> bool:
             self._note_keepalive()

@@ -60,6 +60,8 @@ class Timing:
     def catch_up(self, moment: float, *, with_rivals: bool = False) -> Steps[None]:
         """Wait until it has.  `with_rivals`: also for the other databases that edit the flow's records."""
         began = self._worker.clock.monotonic()
+        if self._pace is None:
+            self._worker.context.progress.streams.hurry(moment)
         if self._flow.inbound and self._polled_at < moment:
             self._polled_at = self._worker.clock.time()
             yield from self._source.poll(self._worker)

@@ -49,6 +49,7 @@ class Watermarks:
     def __init__(self) -> None:
         self._until: dict[str, float] = {}
         self._awaited: dict[str, float] = {}
+        self._urgent_until = 0.0
 
     def advance(self, name: str, until: float) -> None:
         self._until[name] = until
@@ -65,6 +66,13 @@ class Watermarks:
 
     def is_awaited(self, name: str) -> bool:
         return self._awaited.get(name, 0) > self._until.get(name, 0)
+
+    def hurry(self, moment: float) -> None:
+        """Note that the waits for the times up to this one are urgent."""
+        self._urgent_until = max(self._urgent_until, moment)
+
+    def is_urgent(self, name: str) -> bool:
+        return min(self._awaited.get(name, 0), self._urgent_until) > self._until.get(name, 0)
 
     def is_behind(self, name: str, moment: float) -> bool:
         """Whether the work has yet to reach that time.  False if another process does the work."""

@@ -13,7 +13,7 @@ from typing import Any, Literal
 from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.kit.migrations import Migrating, on_migration
-from crdtsync.hub.kit.waiting import takes_look
+from crdtsync.hub.kit.waiting import haste, takes_look
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.generated_keys import note_generated_keys
 from crdtsync.hub.recovery.log_order import LogOrder
@@ -41,6 +41,7 @@ log = logging.getLogger("crdtsync.hub")
 
 POLL_SPACING = 0.5  # s at least between polls on demand
 LOOK_PAUSE_MAX = 60.0  # s between two looks at the end of an idle log
+HASTE = 10  # a pass at full speed waits for a look once or twice in each table
 NOTES_MAX = 20  # of a stream, in the status
 KEYS_SECONDS = 15.0  # between two looks at the tables, while the status warns of a missing unique index
 
@@ -96,6 +97,7 @@ class PageReader:
 
         on_migration.set(note_migration)
         takes_look.set(partial(self._takes_look, worker, Poll([activity], follows_rows=True, pause_max=LOOK_PAUSE_MAX)))
+        haste.set(partial(self._haste, worker))
         try:
             with self._dispatcher.attached(worker) if self._dispatcher else nullcontext(True) as is_ready:
                 if is_ready:
@@ -117,6 +119,10 @@ class PageReader:
             return True
         self._calm_at = self._pipeline.clock.monotonic()
         return False
+
+    def _haste(self, worker: Worker) -> float:
+        """Further looks would only slow down a stream that has a backlog."""
+        return HASTE if worker.context.progress.streams.is_urgent(self._system) and not self._is_behind else 1
 
     def poll(self, worker: Worker) -> Steps[bool]:
         with self._intake.slow_reads.reading():
