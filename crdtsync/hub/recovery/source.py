@@ -170,7 +170,7 @@ class SourceRecovery(SourcePass):
     def _take_changed_keys(self) -> Steps[None]:
         missing = yield from self._missing_keys(with_deleted=True)
         held, self._unknown = self._unknown, []
-        unknown = [each for each in self._compare_again(held) if _is_unknown(each)]
+        unknown = [each for each in self._compare_again(held) if _is_unknown(each)] if missing else []
         self.repairs.take(events := with_former_keys(self._job.pipeline.state, self._side, unknown, missing))
         self.tally.add_repaired(len(events))
         moved = set(map(self._side.key, events))

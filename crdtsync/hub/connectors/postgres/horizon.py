@@ -17,7 +17,7 @@ from crdtsync.hub.kit.waiting import looks
 # The LSN has to be read before the locks, so their subquery depends on it.
 LSN_AND_WRITERS = f"""
     SELECT lsn, (SELECT coalesce(json_object_agg(virtualtransaction, pid), '{{}}') FROM pg_locks
-        WHERE lsn IS NOT NULL AND relation IN (SELECT oid FROM ({tree_sql("%s::oid")}) tree)
+        WHERE lsn IS NOT NULL AND relation IN (SELECT oid FROM ({tree_sql("$1::oid")}) tree)
             AND granted AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
             AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))
     FROM (SELECT (pg_current_wal_flush_lsn() - '0/0')::int8 OFFSET 0) log (lsn)
@@ -32,7 +32,7 @@ class Horizon:
         self.candidate, self.writers = 0, dict[str, int]()
 
     def advance(self) -> int:
-        ((lsn, writers),) = self.db.query(LSN_AND_WRITERS, self.table.oid)
+        ((lsn, writers),) = self.db.prepared("crdtsync_horizon", LSN_AND_WRITERS, str(self.table.oid))
         self.writers = {name: pid for name, pid in self.writers.items() if name in writers}
         if not self.writers:
             self.safe = self.candidate if writers else lsn

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterator, Sequence
+from operator import itemgetter
 from typing import Any
 
 from psycopg2 import DataError, ProgrammingError, errors
@@ -121,7 +122,7 @@ class Snapshot:
         page = self._page(first, last, RANGE_ROWS)
         rows, is_full = self._pager.read(f"{self._columns}, {self._hash}", page, RANGE_ROWS)
         end = self._key(rows[-1]) if is_full else last
-        checksum = self._checksum(len(rows), sum(int(row[-2]) for row in rows))
+        checksum = self._checksum(len(rows), sum(map(int, map(itemgetter(-2), rows))))
         return Range(end and [self._layout(self._order), end], checksum, self._events(rows))
 
     def _layout(self, names: Sequence[str]) -> int:
