@@ -399,21 +399,24 @@ class Bucket(TypedAccessors, BulkCalls):
             last = keys.check_name(after, "The key in `after`", least=0)
         except InvalidKey as error:
             raise self.refused(error) from None
-        return (name.decode() for name in self.names(start, keys.after_name(last) if last else b""))
+        return map(bytes.decode, self.names(start, keys.after_name(last) if last else b""))
 
     def names(self, prefix: bytes, after: bytes = b"", start: int = 0) -> Iterator[bytes]:
         """Yield the encoded non-empty keys after the row key `after` (see keys.after_name), in order.
 
         If `start` is the length of a map's prefix, yield its field names instead, each preceded by that prefix.
         """
-        more, name, found = True, b"", None
+        return chain.from_iterable(self._name_slices(prefix, after, start))
+
+    def _name_slices(self, prefix: bytes, after: bytes, start: int) -> Iterator[Iterable[bytes]]:
+        more = True
         while more:
             rows, more = self._slice(prefix, after)
-            for rowkey, image in rows:
-                if (name := keys.name_of(rowkey, start)) != found and not row_dead(image):
-                    yield (found := name)
+            found = {rowkey[: rowkey.index(0, start)]: None for rowkey, image in rows if not row_dead(image)}
+            yield found
             if more:  # the further rows of a name that was found need not be read
-                after = keys.after_name(name) if name == found else rows[-1][0]
+                name = keys.name_of(rows[-1][0], start)
+                after = keys.after_name(name) if name in found else rows[-1][0]
 
     def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> Iterator[Item]:
         """Yield (key, type, value) of every object whose key starts with `prefix`. See Node.items."""

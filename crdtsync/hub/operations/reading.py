@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
+from operator import itemgetter
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
@@ -33,7 +34,7 @@ def instant(seconds: float | None) -> str | None:
 def record_keys(store: State, entity: str) -> Iterator[str]:
     """Of every record that the hub has merged, deleted ones included."""
     prefix = state.merged_prefix(entity)
-    return (key[len(prefix) :] for key in store.bucket.keys(prefix))
+    return map(itemgetter(slice(len(prefix), None)), store.bucket.keys(prefix))
 
 
 def is_key(text: str) -> bool:
