@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 from msgspec.structs import astuple, replace
@@ -18,7 +18,7 @@ from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import codec, compiled, expressions
-from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.kit.spelling import originals
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
@@ -42,6 +42,7 @@ from crdtsync.hub.store.state import State
 
 Records = list[tuple[str, Event]]  # a system's, with their keys
 StoredRows = list[bytes | None]  # of some records in the store, still packed
+ROWS_AT_ONCE = 1000  # that are read under the store's lock, for which writers wait
 ELEMENTS_NAMED_MAX = 10  # of one list in a document
 NOW_SECONDS = 120  # a time this close to the present was taken from the clock
 ZONES_SECONDS = 15 * 3600  # and one without a time zone may be local
@@ -171,7 +172,8 @@ class Side:
         return [key for key, record in zip(keys, records, strict=True) if record.exists or record.values]
 
     def stored_rows(self, store: State, keys: list[str]) -> StoredRows:
-        return store.rows.packed(state.merged_prefix(self.flow.entity), keys)
+        prefix = state.merged_prefix(self.flow.entity)
+        return list(chain.from_iterable(store.rows.packed(prefix, some) for some in chunks(keys, ROWS_AT_ONCE)))
 
     def not_plainly_equal(self, store: State, records: Records, rows: StoredRows, *, is_alone: bool = False) -> Records:
         """Return those that need `differences`.  Most records are settled, and agree without being expanded.

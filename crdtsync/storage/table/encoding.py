@@ -156,7 +156,7 @@ def read_many(snapshot: Snapshot, bucket: int, rowkeys: list[bytes], damage: Dam
     rows: list[Row] = []
     done = table_read(pairs, PREFIX + STEM, rows)
     rows += _decoded(pairs[done:], damage)
-    for key in rowkeys:
+    for key in rowkeys if len(plain) < len(rowkeys) else ():
         if len(key) >= STEM:
             image = read_row(snapshot, bucket, key, damage)
             if image is not None:

@@ -21,8 +21,8 @@ from crdtsync.hub.connectors.sql import literal, quote
 from crdtsync.hub.connectors.sql.share_filter import Dialect, KeyPart, ShareFilter
 from crdtsync.hub.spec import Flow
 
-PAGE_ROWS = 5000  # of a scan, which needs two queries for each page
-RANGE_ROWS = 1000  # one difference has them all read again
+PAGE_ROWS = 5000  # since each page needs several queries
+RANGE_ROWS = 1000  # of a range that has changed before.  One difference has them all read again
 
 Key = dict[str, str | bytes]  # of a row: the columns that order the rows, as `Database.storable` gives their text
 
@@ -118,10 +118,14 @@ class Snapshot:
         return self._checksum(count, int(hashes)) == known
 
     def _read_between(self, first: Key | None, last: Key | None) -> Range:
+        """The first pass reads whole pages, and only a range that is read again gets divided.
+
+        The last range is always a small one, since the new rows of most tables go there.
+        """
         self._advance_horizon()
-        page = self._page(first, last, RANGE_ROWS)
-        rows, is_full = self._pager.read(f"{self._columns}, {self._hash}", page, RANGE_ROWS)
-        end = self._key(rows[-1]) if is_full else last
+        limit = RANGE_ROWS if last else PAGE_ROWS
+        rows, is_full = self._pager.read(f"{self._columns}, {self._hash}", self._page(first, last, limit), limit)
+        end = self._key(rows[-1]) if is_full or len(rows) >= RANGE_ROWS else last
         checksum = self._checksum(len(rows), sum(map(int, map(itemgetter(-2), rows))))
         return Range(end and [self._layout(self._order), end], checksum, self._events(rows))
 

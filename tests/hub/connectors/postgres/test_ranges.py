@@ -1,5 +1,6 @@
 """What verification needs of the PostgreSQL connector: ranges with checksums, bounded pages, backlogs and epochs."""
 
+import contextvars
 import time
 from unittest.mock import patch
 
@@ -7,6 +8,7 @@ import pytest
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit import codec
+from crdtsync.hub.kit.waiting import haste
 from tests.hub.connectors.test_postgres import AS_HISTORY, HISTORY, LONG_TEXT, put
 from tests.hub.servers.pgbouncer import PgBouncer
 from tests.hub.servers.postgres import execute
@@ -54,6 +56,21 @@ def test_only_a_range_that_has_changed_is_read_again(db):
     assert (same.events, same.end, same.checksum) == (None, first.end, first.checksum)
     assert skus(read(connector, first.end, None, rest.checksum)) == "DE"
     assert skus(read(connector, None, None, first.checksum)) == "ABC"  # the range has more rows than those
+
+
+def test_a_first_range_is_a_whole_page_until_it_changes_and_the_last_one_stays_small(db, monkeypatch):
+    monkeypatch.setattr(snapshot, "PAGE_ROWS", 5)
+    db.run("INSERT INTO products (sku) SELECT chr(64 + n) FROM generate_series(1, 9) n")
+    connector = db.connector()
+    first = read(connector)
+    second = read(connector, first.end)
+    last = read(connector, second.end)
+    assert (skus(first), skus(second), skus(last), last.end) == ("ABCDE", "FGHI", "", None)
+    assert read(connector, None, first.end, first.checksum).events is None
+    db.run("UPDATE products SET name = 'new' WHERE sku = 'E'")
+    front = read(connector, None, first.end, first.checksum)
+    back = read(connector, front.end, first.end)
+    assert (skus(front), skus(back), back.end) == ("ABC", "DE", first.end)
 
 
 @pytest.mark.parametrize(
@@ -182,6 +199,16 @@ def test_the_backlog_passes_a_moment_only_after_its_changes_and_gaps(db, monkeyp
     stream.until(has_passed)
     assert sum(len(page.events) for page in pages) == 100 and any(page.gaps for page in pages)
     assert next(page for page in pages if page.events).backlog.unit == "bytes"
+
+
+def test_a_stream_in_haste_looks_at_the_log_before_its_usual_pause_is_over(db, monkeypatch):
+    monkeypatch.setattr(replication, "LOOK_SECONDS", 3600)
+    stream, context = db.stream(), contextvars.copy_context()
+    with patch.object(replication.Replication, "_look", return_value=False) as look:
+        next(stream.pages)
+        assert not look.called
+        context.run(haste.set, lambda: 36_000)
+        context.run(stream.until, lambda _: look.called)
 
 
 def test_a_stream_that_starts_behind_reports_how_far(db, monkeypatch):
