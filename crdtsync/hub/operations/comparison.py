@@ -283,7 +283,7 @@ class Comparison:
 
     def absent_before_deletion(self) -> Iterator[list[str]]:
         """After `listed`: yield the keys of the deleted records whose rows are gone, although no event has said so."""
-        for unlisted in self._unlisted_records():
+        for unlisted in self.unlisted_records():
             states = zip(unlisted, self.side.states(self._store, unlisted), strict=True)
             due = {key: link for key, (merged, link) in states if merged.version and not merged.exists}
             yield self._in_place([key for key, link in due.items() if link.claims_row and link.synced < self.started])
@@ -304,13 +304,13 @@ class Comparison:
             self._on_step(False)
 
     def _absent(self, with_former_keys: bool) -> Iterator[list[Mismatch]]:
-        for keys in self._unlisted_records():
+        for keys in self.unlisted_records():
             unseen = self._unlike_strangers(keys)
             yield self.expected(unseen if with_former_keys else self._fitting_the_key(unseen)) if unseen else []
             self._on_step(False)
 
-    def _unlisted_records(self) -> Iterator[list[str]]:
-        """Yield the keys of the records, deleted ones included, under which the system has listed no row.
+    def unlisted_records(self) -> Iterator[list[str]]:
+        """After `listed`: yield the keys of the records, deleted ones included, under which the system has no row.
 
         Only the first call reads all keys of the entity.  A later one learns of new records from the change log.
         """

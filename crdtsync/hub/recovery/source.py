@@ -157,6 +157,11 @@ class SourceRecovery(SourcePass):
         if not self._is_load_unjudged:
             super()._limit_deferred()
 
+    def _use_wait_for_stream(self) -> Steps[None]:
+        self._timing.ask_for(self._listed_at)
+        for _ in self._comparison.unlisted_records():  # which later searches reuse
+            yield from self._rest(asked_system=False)
+
     def _end_listing(self) -> Steps[None]:
         if self._gap.loaded_at:
             self._judge_load((yield from self._missing_keys()))

@@ -125,6 +125,16 @@ def test_a_watermark_says_who_waits_for_it():
     assert (marks.is_behind("a", 5), marks.has_reached("a", 5), marks.is_awaited("a")) == (False, True, False)
 
 
+def test_a_watermark_is_urgent_only_until_the_time_that_is_both_awaited_and_hurried():
+    marks = Watermarks()
+    marks.await_time("a", 9)
+    assert not marks.is_urgent("a")
+    marks.hurry(5)
+    assert (marks.is_urgent("a"), marks.is_urgent("b")) == (True, False)
+    marks.advance("a", 5)
+    assert (marks.is_urgent("a"), marks.is_awaited("a")) == (False, True)
+
+
 def test_the_result_of_a_write_follows_its_record_through_renames_of_its_own_link():
     in_flight, items = (
         WritesInFlight(),

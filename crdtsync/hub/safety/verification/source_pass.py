@@ -20,6 +20,7 @@ from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
 
 WAITING_PAGES_MAX = 8  # whose mismatches wait for the stream, before the pass waits too
+WAITING_MISMATCHES_MAX = 8000  # the same for large pages
 DEFERRED_MAX = 500  # missed edits that wait for the end of the listing, which shows whether their keys are unique
 WRITE_DATING_SLACK = 5.0  # s by which a system may date the hub's write too early
 LOST_OR_DELETED = (
@@ -92,14 +93,20 @@ class SourcePass(Pass):
                 self.tally.add_drift(len(page.keyless), f"{page.keyless[0]} Correct it, or leave it out with `where`.")
             if mismatches:
                 waiting.append(Suspects(mismatches, page.asked, self._clock.time(), delivered_until))
-            while waiting and (len(waiting) > WAITING_PAGES_MAX or self._timing.has_caught_up(waiting[0].answered)):
+            while waiting and (_are_too_many(waiting) or self._timing.has_caught_up(waiting[0].answered)):
                 yield from self._judge(waiting.popleft())
             yield from self._rest(asked_system=True)
         self._listed_at = self._clock.time()
+        if waiting:
+            yield from self._use_wait_for_stream()
         while waiting:
             yield from self._judge(waiting.popleft())
         self.tally.records -= self.tally.foreign
         yield from self._end_listing()
+
+    def _use_wait_for_stream(self) -> Steps[None]:
+        """Do what needs no judged rows, while the stream gets to the end of the listing."""
+        yield from ()
 
     def _end_listing(self) -> Steps[None]:
         self._take_deferred()
@@ -325,6 +332,10 @@ class SourcePass(Pass):
     def _note_undeleted(self, left: list[Mismatch], vanished: dict[str, Vanished]) -> None:
         for each in left:
             self.tally.add_drifted(each, self._obstacle(each) or UNCONFIRMED.format(system=self._flow.system))
+
+
+def _are_too_many(waiting: deque[Suspects]) -> bool:
+    return len(waiting) > WAITING_PAGES_MAX or sum(len(each.mismatches) for each in waiting) > WAITING_MISMATCHES_MAX
 
 
 def _has_later_state(mismatch: Mismatch, asked: float) -> bool:

@@ -57,11 +57,18 @@ class Timing:
         _, oldest = backlog(self._worker.context.store, queues.inbox(self._flow.system))
         return self._source.has_read_until(moment) and self._polled_at >= moment and (oldest or math.inf) > moment
 
+    def ask_for(self, moment: float) -> None:
+        """Have the system's stream get to a time.  For a pass at full speed, the streams make haste."""
+        streams = self._worker.context.progress.streams
+        if self._flow.inbound:
+            streams.await_time(self._flow.system, moment)
+        if self._pace is None:
+            streams.hurry(moment)
+
     def catch_up(self, moment: float, *, with_rivals: bool = False) -> Steps[None]:
         """Wait until it has.  `with_rivals`: also for the other databases that edit the flow's records."""
         began = self._worker.clock.monotonic()
-        if self._pace is None:
-            self._worker.context.progress.streams.hurry(moment)
+        self.ask_for(moment)
         if self._flow.inbound and self._polled_at < moment:
             self._polled_at = self._worker.clock.time()
             yield from self._source.poll(self._worker)
