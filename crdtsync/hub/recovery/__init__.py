@@ -52,6 +52,7 @@ It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` li
    | `doubted_counts`       | does the same for stock levels                                                |
    | `held_levels`          | has those compared once all their sources are read again                      |
    | `reverted`             | keeps the old values of a restored database out of the records                |
+   | `earlier_values`       | tells those values from the edits since the restore that no log has           |
    | `loads`                | says whether the load of an emptied or replaced table is over                 |
    | `rollbacks`            | says whether that load was an older dump                                      |
    | `older_dumps`          | says whether a dump, and no migration, may have changed a schema              |

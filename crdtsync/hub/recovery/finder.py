@@ -23,7 +23,8 @@ class RecoveringFinder:
     """Serves one flow.  `readers` are all routes that read its entity."""
 
     def __init__(self, route: Route, readers: Sequence[Route], ordinary: EditFinder) -> None:
-        self._route, self._readers, self._ordinary, self._restores = route, readers, ordinary, Restores(route)
+        self._route, self._readers, self._ordinary = route, readers, ordinary
+        self._restores = Restores(route, readers)
 
     def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
         if (gap := open_gap(work.state, self._route.flow.name)) is None:

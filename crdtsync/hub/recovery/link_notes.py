@@ -6,14 +6,16 @@ from collections import deque
 from collections.abc import Callable
 from functools import cached_property
 
+from crdtsync.hub.connector import Event
 from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.reverted import EARLIER_VALUES_MAX
+from crdtsync.hub.recovery.earlier_values import EARLIER_VALUES_MAX
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits import cascades
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import corrections, gaps, observation, pending_writes
 from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Snapshot, Version
@@ -65,7 +67,7 @@ class LinkNotes:
                 for record, row in zip(work.records(route.flow.entity, [each.key for each in some]), some, strict=True):
                     link = work.link(record, route.link_prefix)
                     totals, digests = dict(link.reverted), dict(link.reverted_digests)
-                    for name, value in self._latest_values(row, link).items():
+                    for name, value in self.latest_values(row, link).items():
                         notes, note = (totals, value) if name in counters else (digests, state.digest(value))
                         if link.present(name) in (value, UNKNOWN):
                             notes.pop(name, None)
@@ -88,7 +90,7 @@ class LinkNotes:
             with self._pipeline.work() as work:
                 for record, row in zip(work.records(route.flow.entity, [each.key for each in some]), some, strict=True):
                     link = work.link(record, route.link_prefix)
-                    values = self._latest_values(row, link) if link.known.get(EXISTS) and record.merged.exists else {}
+                    values = self.latest_values(row, link) if link.known.get(EXISTS) and record.merged.exists else {}
                     for name in sorted(self._ledgers & values.keys()):
                         level, known = values[name], link.known.get(name)
                         if level in (None, known, link.present(name)) or hash((row.key, name, level)) in earlier:
@@ -115,7 +117,7 @@ class LinkNotes:
         )
         return set(deque(levels, EARLIER_VALUES_MAX))
 
-    def _latest_values(self, row: Mismatch, link: Link) -> Snapshot:
+    def latest_values(self, row: Mismatch, link: Link) -> Snapshot:
         """Return the stored form of a row's values, without those that have been logged or written since its read."""
         assert row.event is not None
         version: Version = link.version if row.event.version is None else row.event.version
@@ -125,6 +127,27 @@ class LinkNotes:
             for name, value in values.items()
             if link.versions.get(name, link.version) <= version and not link.is_written_after(name, version)
         }
+
+    def mark_cascades(self, key_changes: list[Event]) -> None:
+        """Mark the references that have followed these keys.  Their tables' logs have shown them as ordinary edits."""
+        pipeline, changed = self._pipeline, {part for event in key_changes for part in cascades.changed_parts(event)}
+        for route in pipeline.routes.values() if changed else ():
+            flow = route.flow
+            if not (flow.system == self._side.flow.system and flow.inbound and route.two_way):
+                continue
+            names = {name for name, _ in cascades.references(Work(pipeline.state), flow)}
+            keys = {
+                change.key
+                for change in (pipeline.change_log.changes(flow.entity) if names else ())
+                if change.kind == "update" and any(name in (change.new or ()) for name in names)
+            }
+            for some in chunks(sorted(keys), RECORDS_AT_ONCE):
+                with pipeline.work() as work:
+                    for record in work.records(flow.entity, some):
+                        link = work.link(record, route.link_prefix)
+                        if marked := cascades.mark_cascades(work, route, link, changed, names):
+                            record.dirty[route.link_prefix] = route.rules
+                            record.touch(marked)
 
     def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
         """Note that rows have the keys which the hub has given them, although no echo has said so.

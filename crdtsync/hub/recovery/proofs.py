@@ -10,12 +10,16 @@ from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.rules.identity import known
+from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
 from crdtsync.hub.rules.migrations.models import load_model
-from crdtsync.hub.spec import Entity
+from crdtsync.hub.spec import Entity, Flow
+from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State, merged_prefix
 
 DISTINCT_ROWS_MIN = 10  # a column without a constraint counts as unique if this many rows differ in it, and none agree
 SAMPLE_RECORDS = 1000
+START_SECONDS = 60.0  # at most between a system's first mark and the first reading of a table that it has had since
 
 
 def is_old_record(entity: Entity, has_had: Mapping[str, bool], names: Collection[bool] = ()) -> bool | None:
@@ -31,6 +35,24 @@ def is_old_record(entity: Entity, has_had: Mapping[str, bool], names: Collection
     counters = {name for name, field in entity.fields.items() if field.merge == "sum"}
     compared = (has_had.keys() - counters) or has_had.keys()
     return True if all(has_had[name] for name in compared) else None
+
+
+def is_name(value: Any) -> bool:
+    """Return whether a unique value names its row, as an e-mail address does.  A restore repeats serial numbers."""
+    return isinstance(value, str) and not SERIAL_NUMBER.fullmatch(value)
+
+
+def has_first_copy(store: State, flow: Flow, readers: Sequence[Flow]) -> bool:
+    """Return whether a restored table has got the rows without a time of creation, since its backup has the hub's mark.
+
+    A table that has joined later, or an earlier gap, may have added such rows.  `readers` are the entity's flows.
+    """
+    system = known.load(store, flow.system)
+    starts = {each.name: store.rows.get(state.BACKFILLS + each.name, {}).get("started", 0) for each in readers}
+    if system is None or not system.left or not 0 < system.marked_since <= starts[flow.name]:
+        return False
+    has_recovered = any(store.logs.get(state.VERIFIED + name, {}).get("recovered") for name in starts)
+    return not has_recovered and max(starts.values()) <= system.marked_since + START_SECONDS
 
 
 def distinct_texts(rows: Sequence[Mapping[str, Any]], rows_min: int = DISTINCT_ROWS_MIN) -> set[str]:

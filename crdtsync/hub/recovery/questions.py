@@ -39,6 +39,7 @@ MAY_BE_A_MISTAKE = (
     "Such deletions are often a mistake, like a DELETE without WHERE or a cascade that nobody intended, and following "
     "them would delete the rows in the other systems too."
 )
+LISTING = "To list all of them, run `crdtsync hub reconcile FILE {flow} --limit 0`."
 WENT_BACK = "The table has gone back to an earlier state, as when an older dump is loaded."
 
 
@@ -269,6 +270,7 @@ class Questions:
         effects = [each for each in (self._reverted, self._vanished, *self._cascades) if each.rows]
         examples = ", ".join([*self._reverted.examples, *self._vanished.examples][:EXAMPLES_MAX])
         cause = f"{self._gap.reason} " if self._gap else ""
+        listing = f" {LISTING.format(flow=flow.name)}" if self._unlisted_results else ""
         rest = f"write them to {system}" if self._side.writer else f"leave {system}, which is only read, as it is"
         if self.is_restore:
             why = why or ("" if self._was_restored else WENT_BACK)
@@ -277,7 +279,7 @@ class Questions:
             )
             follow = f"Follow {system}: revert and delete these records everywhere."
             keep = f"Keep the records as the hub has them, and {rest}."
-            reason = f"{cause}{found} Among their keys: {examples}."
+            reason = f"{cause}{found} Among their keys: {examples}.{listing}"
             return flow_conflicts.open_conflict(
                 self._store, flow, "restore", reason, follow=follow, keep=keep, always=always, why=why, effects=effects
             )
@@ -287,7 +289,7 @@ class Questions:
             self._store,
             flow,
             "deletions",
-            f"{cause}{self._missing()} Among their keys: {examples}.",
+            f"{cause}{self._missing()} Among their keys: {examples}.{listing}",
             follow=f"Follow {system}: delete these records everywhere.",
             keep=f"Keep the records, and {rest}.",
             always=always,

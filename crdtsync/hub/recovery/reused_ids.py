@@ -22,12 +22,11 @@ from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.open_gaps import open_gap
-from crdtsync.hub.recovery.proofs import distinct_texts, is_old_record
-from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
+from crdtsync.hub.recovery.proofs import distinct_texts, has_first_copy, is_name, is_old_record
 from crdtsync.hub.rules.ids.pairs import Pair, Pairs
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of, is_dated
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.logs.change_log import ChangeLog
@@ -146,7 +145,7 @@ def _unproven(
         states = row.states + earlier.get(row.key, [])
         has_had = likeness(config, flow, _in_clear(fields, states), row.data)
         had = {column_of(path_of(config, flow, name) or "@"): each for name, each in has_had.items()}  # by column
-        names = [had[column] for column in unique if column in had and _is_name(row.data[column])]
+        names = [had[column] for column in unique if column in had and is_name(row.data[column])]
         texts = {row.data[column] for column in {*row.distinct} - table.references.keys() if had.get(column)}
         if is_load and all(had.get(column, True) for column in table.references):  # a repeated order has the same lines
             names += [True] * len(texts)
@@ -238,6 +237,8 @@ def pair_unlogged_newcomers(
     """Return whether a restored table had a newcomer.  `pages` have all its rows."""
     flow, highest_kept, rows = pairs.flow, 0, []
     prefix, fields = state.link_prefix(flow.entity, flow.link), _fields(config, store, flow)
+    readers = [each for each in config.flows if each.inbound and each.entity == flow.entity]
+    keeps_first_rows = any(has_first_copy(store, each, readers) for each in readers if each.link == flow.link)
     for page in pages:
         work, listed = Work(store), list(page)
         distinct = distinct_texts([row.data for _, row in listed], SUPPORTING_ROWS_MIN)
@@ -247,17 +248,13 @@ def pair_unlogged_newcomers(
             if (exists := link.known.get(EXISTS)) is None:
                 continue
             states = [link.known.copy()] if exists else []  # only the change log has a deleted record's values
-            if exists and all(likeness(config, flow, _in_clear(fields, states), row.data).values()):
+            is_kept = keeps_first_rows and not is_dated(link.created_at)
+            if exists and (is_kept or all(likeness(config, flow, _in_clear(fields, states), row.data).values())):
                 highest_kept = max(highest_kept, id)
             else:
                 rows.append(_Row(id, int(link.version) + 1, key, row.data, states, distinct))
     rows = [row for row in rows if row.id > highest_kept]
     return _pair(pairs, _unproven(config, store, flow, rows, unique, is_load=False))
-
-
-def _is_name(value: Any) -> bool:
-    """Return whether a unique value names its row, as an e-mail address does.  A restore repeats serial numbers."""
-    return isinstance(value, str) and not SERIAL_NUMBER.fullmatch(value)
 
 
 def _fields(config: HubConfig, store: State, flow: Flow) -> Fields:

@@ -7,30 +7,29 @@ A restore sets sequences back, so a new row can get the key of one that the rest
 
 An event shows the whole row, and so also the fields that the restore has reverted.  A value is left for
 verification, which asks about it, if that has found it in the restored row, or if the change log shows that the record
-has had it before.  So is all of a row that had been deleted.
+has had it before.  So is all of a row that had been deleted.  An update that only verification has found counts in the
+fields that `earlier_values.py` takes for edits.
 """
 
 from __future__ import annotations
 
 import math
-from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Item
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.earlier_values import EARLIER_VALUES_MAX, EarlierValues, hash_of
 from crdtsync.hub.recovery.open_gaps import OpenGap, note_logged_rows, open_gap
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import assumptions, gaps
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.state import State
 
 REUSED = state.ROOT + "reused/"  # + digest of link and key: a new row has taken the key of a record that was lost
-EARLIER_VALUES_MAX = 1_000_000  # that are remembered, the latest first
 
 
 def note_unseen_fields(work: Work, route: Route, answered: Sequence[Item]) -> None:
@@ -69,11 +68,12 @@ def _gone_back_at(gap: OpenGap | None) -> float:
 class Restores:
     """Protects the records of one flow that reads a database."""
 
-    def __init__(self, route: Route) -> None:
-        self._route = route
+    def __init__(self, route: Route, readers: Sequence[Route]) -> None:
+        """`readers` are all routes that read its entity."""
+        self._route, self._readers = route, [each.flow for each in readers]
         self._since = 0.0  # the time of the restore or the load
-        self._earlier: set[int] | None = None  # hashes of the values that records have had
-        self._loaded: set[int] = set()  # and of those that a load has brought
+        self._earlier: EarlierValues | None = None
+        self._loaded: set[int] = set()  # hashes of the values that a load has brought
 
     def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
         """The part of a row that the restore cannot have reverted, or None if it has brought all of it back.
@@ -105,12 +105,15 @@ class Restores:
                 f"{self._route.flow.system} was restored, and has given a new row the key of a record that it lost. "
                 "Give the row another key there, or replay this event to overwrite the record."
             )
-        if arrival.origin.kind == "scan" or not self._route.exact:
+        is_found = arrival.origin.kind == "scan"
+        if not self._route.exact or (is_found and event.type != "update"):
             return snapshot
+        if self._earlier is None or self._earlier.gap.id != gap.id:
+            self._earlier = EarlierValues(work.state, self._route, self._readers, gap)
+        if is_found:
+            return _later_part(self._earlier, record, link, snapshot) if "restored" in gap.kinds else snapshot
         if event.type == "update" and _has_come_back(record, link):
             return None
-        if self._earlier is None:
-            self._earlier = set(deque(self._earlier_values(work), EARLIER_VALUES_MAX))
         reverted = {name for name, value in snapshot.items() if self._is_reverted(record, link, name, value)}
         if not (gap.is_replaced or gap.hides_edits):
             # The log has every row since a truncation.  One that no insert has changed was updated before it.
@@ -128,17 +131,8 @@ class Restores:
             return None
         changed = {name for name, value in row.items() if known.get(name, value) != value}
         if len(self._loaded) < EARLIER_VALUES_MAX:
-            self._loaded.update(_hash(record.key, name, row[name]) for name in changed)
+            self._loaded.update(hash_of(record.key, name, row[name]) for name in changed)
         return {name: value for name, value in row.items() if name not in changed}
-
-    def _earlier_values(self, work: Work) -> Iterator[int]:
-        """Only the conflict log has an edit that lost before the record got it."""
-        entity, system = self._route.flow.entity, self._route.flow.system
-        for _, row in work.state.rows.items(state.CLOSED_CONFLICTS):
-            sides = (side for side in row["sides"] if (row["entity"], side["system"]) == (entity, system))
-            yield from (_hash(row["key"], row["field"], side["value"]) for side in sides)
-        for change in ChangeLog(work.state).changes(entity):
-            yield from (_hash(change.key, name, value) for name, value in (change.old or {}).items())
 
     def _is_reverted(self, record: Record, link: Link, name: str, value: object) -> bool:
         """Once an event since the restore has shown the field, its changes are edits."""
@@ -149,8 +143,15 @@ class Restores:
         if name in link.reverted_digests and link.reverted_digests[name] == state.digest(value):
             return True
         is_unseen = link.synced <= self._since or name in link.versions or name in link.pending
-        hashed = _hash(record.key, name, value)
-        return is_unseen and (hashed in self._loaded or hashed in (self._earlier or ()))
+        if not is_unseen or self._earlier is None:
+            return False
+        return hash_of(record.key, name, value) in self._loaded or self._earlier.has_had(record.key, name, value)
+
+
+def _later_part(earlier: EarlierValues, record: Record, link: Link, row: Snapshot) -> Snapshot:
+    """Return a row without the differences that may be the restore's."""
+    edited = earlier.edited_fields(record.key, record.merged, link, row)
+    return {name: value for name, value in row.items() if name in edited or link.present(name) in (value, UNKNOWN)}
 
 
 def _has_come_back(record: Record, link: Link) -> bool:
@@ -161,7 +162,3 @@ def _has_come_back(record: Record, link: Link) -> bool:
     if not link.known:
         return not record.merged.exists and record.merged.deleted_at > NEVER
     return not link.exists
-
-
-def _hash(key: str, name: str, value: object) -> int:
-    return hash((key, name, repr(value)))

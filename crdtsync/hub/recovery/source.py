@@ -16,6 +16,7 @@ from crdtsync.hub.recovery import forgotten_increments
 from crdtsync.hub.recovery.changed_keys import with_former_keys
 from crdtsync.hub.recovery.computed_columns import ComputedColumns
 from crdtsync.hub.recovery.doubled_rows import report_doubles
+from crdtsync.hub.recovery.earlier_values import EarlierValues
 from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves, may_hide_moves
 from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
 from crdtsync.hub.recovery.link_notes import LinkNotes
@@ -65,10 +66,9 @@ class SourceRecovery(SourcePass):
         self._gap, self._notes, self._takes_unknown_rows = gap, LinkNotes(job.pipeline, job.side), True
         self.repairs = _Repairs(job, gap)
         self._computed_columns = ComputedColumns(job.pipeline, self._flow, gap)
-        may_be_renumbered = "restored" in gap.kinds or (gap.loaded_at and self._flow.has_local_ids)
-        self._may_hide_key_changes = (
-            route.exact and gap.lost_at > 0 and not (may_be_renumbered or self._flow.is_keyless)
-        )
+        readers = [each for each in job.pipeline.config.flows if each.inbound and each.entity == self._flow.entity]
+        self._earlier = EarlierValues(job.pipeline.state, route, readers, gap)
+        self._may_hide_key_changes = route.exact and gap.lost_at > 0 and not self._flow.is_keyless
         self._unknown: list[Mismatch] = []  # the missed rows that may be missing ones under another key
         self._taken: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # the last keys of rows that the pass has taken
         self._gone: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # and of those that it has missed
@@ -145,8 +145,8 @@ class SourceRecovery(SourcePass):
 
     def _note_missed(self, mismatch: Mismatch) -> None:
         may_have_moved = self._may_hide_key_changes and _is_unknown(mismatch) and len(self._unknown) < HELD_ROWS_MAX
-        if self._gap.loaded_at and (mismatch.merged.version or mismatch.link.known):
-            may_have_moved = False  # a row under a former key is what shows an older dump
+        if self._gap.may_have_gone_back and (mismatch.merged.version or mismatch.link.known):
+            may_have_moved = False  # a row under a former key is what a backup would have
         (self._unknown if may_have_moved else self._missed).append(mismatch)
         # A failover may have lost the row's deletion, which only a pass without the gap repeats.
         self.repairs.has_queued |= self._questions.is_failover and mismatch.link.pending.get(EXISTS) is False
@@ -177,9 +177,12 @@ class SourceRecovery(SourcePass):
         held, self._unknown = self._unknown, []
         unknown = [each for each in self._compare_again(held) if _is_unknown(each)] if missing else []
         self.repairs.take(events := with_former_keys(self._job.pipeline.state, self._side, unknown, missing))
+        self._notes.mark_cascades(events)
         self.tally.add_repaired(len(events))
         moved = set(map(self._side.key, events))
         self._missed += [each for each in held if each.key not in moved]
+        if self._questions.is_restore:  # it may have reverted their counters
+            self._missed += self._compare_again([each for each in held if each.key in moved])
 
     def _missing_keys(self, *, with_deleted: bool = False) -> Steps[list[str]]:
         yield from self._timing.catch_up(self._listed_at)  # their deletions may be on the way
@@ -197,8 +200,6 @@ class SourceRecovery(SourcePass):
         table = LoadedTable(self._job.pipeline.state, self._comparison, self._gap, self._missed, missing or ())
         finding = table.judge(self._job.pipeline.change_log.entries(self._flow.entity))
         self._is_load_unjudged, self._newcomers = False, finding.newcomers
-        if finding.rollback:
-            self._may_hide_key_changes, self._missed, self._unknown = False, self._missed + self._unknown, []
         has_changed_rows = any(self._is_reverted(each) for each in self._missed if each.differences)
         self._questions.about_load(finding.rollback, has_changed_rows, missing, self._comparison.read)
 
@@ -220,7 +221,8 @@ class SourceRecovery(SourcePass):
     def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
         """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
         is_undecided = not self._questions.answer and "restored" in self._gap.kinds
-        if is_undecided and self._notes.doubt_new_levels([each for each in missed if self._is_reverted(each)]):
+        known = [each for each in missed if is_undecided and self._is_reverted(each)]
+        if any([self._notes.doubt_new_levels(known), self._take_later_edits(known)]):
             missed = [each for each in self._compare_again(missed) if each.differences and self._is_missed(each)]
         reverted = [each for each in missed if self._is_reverted(each)]
         if self._questions.answer == "keep":
@@ -233,6 +235,20 @@ class SourceRecovery(SourcePass):
             self._notes.note_reverted(reverted)
             self.tally.different += len(reverted)
         return [each for each in missed if not self._is_reverted(each)]
+
+    def _take_later_edits(self, rows: list[Mismatch]) -> bool:
+        """Take the updates since a restore that no log has.  Returns whether there are any."""
+        edited = [each for each in rows if self._side.route.exact and self._has_later_edit(each)]
+        events = [each.event for each in edited if each.event and self._may_take(each)]
+        self.repairs.take([dataclasses.replace(event, type="update") for event in events])
+        self.tally.add_repaired(len(events))
+        return bool(events)
+
+    def _has_later_edit(self, row: Mismatch) -> bool:
+        if row.differences[0].kind == "invalid":
+            return False
+        values = self._notes.latest_values(row, row.link)
+        return bool(self._earlier.edited_fields(row.key, row.merged, row.link, values))
 
     def _is_reverted(self, mismatch: Mismatch) -> bool:
         """Return whether a restore may have set a row back.  One that has refused a write is no exception."""
@@ -253,9 +269,7 @@ class SourceRecovery(SourcePass):
         gap, route, link = self._gap, self._side.route, mismatch.link
         if not (gap.lost_at and route.exact and route.two_way and self._flow.backfill) or gap.at_takeover or link.known:
             return False
-        if link.written:
-            return self._has_met_insert(mismatch)
-        return not (gap.may_have_gone_back or gap.is_only_of_table)
+        return not link.written or self._has_met_insert(mismatch)
 
     def _has_met_insert(self, mismatch: Mismatch) -> bool:
         """Return whether the hub's insert was answered without effect, and the row has other values than it had."""

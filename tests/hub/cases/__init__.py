@@ -20,7 +20,7 @@ in docs/design/testing.md.
 | `expectations` | the right rows, from a single database without a hub                     |
 | `operator`     | answers the hub's questions, and notes what their previews have promised |
 | `laws`         | compares                                                                 |
-| `known_faults` | the expected failures.  `server_faults` has those that need a server     |
+| `known_faults` | the expected failures                                                    |
 | `symptoms`     | names the kinds of difference, by which those are recognised             |
 | `witnesses`    | requires that each of those still fails                                  |
 | `reports`      | a line for each failure                                                  |

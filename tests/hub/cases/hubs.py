@@ -10,6 +10,7 @@ import tomlkit
 
 import crdtsync.hub
 from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
+from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.verify import verify_own
 from crdtsync.hub.stages.outbound.numbers import _Writer
 from tests.cli.running import call
@@ -131,6 +132,14 @@ class Hubs:
 
     def verify(self):
         verify_own(self.store, "", wait=self.WAITS.patience)
+
+    def differences(self, flow):
+        """Return what `hub reconcile --limit 0` lists for a flow, at the node that runs its system."""
+        hub = next(hub for hub in self._hubs.values() if flow.partition(".")[0] in hub.roles)
+        config = crdtsync.hub.parse(self._text, self._path)
+        (found,) = Reconciler(hub.pipeline.state, config, limit=0).with_store(flow)
+        assert not (found["error"] or found["skipped"]), found
+        return found["differences"]
 
     @contextmanager
     def not_reading(self, system):

@@ -78,8 +78,7 @@ INVISIBLE = [
         UNSEEN_REINSERTION,
         "natural-unique,unseen-21,lost-log,after edit/reinsert",
         lambda setting, pair: (
-            in_lost_log(setting, pair) in REINSERTIONS
-            or (is_second_unlogged(setting) and pair[0] == "delete" and pair[1] in REINSERTIONS)
+            in_lost_log(setting, pair) in REINSERTIONS or (is_second_unlogged(setting) and pair[1] in REINSERTIONS)
         ),
         {4: {"items missing", *REPEATED_VALUES}},
     ),

@@ -1,5 +1,6 @@
 """The person who answers the hub's questions.  They know the right rows, and use only what the hub's commands offer."""
 
+import re
 from typing import NamedTuple
 
 from crdtsync.hub.operations import actions, letters, views
@@ -10,6 +11,8 @@ from tests.hub.cases import operations, tables
 from tests.hub.cases.dimensions import RECOVERIES
 from tests.hub.cases.known_faults import has_one_unique_value_twice
 from tests.hub.cases.symptoms import FIRST_NAMES
+
+ROW_RESULTS = {"missing": ("deleted", "kept"), "extra": ("kept", "deleted")}  # with the system's side, and the hub's
 
 
 class Promise(NamedTuple):
@@ -119,10 +122,10 @@ class Operator:
         def wrong(side):
             return [each for each in side.get("results", ()) if not self._is_true(each, truth)]
 
-        record, sides = f"{question['entity']}:{question['key']}", question["sides"]
+        record, sides = f"{question['entity']}:{question['key']}", self._with_listing(question)
         best = min(sides, key=lambda side: len(wrong(side)))
         if (question["kind"], self._run.setting.incident) == ("restore", "restored-database"):
-            best = next(side for side in sides if side["system"] == "hub")  # a preview lists only the first rows
+            best = next(side for side in sides if side["system"] == "hub")  # the backup has no claim to be right
         self.asked |= {self.pair_of(each["record"]) for side in sides for each in side.get("results", ())}
         if question["policy"] == "sum" and wrong(best) and (row := self._true_row(record, truth)):
             self.promises.append(Promise(record, question["field"], row[question["field"]]))
@@ -130,6 +133,19 @@ class Operator:
         self.misled |= {self.pair_of(each["record"]) for each in wrong(best)}
         self.promises += [Promise(each["record"], each["field"], each["value"]) for each in best.get("results", ())]
         return {"side": best["system"]}
+
+    def _with_listing(self, question):
+        """Return a question's sides.  If their previews are cut short, run the command that the question names."""
+        if not (command := re.search(r"`crdtsync hub reconcile FILE (\S+) --limit 0`", question["reason"])):
+            return question["sides"]
+        theirs, ours = [], []
+        for each in self._run.hubs.differences(command[1]):
+            place = {"record": f"{question['entity']}:{each['key']}", "field": each["field"]}
+            values = ROW_RESULTS.get(each["kind"], (each["found"], each["expected"]))
+            theirs.append(place | {"value": values[0]})
+            ours.append(place | {"value": values[1]})
+        sides = zip(question["sides"], (theirs, ours), strict=True)
+        return [side | {"results": listed + side["results"]} for side, listed in sides]
 
     def _true_row(self, record, truth, new_key=""):
         """Return the right row for a record, or None if it should have none under its key, or under the `new_key`."""

@@ -7,7 +7,6 @@ import pytest
 from tests.hub.cases.dimensions import Pair, Setting
 from tests.hub.cases.known_faults import Fault, fault_of
 from tests.hub.cases.laws import Failure
-from tests.hub.cases.server_faults import server_fault_of
 
 COMMAND = "python -m tests.hub.cases"
 
@@ -24,16 +23,12 @@ class Finding(NamedTuple):
         return f"law {self.failure.law}: {self.failure.text}{known}. Replay: {COMMAND} {case}"
 
 
-def _finding(setting, pair, failure):
-    return Finding(setting, pair, failure, fault_of(setting, pair, failure) or server_fault_of(setting, pair, failure))
-
-
 def findings_of(run):
     """Return one finding for each case that has failed.  That is its first failure that no known fault explains."""
     pairs, findings = {pair.number: pair for pair in run.pairs}, []
     for number, failures in run.failures.items():
         pair = pairs.get(number)
-        found = [_finding(run.setting, pair, each) for each in failures]
+        found = [Finding(run.setting, pair, each, fault_of(run.setting, pair, each)) for each in failures]
         findings.append(next((each for each in found if not each.fault), found[0]))
     return findings
 

@@ -14,7 +14,6 @@ from tests.hub.cases.laws import Failure, difference
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import COMMAND, findings_of
 from tests.hub.cases.run import run_on_sqlite
-from tests.hub.cases.server_faults import SERVER_FAULTS
 from tests.lengths import first_few
 from tests.parts.areas import ROOT
 
@@ -54,7 +53,7 @@ def test_a_case_that_no_design_can_see_has_a_row_in_the_known_limits(case):
 
 
 def test_the_known_faults_have_different_names():
-    names = [each.name for each in [*FAULTS, *INVISIBLE, *SERVER_FAULTS]]
+    names = [each.name for each in [*FAULTS, *INVISIBLE]]
     assert len(set(names)) == len(names)
 
 

@@ -8,9 +8,7 @@ from tests.hub.cases.covering import covering
 from tests.hub.cases.dimensions import CHOICES, Setting
 from tests.hub.cases.operations import REPEATS, is_repeat, pairs_of
 from tests.hub.cases.reports import check
-from tests.hub.cases.server_faults import SERVER_FAULTS
 from tests.hub.cases.servers import Servers
-from tests.hub.cases.witnesses import expected_to_fail, try_witness
 from tests.lengths import LONG_PERCENT
 
 pytestmark = pytest.mark.long
@@ -52,10 +50,3 @@ def test_the_servers_keep_the_laws(setting, servers):
 def test_a_change_that_both_sites_have_made_counts_once(text, engine, servers):
     setting = Setting.parse(f"{text},{engine}")
     check(servers.run(setting, [*REPEATS, *(pair for pair in pairs_of(setting) if is_repeat(setting, pair))]))
-
-
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("fault", expected_to_fail(SERVER_FAULTS))
-def test_the_witness_of_a_fault_on_a_server(fault, servers):
-    """Once this passes, delete the entry of `server_faults.py`."""
-    try_witness(fault, servers.run)

@@ -28,6 +28,7 @@ class Known(Struct, frozen=True):
     left: int = 0  # the counter of the last mark that the system has taken; 0 if it has none
     neighbours: list[str] = []  # the other hubs whose marks it has had
     busy: float = 0  # it has had changes after this time.  0 once it has failed
+    marked_since: float = 0  # while `left` is set: it has not been found without a mark since then.  0 if unknown
 
     @staticmethod
     def new(random: Random) -> Known:

@@ -234,6 +234,7 @@ class Guard:
         if is_first or (is_replicated and not has_new_rival):
             self._reserved_at = None
             if connector.leave_mark(Mark(current.hub, self.system, current.counter)):
-                known.save(self._store, self.system, replace(current, left=current.counter))
+                since = current.marked_since if current.left else self._pipeline.clock.time()
+                known.save(self._store, self.system, replace(current, left=current.counter, marked_since=since))
             elif not current.left and current.instance:  # the role may not, unless the database does not exist yet
                 self._no_mark_before = self._pipeline.clock.monotonic() + REFUSED_SECONDS

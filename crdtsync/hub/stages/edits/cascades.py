@@ -38,7 +38,7 @@ class ChangedKeys:
             first = events[0].transaction, events[0].time
             self._parts = {first: self._parts[first]} if first in self._parts else {}
             for event in (each for each in events if each.previous and not each.own):
-                if event.resource in self._resources and (parts := _changed_parts(event)):
+                if event.resource in self._resources and (parts := changed_parts(event)):
                     self._parts.setdefault((event.transaction, event.time), set()).update(parts)
         return bool(self._parts)
 
@@ -47,7 +47,8 @@ class ChangedKeys:
             arrival.changed_keys = self._parts.get((arrival.event.transaction, arrival.event.time))
 
 
-def _changed_parts(event: Event) -> list[ChangedKey]:
+def changed_parts(event: Event) -> list[ChangedKey]:
+    """Return the table, the old value and the new value of each column of a key that an event changes."""
     pairs = ((old, event.data.get(name, old)) for name, old in (event.previous or {}).items())
     changed = ((old, new) for old, new in pairs if old is not None and old != new and _are_hashable(old, new))
     return [(_plain_name(event.resource), old, new) for old, new in changed]
@@ -62,19 +63,22 @@ def _are_hashable(*values: Any) -> bool:
     return all(isinstance(value, Hashable) for value in values)
 
 
-def mark_cascades(work: Work, route: Route, link: Link, arrival: Arrival, edited: Container[str]) -> None:
-    """Mark those of an event's edits that have replaced a parent's changed key by its successor."""
-    if not (changed := arrival.changed_keys):
-        return
-    for name, parent in _references(work, route.flow):
+def mark_cascades(
+    work: Work, route: Route, link: Link, changed: Container[ChangedKey], edited: Container[str]
+) -> list[str]:
+    """Mark those of the edits that have replaced a parent's changed key by its successor.  Return their fields."""
+    marked = []
+    for name, parent in references(work, route.flow):
         edit = link.edits.get(name) if name in edited else None
         if edit is None or route.rules.policies.get(name, "lww") != "lww" or not _are_hashable(edit.old, edit.value):
             continue
         if (parent, edit.old, edit.value) in changed and link.basis(name, edit.time) >= Basis.REPORTED:
             corrections.mark_cascade(link, name)
+            marked.append(name)
+    return marked
 
 
-def _references(work: Work, flow: Flow) -> Iterator[tuple[str, str]]:
+def references(work: Work, flow: Flow) -> Iterator[tuple[str, str]]:
     """Yield each field that a foreign key of the flow's table covers, with the table that it refers to."""
     if (model := model_in(work.cached, flow.system, flow.resource)) is None:
         return

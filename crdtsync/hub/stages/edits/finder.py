@@ -301,7 +301,8 @@ class EditFinder:
         note_event(link, arrival.origin.received, arrival.version, arrival.event.ref)
         if sighting.is_missed:
             self._mark_missed(link, edited)
-        cascades.mark_cascades(sighting.work, self._route, link, arrival, edited)
+        if arrival.changed_keys:
+            cascades.mark_cascades(sighting.work, self._route, link, arrival.changed_keys, edited)
         is_certain = arrival.is_logged_edit and sighting.is_next_state
         record.note_steps(self._flow.link, link.edits, edited, is_certain=is_certain)
         self._hand_to_merge(record, sighting.snapshot, arrival, edited)

@@ -1,0 +1,141 @@
+"""Knows the values that a table's rows have had, and so which ones a restore can have brought back.
+
+Any other value is an edit from after the restore.  That is certain only if the hub knows all that the field has held:
+
+- The backup has the row as the first copy left it, or a later state.  Or the hub has seen the row being created, and
+  `proofs.py` says that no new row has taken its key.
+- The system has not changed the field itself.  The change log lacks the steps between edits that were read together.
+- No migration has added the column, which a restore can take away again.
+- The row has never got another value from the hub, or the change log has all of those.
+
+An uncertain value waits for the question about the restore, unless another system's edit is about to overwrite it.
+Then it counts as a found edit, so that `undated.py` asks about the two.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.equality import equal
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.recovery.open_gaps import OpenGap
+from crdtsync.hub.recovery.proofs import has_first_copy, is_name, is_old_record, naming_fields
+from crdtsync.hub.rules.migrations.models import load_model
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, REPLACING, Snapshot, fields_of, is_dated
+from crdtsync.hub.store.links.link import Link, Written
+from crdtsync.hub.store.links.marks import Basis
+from crdtsync.hub.store.logs.change_log import ChangeLog
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.state import State
+
+EARLIER_VALUES_MAX = 1_000_000  # that are remembered, the latest first
+
+
+class EarlierValues:
+    """Serves one flow during one gap.  It reads the change log once, and only if it has to."""
+
+    def __init__(self, store: State, route: Route, readers: Sequence[Flow], gap: OpenGap) -> None:
+        """`readers` are all flows that read the entity."""
+        self._store, self._route, self._flow, self._readers, self.gap = store, route, route.flow, readers, gap
+
+    def has_had(self, key: str, name: str, value: object) -> bool:
+        """Return whether the change log or the conflict log shows that a record's field has had this value."""
+        return hash_of(key, name, value) in self._hashes
+
+    def edited_fields(self, key: str, merged: Merged, link: Link, row: Snapshot) -> set[str]:
+        """Return the fields of a restored row that are to be merged without an answer.  It has its stored form."""
+        is_same = {name: equal(link.present(name), row[name]) for name in fields_of(link.known).keys() & row.keys()}
+        if not (link.exists and link.known.get(EXISTS)) or all(is_same.values()):
+            return set()
+        is_known = self._knows_whole_life(merged, link, is_same)
+        return {
+            name
+            for name, value in row.items()
+            if not is_same.get(name, True)
+            if (is_known and self._would_know(key, merged, link, name, value)) or self._has_rival(merged, link, name)
+            if not self.has_had(key, name, value)
+        }
+
+    def _knows_whole_life(self, merged: Merged, link: Link, is_same: dict[str, bool]) -> bool:
+        created_at, flow = link.created_at, self._flow
+        if self.gap.at_takeover or NEVER < merged.deleted_at < created_at:  # the backup may have an earlier row
+            return False
+        if not is_dated(created_at):
+            return self._has_first_copy
+        is_seen = flow.backfill and not flow.where and link.basis(EXISTS, created_at) is Basis.REPORTED
+        if EXISTS in link.edits and not is_seen:  # the hub may have first met the row in an update
+            return False
+        names = [is_same[name] for name in self._naming_fields & is_same.keys() if is_name(link.present(name))]
+        return bool(is_old_record(self._route.mapper.fields.entity, is_same, names))
+
+    def _would_know(self, key: str, merged: Merged, link: Link, name: str, value: object) -> bool:
+        """Return whether the hub would know if the field had held this value before."""
+        policy, edit = self._route.rules.policies.get(name, "lww"), link.edits.get(name)
+        if policy not in (*REPLACING, "sum") or name in self._added:
+            return False
+        if edit is not None and (edit.time > link.created_at or edit.old is not None):
+            return False
+        # A row can also get the record's value without a write of that field, as by a cascade.
+        has_followed = merged.time_of(name) > link.created_at and link.has(name, merged.values.get(name))
+        if not (has_followed or name in link.pending or link.written.get(name, Written()).time > link.created_at):
+            return True
+        return policy != "sum" and self._lists_all(key, link, name, value)
+
+    def _has_rival(self, merged: Merged, link: Link, name: str) -> bool:
+        """Return whether an unsent edit would overwrite the field.  One from after the gap certainly wins."""
+        if not self._route.two_way or self._route.rules.policies.get(name, "lww") != "lww":
+            return False
+        is_due = name in merged.values and name not in link.pending and not link.has(name, merged.values[name])
+        is_concurrent = max(link.last_certain(name), link.created_at) < merged.time_of(name) <= self.gap.lost_at
+        return is_due and is_concurrent
+
+    def _lists_all(self, key: str, link: Link, name: str, value: object) -> bool:
+        """Return whether the change log has all earlier values of a field, in the form that the row would show."""
+        if name in self._route.mapper.fields.personal or Reference.parse(value):
+            return False
+        written = link.written.get(name, Written())
+        is_plain = value is None or (type(value) in (str, int, bool) and type(value) is type(written.value))
+        if not (is_plain and equal(written.stored, written.value)):  # a column may round what it gets
+            return False
+        hashes, is_retained = self._hashes, ChangeLog(self._store).start(self._flow.entity) <= link.created_at
+        return is_retained and hash((key, name)) in hashes and hashes.isdisjoint((hash(key), hash(None)))
+
+    @cached_property
+    def _has_first_copy(self) -> bool:
+        return has_first_copy(self._store, self._flow, self._readers)
+
+    @cached_property
+    def _naming_fields(self) -> set[str]:
+        return naming_fields(self._store, self._route)
+
+    @cached_property
+    def _added(self) -> set[str]:
+        model = load_model(self._store, self._flow.system, self._flow.resource)
+        return {self._flow.first_name(column) for column in model.added_at} if model else set()
+
+    @cached_property
+    def _hashes(self) -> set[int]:
+        """Has also those of each changed field, of each key with unlisted changes, and of None if it is cut short."""
+        latest = deque(self._read_logs(), 2 * EARLIER_VALUES_MAX)
+        return {*latest, hash(None)} if len(latest) == latest.maxlen else {*latest}
+
+    def _read_logs(self) -> Iterator[int]:
+        """Only the conflict log has an edit that lost before the record got it."""
+        entity, system = self._flow.entity, self._flow.system
+        for _, row in self._store.rows.items(state.CLOSED_CONFLICTS):
+            sides = (side for side in row["sides"] if (row["entity"], side["system"]) == (entity, system))
+            yield from (hash_of(row["key"], row["field"], side["value"]) for side in sides)
+        for change in ChangeLog(self._store).changes(entity):
+            if change.kind == "rename" or (change.kind == "update" and change.old is None):
+                yield hash(change.key)
+            for name, value in (change.old or {}).items():
+                yield from (hash_of(change.key, name, value), hash((change.key, name)))
+
+
+def hash_of(key: str, name: str, value: object) -> int:
+    return hash((key, name, repr(value)))

@@ -1,0 +1,160 @@
+"""A write that no log has, after a restore or in a replaced table, counts like one in a lost log."""
+
+import pytest
+
+from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.records.flow_conflicts import RESULTS_MAX
+from crdtsync.hub.recovery.open_gaps import note_gap
+from crdtsync.hub.store.logs.change_log import STARTS
+from tests.hub.cases.dimensions import Setting
+from tests.hub.cases.operations import pairs_of
+from tests.hub.cases.reports import check
+from tests.hub.cases.run import run_on_sqlite
+from tests.hub.losses.site import execute, flow, rows
+from tests.hub.losses.test_recovery import ENTITIES, FLOWS, previews, rename, sell
+
+STOCK = "CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT UNIQUE, quantity INTEGER)"
+
+
+@pytest.fixture
+def pair(site):
+    """The ERP has had its rows before the hub.  They are enough to show that a name tells them apart."""
+    erp, branch = site.database("erp", STOCK), site.database("branch", STOCK)
+    execute(erp, "INSERT INTO items VALUES " + ", ".join(f"('{key}', 'Lamp {key}', 100)" for key in "1abcdefghijk"))
+    site.start(FLOWS, entities=ENTITIES)
+    return erp, branch
+
+
+def restore(site, database, backup, *statements):
+    """A dump brings no slot, so no log has the statements."""
+    site.wait(3)
+    site.stop()
+    database.restore(backup, as_dump=True)
+    for statement in statements:
+        execute(database, statement)
+    site.start(FLOWS, entities=ENTITIES)
+    site.wait(5)
+
+
+@pytest.mark.parametrize("name", ["erp", "branch"])
+def test_a_value_that_the_row_never_had_is_an_edit(site, pair, name):
+    database = site.network[name]
+    restore(site, database, database.back_up(), "UPDATE items SET name = 'Torch', quantity = 97 WHERE id = '1'")
+    assert ([rows(each)[0] for each in pair], site.conflicts()) == ([("1", "Torch", 97)] * 2, [])
+
+
+@pytest.mark.parametrize(("side", "quantity"), [("hub", 70), ("branch", 100)])
+def test_only_the_reverted_part_of_an_edited_row_waits_for_the_answer(site, pair, side, quantity):
+    erp, branch = pair
+    backup = branch.back_up()
+    sell(erp, 30)
+    rename(erp, "Light")
+    restore(site, branch, backup, "UPDATE items SET name = 'Torch' WHERE id = '1'")
+    assert rows(erp)[0] == ("1", "Torch", 70)
+    assert previews(site.question())[side] == {("items:1", "quantity"): quantity}
+    site.answer(side)
+    site.until(lambda: rows(erp)[0] == rows(branch)[0] == ("1", "Torch", quantity))
+
+
+def assert_name_waits(site, other, name, found):
+    assert rows(other)[0][1] == name
+    assert [each["items:1", "name"] for each in previews(site.question()).values()] == [found, name]
+
+
+def test_a_value_of_a_backup_from_before_the_first_copy_is_no_edit(site):
+    erp, branch = site.database("erp", STOCK), site.database("branch", STOCK)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Candle', 100)")
+    backup = erp.back_up()
+    rename(erp, "Lamp")
+    site.start(FLOWS, entities=ENTITIES)
+    restore(site, erp, backup)
+    site.answer("erp")  # it lacks the hub's mark, and is the known database all the same
+    site.wait(10)
+    assert_name_waits(site, branch, "Lamp", "Candle")
+
+
+def test_a_value_between_two_edits_that_were_read_together_is_no_edit(site, pair):
+    erp, branch = pair
+    rename(branch, "Light")
+    backup = branch.back_up()
+    rename(branch, "Torch")
+    restore(site, branch, backup)
+    assert_name_waits(site, erp, "Torch", "Light")
+
+
+def test_an_uncertain_value_is_not_overwritten_by_an_edit_that_may_be_older(site, pair):
+    erp, branch = pair
+    rename(branch, "Light")
+    site.wait(3)
+    site.stop()
+    rename(erp, "Lantern")
+    restore(site, branch, branch.back_up(), "UPDATE items SET name = 'Torch' WHERE id = '1'")
+    assert [rows(each)[0][1] for each in pair] == ["Lantern", "Torch"]
+    site.answer("branch")
+    site.until(lambda: rows(erp)[0][1] == "Torch")
+
+
+@pytest.mark.parametrize(("name", "is_edit"), [("Rug", True), ("Chair", False)])
+def test_a_row_from_after_the_first_copy_needs_its_name_to_show_that_it_is_no_new_one(site, pair, name, is_edit):
+    erp, branch = pair
+    backup = branch.back_up()
+    execute(branch, "INSERT INTO items VALUES ('0', 'Rug', 5)")
+    restore(site, branch, backup, f"INSERT INTO items VALUES ('0', '{name}', 8)")
+    assert (rows(erp)[0], bool(site.conflicts())) == (("0", "Rug", 8 if is_edit else 5), not is_edit)
+
+
+def test_a_new_value_waits_if_the_change_log_has_lost_the_earlier_ones(site, pair):
+    erp, branch = pair
+    backup = branch.back_up()
+    rename(erp, "Light")
+    site.store.rows.put(STARTS + "items", site.store.clock.time())
+    restore(site, branch, backup, "UPDATE items SET name = 'Torch' WHERE id = '1'")
+    assert_name_waits(site, erp, "Light", "Torch")
+
+
+def test_a_question_with_more_rows_than_its_preview_names_the_command_that_lists_them(site, pair):
+    erp, _ = pair
+    backup, keys = erp.back_up(), [f"new {number}" for number in range(RESULTS_MAX + 1)]
+    execute(erp, "INSERT INTO items VALUES " + ", ".join(f"('{key}', '{key}', 1)" for key in keys))
+    restore(site, erp, backup)
+    assert "`crdtsync hub reconcile FILE erp.items.items --limit 0`" in site.question()["reason"]
+    (listing,) = Reconciler(site.store, site.hubs["a"].pipeline.config, limit=0).with_store("erp.items.items")
+    assert {each["key"]: each["kind"] for each in listing["differences"]} == dict.fromkeys(keys, "missing")
+
+
+def test_a_change_of_key_after_a_restore_keeps_the_record_and_asks_about_its_counter(site, pair):
+    erp, branch = pair
+    backup = branch.back_up()
+    sell(erp, 30)
+    restore(site, branch, backup, "UPDATE items SET id = '2' WHERE id = '1'")
+    assert (len(rows(erp)), rows(erp)[0]) == (12, ("2", "Lamp 1", 70))
+    assert previews(site.question())["hub"] == {("items:2", "quantity"): 70}
+    site.answer("hub")
+    site.until(lambda: rows(erp) == rows(branch))
+    assert rows(erp)[0] == ("2", "Lamp 1", 70)
+
+
+def test_a_key_that_a_restore_has_set_back_is_no_change_of_key(site, pair):
+    erp, branch = pair
+    backup = branch.back_up()
+    execute(branch, "UPDATE items SET id = '2' WHERE id = '1'")
+    restore(site, branch, backup)
+    assert (site.question()["kind"], rows(erp)[0]) == ("restore", ("2", "Lamp 1", 100))
+
+
+@pytest.mark.slow
+def test_a_reference_that_a_restore_has_set_back_to_a_former_key_is_no_edit():
+    """The office's reference had followed the hub's change of key by a cascade, and so without a write."""
+    setting = Setting.parse("natural-unique,restrict,seen-21,branch,restored-database,after,sites")
+    check(run_on_sqlite(setting, [pair for pair in pairs_of(setting) if str(pair) == "rekey/nothing"]))
+
+
+def test_a_new_row_in_a_replaced_table_clashes_with_an_insert_that_is_not_sent_yet(site):
+    erp, branch = site.database("erp"), site.database("branch")
+    site.start(flow("erp") + flow("branch"), entities='[entities.items]\nkey_clash = "conflict"\n')
+    execute(branch, "INSERT INTO items VALUES ('3', 'Rug', 40)")
+    branch.lineage.log.pop()  # as if the table were in no publication
+    note_gap(site.store, "branch.items.items", "lost", "", is_replaced=True, is_only_of_table=True)
+    execute(erp, "INSERT INTO items VALUES ('3', 'Chair', 30)")
+    assert site.question()["kind"] == "creation"
+    assert (rows(erp), rows(branch)) == ([("3", "Chair", 30)], [("3", "Rug", 40)])
