@@ -38,12 +38,18 @@ def values_of(tables, table, tag, column):
 
 
 def surplus_tags(table, expected, found):
-    """Return the tags of the found rows that are not expected at all, or only under another key."""
-    columns = [table.columns[name] for name in table.key if table.columns[name].is_predictable]
+    """Return the tags of the found rows that are not expected at all, or only under another key.
+
+    In a table without a key, all of a row's values are its key.
+    """
+    columns = [table.columns[name] for name in table.key or table.columns if table.columns[name].is_predictable]
 
     def identities(tables):
         readers = [(each.name, _reader(each, tables, is_exact=False)) for each in columns]
-        return Counter((row["tag"], *(read(row[name]) for name, read in readers)) for row in tables[table.name])
+        return Counter(
+            (row["tag"], *(None if row[name] is None else read(row[name]) for name, read in readers))
+            for row in tables[table.name]
+        )
 
     return sorted({tag for tag, *_ in identities(found) - identities(expected)})
 
