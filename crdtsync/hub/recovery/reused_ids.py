@@ -244,10 +244,11 @@ def pair_unlogged_newcomers(
         distinct = distinct_texts([row.data for _, row in listed], SUPPORTING_ROWS_MIN)
         for event, row in listed:
             id, key = int(event.data[pairs.column]), str(row.data[pairs.column])
-            link = work.link(work.record(flow.entity, key), prefix)
+            link = work.link(record := work.record(flow.entity, key), prefix)
             if (exists := link.known.get(EXISTS)) is None:
                 continue
-            states = [link.known.copy()] if exists else []  # only the change log has a deleted record's values
+            # A record outlives a row that has left the subset.  Only the change log has a deleted record's values.
+            states = [link.known.copy()] if exists else [record.merged.values] if record.merged.exists else []
             is_kept = keeps_first_rows and not is_dated(link.created_at)
             if exists and (is_kept or all(likeness(config, flow, _in_clear(fields, states), row.data).values())):
                 highest_kept = max(highest_kept, id)

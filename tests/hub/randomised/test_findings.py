@@ -165,17 +165,47 @@ def test_a_deleted_row_that_a_copy_has_got_back_is_not_new_when_that_becomes_two
     assert rows_of(trial, "SELECT * FROM item") == [[], []]
 
 
-@pytest.mark.parametrize("shop", [2, 1])
-def test_a_restored_branch_enters_a_row_after_the_answer(start, shop):
+def start_with_subset(start):
     trial = start(
-        "CREATE TABLE client (id integer PRIMARY KEY, name text, shop_id int)",
-        "INSERT INTO client VALUES (1, 'ann', 1)",
+        "CREATE TABLE client (id integer PRIMARY KEY, name text, shop_id int, floor int DEFAULT 0)",
+        "INSERT INTO client VALUES (1, 'ann', 1, 0)",
     )
-    document, branch = commands.read_file(trial), trial.sites[1]
+    document = commands.read_file(trial)
     document["systems"]["copy"]["subset"] = "shop_id = 1"
     commands.write_file(trial, document)
     commands.reload(trial)
     clock.sleep(3)
+    return trial
+
+
+@pytest.mark.parametrize("entering", [0, 1])
+@pytest.mark.parametrize("is_in_backup", [True, False])
+def test_a_row_that_has_left_the_subset_is_neither_doubled_nor_replaced_after_a_restore(start, entering, is_in_backup):
+    trial = start_with_subset(start)
+    office, branch = trial.sites
+    earlier = backups.dump(branch)
+    trial.sites[entering].run("INSERT INTO client (name, shop_id) VALUES ('bob', 1)")
+    clock.sleep(3)
+    office.run("UPDATE client SET floor = 1 WHERE name = 'bob'")
+    clock.sleep(3)
+    backup = backups.dump(branch) if is_in_backup else earlier
+    office.run("UPDATE client SET shop_id = 2 WHERE name = 'bob'")
+    clock.sleep(3)
+    trial.hub.stop()
+    backups.restore(branch, backup, in_place=False)
+    branch.run("INSERT INTO client (name, shop_id) VALUES ('cy', 1)")
+    trial.hub.start()
+    clock.sleep(SETTLING_SECONDS)
+    for question in trial.hub.conflicts():
+        trial.hub.resolve(question, "hub")
+    ann, bob, cy = ("ann", 1), ("bob", 2), ("cy", 1)
+    assert rows_of(trial, "SELECT name, shop_id FROM client") == [[ann, bob, cy], [ann, cy]]
+
+
+@pytest.mark.parametrize("shop", [2, 1])
+def test_a_restored_branch_enters_a_row_after_the_answer(start, shop):
+    trial = start_with_subset(start)
+    branch = trial.sites[1]
     backup = backups.dump(branch)
     branch.run(f"INSERT INTO client (name, shop_id) VALUES ('bob', {shop})")
     clock.sleep(5)
