@@ -54,7 +54,8 @@ def back_up_database(trial, dice):
 def restore_database(trial, dice):
     """The operator either wants all systems to go back with it, or wants it to get back what it has lost.
 
-    The hub has read all of that, since nothing else could bring it back.
+    The hub has read all of that, since nothing else could bring it back.  A branch with a subset cannot take all
+    systems back, since its backup says nothing about the other rows.
     """
     if not (site := next((each for each in trial.sites if each in trial.backups), None)):
         return
@@ -62,6 +63,7 @@ def restore_database(trial, dice):
     if is_down := dice.chance(0.6):
         dice.choice((trial.hub.stop, trial.hub.kill))()
     goes_back = trial.writers == [site] or (site in trial.writers and dice.chance(0.3))
+    goes_back &= site is trial.source or not trial.setup.has_subsets
     trial.journal.note(site.name, "-- it is restored" + ", and all others are to follow" * goes_back)
     backups.restore(site, trial.backups.pop(site), in_place=is_down and dice.chance(0.5))
     of_oracle = trial.backups.pop(trial.oracle)
