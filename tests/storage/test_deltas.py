@@ -137,6 +137,15 @@ def test_conflicts_are_counted_and_remembered() -> None:
     assert a.counters["conflicts"] == 1
 
 
+def test_all_conflicts_of_a_delta_are_counted_and_the_last_are_remembered() -> None:
+    a, b = open_store(seed=1, conflicts_kept=2), open_store(seed=2)
+    publish(a, b)
+    for store in (a, b):
+        store.transact("default", lambda txn: [set_register(txn, name, 1) for name in "vwxyz"])
+    assert pull(a, b).conflicts == a.counters["conflicts"] == 5
+    assert [conflict.rowkey[:1] for conflict in a.applier.conflicts] == [b"y", b"z"]
+
+
 def test_rows_beyond_the_senders_version_vector_are_rejected() -> None:
     a, b = pair()
     a.transact("default", lambda txn: [add(txn, "s", n) for n in range(3)])

@@ -44,7 +44,8 @@ class Joined(msgspec.Struct):
     images: list[bytes]
     before: Images
     skewed: int  # registers whose timestamp is far in the future
-    conflicts: list[tuple[bytes, bytes, bytes]]  # registers with concurrent writes: key, our row, incoming row
+    conflicts: int  # registers with concurrent writes
+    last_conflicts: list[tuple[bytes, bytes, bytes]]  # as many of them as are kept: key, our row, incoming row
     suspects: list[tuple[bytes, bytes, bytes]]  # incoming rows that may contradict ours, in the same form
     unstored: Sequence[bytes] = ()  # incoming tombstones that found no row
 
@@ -235,17 +236,20 @@ class DeltaApplier:
             keys, current, incoming, clock, core.actors.ids, alarm
         )
         if not conflicts and not suspects:
-            return Joined(changed, images, before, skewed, [], [])
-        pairs = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (conflicts, suspects)]
-        return Joined(changed, images, before, skewed, conflicts=pairs[0], suspects=pairs[1])
+            return Joined(changed, images, before, skewed, 0, [], [])
+        kept = conflicts[max(len(conflicts) - core.config.conflicts_kept, 0) :]
+        pairs = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (kept, suspects)]
+        return Joined(changed, images, before, skewed, len(conflicts), last_conflicts=pairs[0], suspects=pairs[1])
 
     def report(self, bucket: Bucket, joined: Joined) -> int:
         """Count skewed timestamps and record the conflicts of a join. Return the number of conflicts."""
         if joined.skewed:
             self._core.counters["clock_skew_stamps"] += joined.skewed
-        for conflict in joined.conflicts:
+        if joined.conflicts:
+            self._core.counters["conflicts"] += joined.conflicts
+        for conflict in joined.last_conflicts:
             self._record_conflict(bucket, *conflict)
-        return len(joined.conflicts)
+        return joined.conflicts
 
     def _record_conflict(self, bucket: Bucket, key: bytes, old: bytes, incoming: bytes) -> None:
         ids = self._core.actors.ids
@@ -254,7 +258,6 @@ class DeltaApplier:
             stamp, actor, _, value, _ = row_latest(image)
             sides.append((stamp, ids[actor], value))
         (lost_stamp, loser, lost), (won_stamp, winner, won) = sorted(sides, key=lambda side: side[:2])
-        self._core.counters["conflicts"] += 1
         self.conflicts.append(Conflict(bucket.name, key, winner, won_stamp, won, loser, lost_stamp, lost))
 
     def _split_repairs(self, bucket: Bucket, rows: list[Row], target: Clock) -> tuple[list[Row], list[Row]]:
