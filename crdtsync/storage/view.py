@@ -7,8 +7,8 @@ enough.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
-from itertools import islice
+from collections.abc import Generator, Iterable, Iterator
+from itertools import chain, islice
 from operator import itemgetter
 from typing import TypeVar, cast
 
@@ -19,11 +19,12 @@ from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.table.encoding import LOG, LOOKUP_BATCH, read_many, read_rows, rowkey_of
 from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
-from crdtsync.storage.util.timeslice import sort_in_slices
+from crdtsync.storage.util.timeslice import Sliced, sort_in_slices
 
 T = TypeVar("T")
 SLICE = 1000  # rows per slice
 ESTIMATED_FROM = 50_000  # rows in the table; any delta of a smaller one is read quickly
+SORTED_LOOKUPS = 65_536  # rows that are looked up in key order, so that neighbours share the read of their block
 LOOKUP_COST = 4  # looking up a row costs at least as much as scanning this many
 PROBES, PROBE_EVENTS = 64, 16  # the places at which an estimate reads the event log, and the events at each
 
@@ -39,6 +40,17 @@ def in_pages(rows: Iterator[Row]) -> Iterator[list[Row]]:
     """Like `in_slices`, but also limit each list by the size of its rows."""
     while some := pairs_take(rows, SLICE, READ_BYTES_MAX)[0]:
         yield some
+
+
+def _as_empty_slices(work: Sliced[T]) -> Generator[list[Row], None, T]:
+    """Yield an empty slice for each time slice of the work, and return its result."""
+    while True:
+        try:
+            next(work)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        yield []
 
 
 class View:
@@ -94,13 +106,7 @@ class View:
         for rows in self._memtable_rows({}):
             unsorted += rows
             yield []
-        sorting = sort_in_slices(unsorted)
-        try:
-            while True:
-                next(sorting)
-                yield []
-        except StopIteration as end:
-            recent: list[Row] = end.value
+        recent: list[Row] = yield from _as_empty_slices(sort_in_slices(unsorted))
         at = 0
         for rows in self._table_rows({}):
             if not rows:
@@ -124,7 +130,7 @@ class View:
         active = self._active
         for layer in (active, self._frozen):
             for items in in_slices(reversed(layer.items()) if clock else layer.items()):
-                rows = cast("list[Row]", [item for item in items if item[1] is not None])
+                rows = cast("list[Row]", list(filter(itemgetter(1), items)))  # without the collected ones
                 rows = rows_newer(rows, clock) if clock else rows
                 yield rows if layer is active else [row for row in rows if row[0] not in active]
 
@@ -137,28 +143,41 @@ class View:
         number, snapshot, seen = self._bucket.number, self._snapshot, set[bytes]()
         active, frozen = self._active, self._frozen
         full_scan = not any(clock.get(actor) for actor in self._table_clock) or self.estimate_if_many(clock) > 0
-        if not full_scan:
-            for keys in in_slices(self._logged(clock)):
-                fresh = {key for key in keys if key is not None and key not in seen and not self._in_memtables(key)}
-                seen |= fresh
-                found = 0
-                for rows in in_pages(self._look_up(sorted(fresh))):
-                    found += len(rows)
-                    yield rows
-                if None in keys or found < len(fresh):
-                    full_scan = True
-                    break
-        if full_scan:
+        if full_scan or not (yield from self._logged_rows(clock, seen)):
             for rows in in_pages(read_rows(snapshot, number, b"", None, self._on_corrupt_row)):
                 for shadowed in (active, frozen, seen):
                     rows = [row for row in rows if row[0] not in shadowed] if shadowed else rows
                 yield rows
 
+    def _logged_rows(self, clock: Clock, seen: set[bytes]) -> Generator[list[Row], None, bool]:
+        """Yield the rows of `_table_rows` by the event log, and add their keys to `seen`. Return False if corrupt."""
+        wanted: list[bytes] = []
+        for keys in in_slices(self._logged(clock)):
+            fresh = set(filter(None, keys)).difference(seen).difference(self._active).difference(self._frozen)
+            seen |= fresh
+            wanted += fresh
+            if None in keys:
+                yield from self._rows_of(wanted)
+                return False
+            if len(wanted) >= SORTED_LOOKUPS:
+                if not (yield from self._rows_of(wanted)):
+                    return False
+                wanted = []
+            yield []
+        return (yield from self._rows_of(wanted))
+
+    def _rows_of(self, keys: list[bytes]) -> Generator[list[Row], None, bool]:
+        """Yield slices of the table's rows of these distinct keys. Return whether it has them all."""
+        found, ordered = 0, (yield from _as_empty_slices(sort_in_slices(keys)))
+        for rows in in_pages(self._look_up(ordered)):
+            found += len(rows)
+            yield rows
+        return found == len(keys)
+
     def _look_up(self, keys: list[bytes]) -> Iterator[Row]:
-        for at in range(0, len(keys), LOOKUP_BATCH):
-            yield from read_many(
-                self._snapshot, self._bucket.number, keys[at : at + LOOKUP_BATCH], self._on_corrupt_row
-            )
+        batches = (keys[at : at + LOOKUP_BATCH] for at in range(0, len(keys), LOOKUP_BATCH))
+        number, snapshot = self._bucket.number, self._snapshot
+        return chain.from_iterable(read_many(snapshot, number, some, self._on_corrupt_row) for some in batches)
 
     def _logged(self, clock: Clock) -> Iterator[bytes | None]:
         """Yield the row keys of the events beyond `clock` in the table's event log; None for a corrupt entry."""

@@ -47,3 +47,11 @@ def test_many_events_on_few_rows_stay_a_delta(store):
     clock = write(store, range(1500))
     write(store, [*range(100)] * 20)
     assert rows_in(store, clock, 20_000) == 100
+
+
+def test_rows_that_are_looked_up_in_several_rounds_are_sent_once(store, monkeypatch):
+    monkeypatch.setattr(view, "SLICE", 10)
+    monkeypatch.setattr(view, "SORTED_LOOKUPS", 25)
+    clock = write(store, range(500))
+    write(store, range(400, 510))
+    assert rows_in(store, clock, 20_000) == 110
