@@ -6,7 +6,7 @@ from crdtsync.kernels import vector_covers as covers
 from crdtsync.kernels import vector_join as join
 from crdtsync.kernels import vector_missing as missing
 
-__all__ = ["Clock", "covers", "join", "merged", "missing"]
+__all__ = ["Clock", "capped", "covers", "events_missing", "join", "merged", "missing"]
 
 Clock = dict[int, int]
 
@@ -19,3 +19,16 @@ def merged(x: Clock, y: Clock) -> Clock:
     if covers(x, y):
         return x
     return y if covers(y, x) else join(x, y)
+
+
+def capped(x: Clock, y: Clock) -> Clock:
+    """Return `x` with no entry above that of `y`. Actors that `y` does not list keep theirs."""
+    return x if covers(y, x) else {actor: min(seq, y.get(actor, seq)) for actor, seq in x.items()}
+
+
+def events_missing(x: Clock, y: Clock) -> int:
+    """Return the number of events that `y` has and `x` lacks."""
+    count = 0
+    for actor, seq in missing(x, y).items():
+        count += seq - x.get(actor, 0)
+    return count

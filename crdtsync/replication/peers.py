@@ -152,6 +152,7 @@ class Peer:
         self.waiting: set[str] = set()  # buckets to push again once there is credit
         self.held: set[str] = set()  # buckets with a large push, deferred until less is in flight
         self.paused: dict[str, float] = {}  # bucket -> earliest time of the next push
+        self.too_large: dict[str, Clock] = {}  # bucket -> the entries that were too far behind for a push
         self.hold: dict[str, float] = {}  # bucket -> earliest time of the next pull
         self.unsure_until = float("-inf")  # until then, do not assume that other nodes' pushes reach it
         self.detector.heard(now)

@@ -14,13 +14,16 @@ others. The more spokes a node has, the longer it collects changes for them, whi
 Nothing is sent twice: `Peer.believed` is the vector that a peer will have once everything in flight has arrived. A push
 that arrives before its base waits briefly in the reorder buffer, since the base is usually in flight. While much data
 is in flight to a peer, small pushes continue, and larger ones wait until half of it has arrived.
+
+A busy writer is paced by its fastest peer, as in Nagle's algorithm: while every peer has a large push to acknowledge,
+the next large one waits. A row that is overwritten meanwhile is then read, sent and merged only once.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from crdtsync.clocks.vector import covers, missing
+from crdtsync.clocks.vector import capped, covers, events_missing, missing
 from crdtsync.membership.placement import by_priority, priority
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.cluster.bootstrap import Bootstrap
@@ -36,13 +39,16 @@ from crdtsync.replication.sync.transfers import UNSURE, RequestedPull, Transfers
 PUSH_SLACK = 0.0005  # seconds by which a late push lets the next one follow sooner than `push_delay`
 GRACE_MESH = 0.02  # seconds to wait for a push before pulling its events; in a full mesh it is probably in flight
 GRACE_FAN_OUT = 0.002  # the same in a large cluster, where most events arrive by pull
+GRACE_BUSY = 0.5  # the same in a full mesh for a busy bucket, whose pushes are collected and take long to arrive
+BUSY_SECONDS = 2.0  # how long a bucket counts as busy after this node has sent, collected or received a large push
 PUSH_TIMEOUT = 3.0  # seconds after which an unacknowledged push counts as lost
 # The minimum time between pulls of a bucket, and between advertisements, is PACE * pull_interval in clusters of PACED
 # or more members. It is proportionally less in smaller clusters, and zero in a full mesh.
 PACE = 0.15
 PACED = 100
 RETRY_BUCKETS = 16  # deferred buckets that are retried at a time; most may have to be deferred again
-SMALL = 16 * 1024  # bytes of rows allowed per push while the data in flight is between one and two times its limit
+# A push with more bytes of rows is large. None is sent while the data in flight is above its limit.
+SMALL = 16 * 1024
 TINY_WINDOW = 3  # multiple of credit_parts that may be in flight, while they total less than SMALL bytes
 LIGHT_PAIRS = 16  # pairs of a changed bucket and a peer in a light push
 LIGHT_EVENTS = 64  # events that a peer may lack in a light push
@@ -66,6 +72,7 @@ class Gossip:
         self.dirty: set[str] = set()  # buckets with something to push
         self.all_dirty = False  # whether the next push also covers the buckets that are created until then
         self.push_at, self.last_push = NEVER, float("-inf")
+        self.busy_until: dict[str, float] = {}  # by bucket
         self.for_spokes: set[str] = set()  # buckets with something to push to the spokes
         self.spokes_at = float("-inf")  # the earliest time for that
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
@@ -98,10 +105,7 @@ class Gossip:
         for bucket in self.dirty:
             clock = ctx.store.buckets.clock(bucket)
             for peer in ctx.holders(bucket):
-                believed, lacking = peer.believed.get(bucket, {}), 0
-                for actor, seq in missing(believed, clock).items():
-                    lacking += seq - believed.get(actor, 0)
-                if lacking > LIGHT_EVENTS:
+                if events_missing(peer.believed.get(bucket, {}), clock) > LIGHT_EVENTS:
                     return False
         return True
 
@@ -146,7 +150,7 @@ class Gossip:
         """Push a bucket to these peers. With `only_own`, one that lacks other nodes' events is left to pull."""
         ctx = self.ctx
         clock = ctx.store.buckets.clock(bucket)
-        made: list[tuple[Clock, int, Part | None]] = []  # peers with the same assumed vector share one chunk
+        ready: list[tuple[Peer, Clock]] = []  # with the base of the push
         for peer in peers:
             if not peer.announced:
                 continue
@@ -157,19 +161,50 @@ class Gossip:
                 continue
             if only_own and self._more_than_own(believed, clock):
                 self._advertise_later(bucket, ctx.store.node)
-                continue
+            else:
+                ready.append((peer, capped(believed, clock)))  # peers that are ahead in different ways share a base
+        for peer, base in ready:
+            if peer.in_flight_bytes <= SMALL or not _should_collect(peer, bucket, events_missing(base, clock)):
+                self._push_now(bucket, ready, clock)
+                return
+        for peer, _ in ready:
+            peer.waiting.add(bucket)
+            self.busy_until[bucket] = ctx.now + BUSY_SECONDS
+
+    def _push_now(self, bucket: str, ready: list[tuple[Peer, Clock]], clock: Clock) -> None:
+        """Read and send each peer's push. Peers with the same base share one chunk."""
+        ctx, is_busy = self.ctx, self._is_busy(bucket)
+        made: list[tuple[Clock, int, Part | None]] = []
+        for peer, base in ready:
             limit = self._push_limit(peer)
-            for base, bound, shared in made:
-                if base == believed and bound == limit:
+            most = limit or (self._busy_push_limit(peer) if is_busy else ctx.settings.part_bytes)
+            for other, bound, shared in made:
+                if other == base and bound == most:
                     part = shared
                     break
             else:
-                part = ctx.replica.push(bucket, believed, ctx.next_transfer(), limit)
-                made.append((believed, limit, part))
-            if part is None and limit:
+                is_futile = bucket in peer.too_large and peer.too_large[bucket].items() <= _behind(base, clock).items()
+                part = None if is_futile else ctx.replica.push(bucket, base, ctx.next_transfer(), most)
+                made.append((base, most, part))
+            if part is not None:
+                peer.too_large.pop(bucket, None)
+            elif limit:
                 peer.held.add(bucket)
+                continue
             else:
-                self._push_to(peer, bucket, part)
+                peer.too_large[bucket] = _behind(base, clock)
+            self._push_to(peer, bucket, part)
+
+    def _is_busy(self, bucket: str) -> bool:
+        return bucket in self.busy_until and self.busy_until[bucket] > self.ctx.now
+
+    def _busy_push_limit(self, peer: Peer) -> int:
+        """Return the size limit in bytes for a push of a busy bucket, which may stand for a whole window of pushes."""
+        settings, transfers = self.ctx.settings, self.transfers
+        if 2 * transfers.bytes_in_flight(peer) > transfers.bytes_in_flight_max():
+            return settings.part_bytes
+        window = min(settings.credit_parts * settings.part_bytes, transfers.bytes_in_flight_max())
+        return max(window, settings.part_bytes)
 
     def _push_limit(self, peer: Peer) -> int:
         """Return the size limit in bytes for a push to a congested peer, or 0 if it is not congested."""
@@ -200,6 +235,8 @@ class Gossip:
             self.advertise_to.append((peer.link, bucket))
             return
         size = part.rows.size()
+        if size > SMALL:
+            self.busy_until[bucket] = ctx.now + BUSY_SECONDS
         peer.pushed(bucket, part.transfer, Push(part.target, ctx.now, size))
         ctx.counters["pushes"] += 1
         ctx.counters["rows_sent"] += part.rows.count
@@ -254,7 +291,14 @@ class Gossip:
             self._refuse(link, part, "busy")
         elif asked is not None and asked.scan:
             self._refuse(link, part, "catching_up")
-        elif ctx.replica.receive_next(part):
+        else:
+            self._receive(link, peer, part)
+
+    def _receive(self, link: Link, peer: Peer, part: Part) -> None:
+        ctx = self.ctx
+        if part.rows.size() > SMALL:
+            self.busy_until[part.bucket] = ctx.now + BUSY_SECONDS
+        if ctx.replica.receive_next(part):
             self._acknowledge(link, peer, part)
         else:
             staged = Incoming()
@@ -297,7 +341,7 @@ class Gossip:
         for gone in self.parked.add(BufferedPush(link, peer, part, staged)):
             self.ctx.counters["pushes_parked_refused"] += 1
             self._refuse(gone.link, gone.part, verdicts.STALE_BASE)
-        self.schedule_pull(part.bucket, peer, self._grace())
+        self.schedule_pull(part.bucket, peer, self._grace(part.bucket))
 
     def _unpark(self, bucket: str) -> None:
         """Retry the buffered pushes of a bucket whose version vector has advanced."""
@@ -360,13 +404,16 @@ class Gossip:
         listening = len(ctx.replica.roster().listening)
         return 0.0 if ctx.full_mesh() else PACE * ctx.settings.pull_interval * min(1, listening / PACED)
 
-    def _grace(self) -> float:
-        return self.ctx.jitter(GRACE_MESH if self.ctx.full_mesh() else GRACE_FAN_OUT)
+    def _grace(self, bucket: str) -> float:
+        """Return the seconds to wait for a push before pulling its events."""
+        if not self.ctx.full_mesh():
+            return self.ctx.jitter(GRACE_FAN_OUT)
+        return self.ctx.jitter(GRACE_BUSY if self._is_busy(bucket) else GRACE_MESH)
 
     def on_peer_clock(self, peer: Peer, bucket: str) -> None:
         """Schedule a pull if a peer's heartbeat shows it ahead, after a grace period for pushes in flight."""
         if not self.ctx.replica.has(bucket, peer.clock.get(bucket, {})):
-            self.schedule_pull(bucket, peer, self._grace())
+            self.schedule_pull(bucket, peer, self._grace(bucket))
 
     def schedule_pull(self, bucket: str, peer: Peer, delay: float) -> None:
         """Schedule a pull from `peer` in `delay` seconds. It is skipped if the events arrive before then."""
@@ -386,7 +433,7 @@ class Gossip:
         """Schedule another pull after a transfer, if some peer is still ahead."""
         ahead = self._ahead(bucket)
         for peer in ahead:
-            self.schedule_pull(bucket, peer, self._grace())
+            self.schedule_pull(bucket, peer, self._grace(bucket))
         if not ahead and not self.parked.of(bucket):
             self.behind.pop(bucket, None)  # the events have arrived by another route
 
@@ -464,7 +511,7 @@ class Gossip:
     def on_dropped(self, bucket: str) -> None:
         """Discard the pending work of a bucket that has been deleted here."""
         self.refuse_parked(bucket)
-        for pending in (self.behind, self.news, self.pulled_at):
+        for pending in (self.behind, self.news, self.pulled_at, self.busy_until):
             pending.pop(bucket, None)
 
     def reset(self) -> None:
@@ -511,7 +558,7 @@ class Gossip:
         for peer in ctx.sample(ctx.partners(), 1):
             for bucket, clock in peer.clock.items():
                 if not ctx.replica.has(bucket, clock):
-                    self.schedule_pull(bucket, peer, 0.0)
+                    self.schedule_pull(bucket, peer, self._grace(bucket) if self._is_busy(bucket) else 0.0)
 
     def _expire_pushes(self, peer: Peer) -> None:
         """Treat long-unacknowledged pushes as lost. The timeout is longer while bulk data is in flight."""
@@ -521,3 +568,13 @@ class Gossip:
             if any(max(push.sent_at, moved_at) < self.ctx.now - patience for push in in_flight.values()):
                 self.ctx.counters["pushes_lost"] += 1
                 peer.disbelieve(bucket)
+
+
+def _should_collect(peer: Peer, bucket: str, events: int) -> bool:
+    """Return whether a push of so many events should wait until the peer has acknowledged a large one."""
+    return events > LIGHT_EVENTS and any(push.size > SMALL for push in peer.in_flight.get(bucket, {}).values())
+
+
+def _behind(base: Clock, clock: Clock) -> Clock:
+    """Return the entries of `base`, with 0 for an absent one, that are behind `clock`."""
+    return {actor: base.get(actor, 0) for actor in missing(base, clock)}
