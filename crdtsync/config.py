@@ -101,7 +101,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     segment_bytes: int = 16 * MIB  # size of one segment file of the write-ahead log
     journal_mapped: bool | None = None  # how to write the write-ahead log; True: mmap; False: pwrite;
     # None: mmap on ext4, XFS, tmpfs and overlay unless durability is "each", else pwrite
-    checkpoint_interval: float = 1.0  # s between checkpoints while there are changes to write
+    checkpoint_interval: float = 1.0  # s between checkpoints of changes; up to five times that while peers lag
     checkpoint_bytes: int = 64 * MIB  # dirty bytes that start a checkpoint early
     dirty_bytes_max: int = 128 * MIB  # dirty bytes at which writers stall and peers are asked to retry later
     write_stall_max: float = 10.0  # s that a stalled write waits before it raises Overloaded

@@ -15,6 +15,9 @@ POLL_INTERVAL = 0.1  # seconds between checks of the thresholds that start a che
 BUSY_POLL_INTERVAL = 0.01  # the same once a quarter of that size is dirty; lets other callers checkpoint in between
 SHORT_INTERVAL = 0.002  # seconds of `flush_interval` that the flusher sleeps through without looking at the WAL
 RECEIVED_INTERVAL = 0.02  # seconds that rows from peers may wait for a sync, while more of them keep arriving
+# Multiple of `checkpoint_interval` that applies while peers are sent large deltas. A checkpoint moves the rows that
+# they need next into the row table, where finding one costs ten times as much.
+BUSY_INTERVALS = 5
 PAUSE = 1.0  # seconds to wait after a failure
 MAINTAIN = 60.0  # seconds between maintenance runs on the row table
 
@@ -49,6 +52,7 @@ class Background:
         self._due_bytes = min(store.config.checkpoint_bytes, store.config.dirty_bytes_max // 2)
         self._flushed = self._maintained = 0.0
         self._checkpointed = monotonic()
+        self._large_reads, self._busy_until = 0, 0.0
         self._writers_sync = False  # whether another thread synced the WAL during the flusher's last sleep
         self._flusher = Worker("flusher", store, self._flush)
         self._checkpointer = Worker("checkpointer", store, self._checkpoint)
@@ -134,7 +138,14 @@ class Background:
         if now - self._maintained >= MAINTAIN:
             self._maintained = now
             store.maintain()
-        if now - self._checkpointed >= config.checkpoint_interval or store.core.dirty >= self._due_bytes:
+        if now - self._checkpointed >= self._interval(now) or store.core.dirty >= self._due_bytes:
             self._checkpointed = now
             if not store.checkpoint():
                 store.trim_memory()
+
+    def _interval(self, now: float) -> float:
+        """Return the seconds between checkpoints. They never grow if only checkpoints make writes durable."""
+        store, interval = self.store, self.store.config.checkpoint_interval
+        if store.deltas.large_reads != self._large_reads and store.config.durability != "os":
+            self._large_reads, self._busy_until = store.deltas.large_reads, now + BUSY_INTERVALS * interval
+        return BUSY_INTERVALS * interval if now < self._busy_until else interval

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from crdtsync.errors import JournalFailed, TableFailed
-from crdtsync.storage.background import Background
+from crdtsync.storage.background import BUSY_INTERVALS, Background
 from crdtsync.storage.table import lmdb_kv
 from tests.storage.helpers import add, bucket_of, check_invariants, increment, open_store, publish, pull, rows_of
 
@@ -208,6 +208,29 @@ def test_durability_os_syncs_with_checkpoints_only(tmp_path: Path) -> None:
     background.stop()
     assert not cuts
     store.close()
+
+
+@pytest.mark.parametrize(("durability", "intervals"), [("group", BUSY_INTERVALS), ("os", 1)])
+def test_checkpoints_are_rarer_while_large_deltas_are_read(
+    monkeypatch: pytest.MonkeyPatch, durability: str, intervals: int
+) -> None:
+    now = 0.0
+    monkeypatch.setattr("crdtsync.storage.background.monotonic", lambda: now)
+    monkeypatch.setattr("crdtsync.storage.background.POLL_INTERVAL", 0.0)
+    store, peer = open_store(durability=durability, checkpoint_interval=1.0, slice_rows=1), open_store(seed=2)
+    publish(store, peer)
+    background, times = Background(store), []
+    monkeypatch.setattr(store, "checkpoint", lambda: times.append(now) or True)
+    store.transact("default", lambda txn: add(txn, "s", 0))
+    pull(peer, store)
+    store.transact("default", lambda txn: [add(txn, "s", number) for number in range(100)])
+    pull(peer, store)
+    while now < BUSY_INTERVALS + 2:
+        now += 1
+        background._checkpoint()
+    assert times == list(range(intervals, BUSY_INTERVALS + 3))
+    store.close()
+    peer.close()
 
 
 def test_next_segment_is_preallocated_while_writes_continue(tmp_path: Path) -> None:

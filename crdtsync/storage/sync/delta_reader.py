@@ -52,6 +52,7 @@ class DeltaReader:
 
     def __init__(self, core: Core, catalog: Catalog, packer: Packer) -> None:
         self._core, self._catalog, self._packer = core, catalog, packer
+        self.large_reads = 0  # deltas that needed a view, for replicas that have a part of the bucket
 
     def read(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Delta | None:
         """Return the rows with a maximal event beyond `clock`, and the version vectors of the same state.
@@ -89,6 +90,7 @@ class DeltaReader:
                 view = View(held, core.table.snapshot()) if few is None else None
                 versions = self._versions(held)
                 known = {} if view is None else core.actors.to_indexes(catalog.expand(bucket, clock))
+                self.large_reads += bool(known)
             if view is not None and not known and held.rows > STREAMED_ROWS:
                 with closing(view):
                     packed = yield from self._pack_sorted(view.sorted_rows(), part_bytes, bytes_max)
