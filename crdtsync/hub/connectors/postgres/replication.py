@@ -90,6 +90,7 @@ class Replication:
             self.publication.note_slots_in(before)
         self._look_at_the_log()
         gaps = self.watch.look()
+        self._report_migration()  # the next look will not find one that this look has seen
         resumption = Resumption(0) if is_first else lineage.resume(position)
         if resumption.gap is SLOT_AHEAD and notes.get(SLOT_REPLACED_AT) == position.lsn:
             resumption = resumption._replace(gap=SLOT_GONE)

@@ -83,6 +83,19 @@ def test_a_new_column_is_a_gap_for_a_flow_that_takes_all(db):
     assert page.rescan and "column region of products" in page.gaps[0].reason
 
 
+def test_a_migration_during_the_start_of_a_stream_is_reported(db, monkeypatch):
+    reported, look = [], watch.Watch.look
+
+    def migrate_and_look(self, **options):
+        db.run("ALTER TABLE products ADD IF NOT EXISTS region text")
+        return look(self, **options)
+
+    monkeypatch.setattr(watch.Watch, "look", migrate_and_look)
+    monkeypatch.setattr(replication, "report_migration", lambda catalogue: reported.append(catalogue.table("products")))
+    db.stream()
+    assert reported[-1].column("region")
+
+
 def test_truncate_empties_a_table_and_vacuum_does_not(db):
     stream = db.stream()
     db.run("VACUUM FULL products")
