@@ -66,6 +66,10 @@ class _Change(NamedTuple):
         return self.flow.first_name(self.old.name)
 
     @property
+    def column_id(self) -> ObjectId:
+        return ObjectId("column", self.old.name, self.flow.resource)
+
+    @property
     def place(self) -> str:
         return f"the column {self.old.name!r} of {self.flow.resource}"
 
@@ -93,7 +97,7 @@ class Conversions:
                 copies.cases.close(case, "One of the two columns has another type now.")
         for change in changes:
             copies.is_unfinished = True
-            copies.converted.add(ObjectId("column", change.old.name, likeness.flow.resource))
+            copies.converted.add(change.column_id)
             with copies.attempt(f"give {change.place} the type {change.declared}"):
                 self._follow(copies, change)
 
@@ -266,6 +270,7 @@ def _convert(copies: Copies, change: _Change, case: Case) -> None:
     tracker = copies.worker.context.tracker(copies.system)
     with tracker.without_looks() if copies.pipeline.config.systems[copies.system].type == "sqlite" else nullcontext():
         _alter(copies, change)
+    copies.converted_at[change.column_id] = copies.pipeline.clock.time()
     _note_type(copies, change.flow, change.old.name, change.declared)
     copies.cases.close(case, "No value would be lost any more.")
 

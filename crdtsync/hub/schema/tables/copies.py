@@ -58,6 +58,7 @@ class Copies:
     waiting: set[str] = field(default_factory=set)  # the entities whose rows wait, since their tables have to follow
     changed: list[Flow] = field(default_factory=list)  # whose tables were altered
     converted: set[ObjectId] = field(default_factory=set)  # the columns that get another type, or will
+    converted_at: dict[ObjectId, float] = field(default_factory=dict)  # those of them that have got it, with the time
     is_unfinished: bool = False  # another look may get further
 
     @cached_property

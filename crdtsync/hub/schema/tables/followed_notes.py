@@ -29,12 +29,20 @@ def store(look: Look) -> None:
         likeness = likenesses.get((model, note.entity))
         if before and note.id in before:
             times[note.id] = before[note.id]
-        elif likeness and _has_followed(look, likeness, note):
-            times[note.id] = look.store.clock.time()
+        elif likeness and (followed_at := _followed_at(look, likeness, note)) is not None:
+            times[note.id] = followed_at
         elif likeness and look.copies.is_own(likeness.flow):
             look.is_unfinished = True
     if times != before:
         look.store.rows.put(FOLLOWED + look.copies.system, times)
+
+
+def _followed_at(look: Look, likeness: Likeness, note: ColumnNote) -> float | None:
+    """Return None if the copy has yet to follow.  An edit just after a conversion is already one of the new column."""
+    column = ObjectId("column", likeness.flow.column_for(note.field), likeness.flow.resource)
+    if note.topic == "converted" and column in look.copies.converted_at:
+        return look.copies.converted_at[column]
+    return look.store.clock.time() if _has_followed(look, likeness, note) else None
 
 
 def _has_followed(look: Look, likeness: Likeness, note: ColumnNote) -> bool:
