@@ -326,10 +326,20 @@ class Recovery:
                     corrections.mark(link, name, Basis.FOUND)
 
     def _note_unsent_predecessor(self, name: str) -> None:
-        """Let an edit follow one that was not sent, since it repeated the row's value, but whose row had arrived."""
+        """Let an edit follow one that was not sent since it repeated the row's value, if that one preceded the gap.
+
+        It did if a later edit had arrived by then, or if a comparison has read the table since.
+        """
         edit, merged = self._link.edits[name], self._record.merged
-        if edit.after < merged.time_of(name) <= self._received_until and equal(edit.old, merged.values.get(name)):
+        if edit.after >= merged.time_of(name) or not equal(edit.old, merged.values.get(name)):
+            return
+        if merged.time_of(name) <= max(self._received_until, self._last_compared_at()):
             corrections.date_edit(self._link, name, edit.time, after=merged.time_of(name))
+
+    def _last_compared_at(self) -> float:
+        """Return when the last pass before the gap ended."""
+        report = verifications.load_report(self._work.state, self._route.flow.name, self._route.fingerprint)
+        return report.finished if report and report.finished and report.finished < self._gap.since else NEVER
 
     def _last_read_at(self) -> float:
         """Return a time at which the table lacked a row that the comparison has found inserted, or else 0."""

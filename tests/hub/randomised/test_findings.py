@@ -165,6 +165,40 @@ def test_a_deleted_row_that_a_copy_has_got_back_is_not_new_when_that_becomes_two
     assert rows_of(trial, "SELECT * FROM item") == [[], []]
 
 
+def test_an_edit_in_a_gap_follows_an_equal_edit_that_was_never_sent(start):
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1)")
+    source, copy = trial.sites
+    trial.hub.stop()
+    for site in (source, copy):
+        site.run("UPDATE item SET price = NULL")
+        clock.sleep(1)
+    trial.hub.start()
+    clock.sleep(5)
+    trial.hub.command("verify")
+    source.run(ITEMS.replace("item", "new"))
+    for statement in "INSERT INTO new SELECT * FROM item", "DROP TABLE item", "ALTER TABLE new RENAME TO item":
+        source.run(statement)
+    source.run("UPDATE item SET price = 2")
+    assert rows_of(trial, "SELECT price FROM item") == [[(2,)], [(2,)]]
+    assert not trial.hub.conflicts()
+
+
+def test_an_edit_just_after_the_copys_conversion_is_not_taken_back(start):
+    rows = "('bed', '1'), ('cot', '2'), ('desk', '3'), ('lamp', '4')"
+    trial = start(ITEMS.replace("price int", "price text"), f"INSERT INTO item VALUES {rows}")
+    source, copy = trial.sites
+    source.run(ITEMS.replace("item", "new"))
+    for statement in "INSERT INTO new SELECT name, price * 100 FROM item", "DROP TABLE item":
+        source.run(statement)
+    source.run("ALTER TABLE new RENAME TO item")
+    is_converted = "SELECT 1 FROM pragma_table_info('item') WHERE name = 'price' AND lower(type) = 'int'"
+    assert clock.virtual.run_until(lambda: copy.run(is_converted), 60, every=0.01)
+    clock.sleep(0.01)
+    copy.run("UPDATE item SET price = 7 WHERE name = 'lamp'")
+    assert rows_of(trial, "SELECT price FROM item")[1] == [(7,), (100,), (200,), (300,)]
+    assert not trial.dead_letters()
+
+
 def start_with_subset(start):
     trial = start(
         "CREATE TABLE client (id integer PRIMARY KEY, name text, shop_id int, floor int DEFAULT 0)",
