@@ -48,6 +48,9 @@ class Incidents:
         if notices := [each for each in parts if each["kind"] == "gap" and "that no source has" in each["reason"]]:
             self._delete_forgotten_rows(notices)
             return
+        if repairs := [each for each in parts if each["kind"] == "removals" and self._is_of_one_way_copy(each)]:
+            self._allow_repairs(repairs)
+            return
         assert not incident.is_answered, f"The hub asks a second time: {shortened(json.dumps(parts))}"
         before, incident.seen = incident.seen, {each["id"] for each in parts}
         states = [(flow["verification"] or {}).get("state") for flow in hub.strict_status()[1]["flows"]]
@@ -88,6 +91,15 @@ class Incidents:
                 site.run(Delete(table, surplus).sql(site))
             assert trial.hub.command("conflicts", "resolve", notice["id"], "--side=hub", "--reason", "test").code == 0
         trial.hub.command("verify")
+
+    def _is_of_one_way_copy(self, conflict):
+        return self._sites()[conflict["sides"][0]["system"]] not in self._trial.writers
+
+    def _allow_repairs(self, questions):
+        """The hub asks before any repair that deletes most rows of a table, whatever has caused it."""
+        for each in questions:
+            self._trial.journal.note("", f"-- {each['reason']} The operator allows that.")
+            self._trial.hub.command("conflicts", "resolve", each["id"], "--side=hub", "--reason", "test")
 
     def _table(self, entity):
         return self._trial.schema[commands.read_file(self._trial)["entities"][entity].get("resource", entity)]

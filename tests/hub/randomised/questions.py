@@ -193,12 +193,15 @@ class Questions:
         if self._views:
             self._drop_views()
         self.stranded_edits.drop_reports()
-        if self._numbers or self._replaced or self._unexplained or not all(each.answered for each in self._expected):
+        is_awaited = self._replaced or self._unexplained or not all(each.answered for each in self._expected)
+        if is_awaited or self._trial.setup.is_contended:
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":
                     self._answer_about_rename(conflict)
                 elif conflict["kind"] == "counter":
                     self._answer_about_number(conflict)
+                elif conflict["kind"] == "repeat":
+                    self._answer_about_repeat(conflict)
                 elif conflict["kind"] in ("deletions", "restore"):
                     self._answer_about_replacement(conflict)
                 elif questions := [each for each in self._expected if self._is_about(conflict, each)]:
@@ -234,6 +237,11 @@ class Questions:
             (side,) = (each for each in conflict["sides"] if each["system"] == ("yes" if IS_COUNTER[name] else "no"))
             if self._resolve(conflict, side):
                 del self._numbers[name]
+
+    def _answer_about_repeat(self, conflict):
+        """Two sites may by chance end the same session and move a counter alike.  Nothing else resembles one event."""
+        if "have both deleted sessions:" in conflict["cause"]:
+            self._resolve(conflict, next(each for each in conflict["sides"] if each["system"] == "both"))
 
     def _answer_about_rename(self, conflict):
         if conflict["sides"][-1]["system"] == "one-by-one":
