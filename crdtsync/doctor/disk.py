@@ -10,8 +10,8 @@ from pathlib import Path
 
 from crdtsync.config import MIB, Config
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
-from crdtsync.errors import CrdtsyncError
-from crdtsync.storage.directory import JOURNAL, LOCK, MARKER, TABLE, check_marker
+from crdtsync.errors import ConfigError, CrdtsyncError
+from crdtsync.storage.directory import JOURNAL, LOCK, MARKER, TABLE, check_marker, check_path
 from crdtsync.storage.table.lmdb_kv import ROOM_FOR_ERRORS
 from crdtsync.support.portable import file_system, locks
 from crdtsync.support.portable.files import free_bytes, free_inodes, is_mounted_read_only
@@ -59,6 +59,11 @@ def explain_silence(directory: Path, reason: str) -> Finding | None:
 
 def check_directory(directory: Path, config: Config) -> Iterator[Finding]:
     """Yield findings about a data directory, or about the place where it would be created."""
+    try:
+        check_path(directory)
+    except ConfigError as error:
+        yield from_error("directory", error, "Choose another path.")
+        return
     existing = next(place for place in (directory, *directory.absolute().parents) if os.path.lexists(place))
     if not os.path.isdir(existing):
         yield Finding(ERROR, "directory", f"{existing} is not a directory.", "Choose another path, or remove it.")

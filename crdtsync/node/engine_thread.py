@@ -27,7 +27,7 @@ from crdtsync.replication.driver import Driver
 from crdtsync.replication.effects import Effect, Send
 from crdtsync.replication.messages import Credit, Message
 from crdtsync.support.clock import monotonic
-from crdtsync.support.portable.waits import waitable
+from crdtsync.support.portable.waits import take
 
 if TYPE_CHECKING:
     from crdtsync.replication.edge.engine import EdgeEngine
@@ -62,7 +62,7 @@ class PendingCall:
 
     def wait(self, timeout: float | None) -> tuple[Any, BaseException | None]:
         """Wait for the call and return (result, error). Raises queue.Empty on timeout."""
-        return self.outcome.get(timeout=None if timeout is None else waitable(max(timeout, 0.0)))
+        return take(self.outcome, None if timeout is None else max(timeout, 0.0))
 
 
 class Lock(Protocol):

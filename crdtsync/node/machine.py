@@ -6,6 +6,7 @@ import os
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from crdtsync.config import Config
@@ -14,7 +15,7 @@ from crdtsync.node.maintenance import Alarm, Job, Maintenance
 from crdtsync.storage.background import Background
 from crdtsync.storage.store import Store
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
-from crdtsync.support.portable.waits import waitable
+from crdtsync.support.portable.waits import wait_until
 
 if TYPE_CHECKING:
     from crdtsync.node.replica import Replica
@@ -72,7 +73,7 @@ class Machine:
 
     def wait_for(self, changed: threading.Condition, holds: Callable[[], bool], timeout: float | None) -> None:
         """Wait until the background work makes `holds` true and notifies `changed`, whose lock the caller holds."""
-        changed.wait_for(holds, waitable(timeout))
+        wait_until(partial(changed.wait_for, holds), timeout)
 
 
 THIS_MACHINE = Machine()

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from crdtsync.clocks.tokens import Clocks
@@ -26,7 +27,7 @@ from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
 from crdtsync.storage.feed.changes import EXPIRED, Changed, LogScan, Origin, origin_of, read_objects
 from crdtsync.support.clock import monotonic
-from crdtsync.support.portable.waits import waitable
+from crdtsync.support.portable.waits import wait_until
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -263,7 +264,8 @@ class Watcher:
         deadline = None if timeout is None else monotonic() + timeout
         while True:
             with self._store.lock:  # not `with self._changed`: ^C in its Python code can leave the lock held
-                self._changed.wait_for(self._has_work, None if deadline is None else waitable(deadline - monotonic()))
+                left = None if deadline is None else deadline - monotonic()
+                wait_until(partial(self._changed.wait_for, self._has_work), left)
                 if self._closed or not self._has_work():
                     return False
                 if self.bucket is not None:

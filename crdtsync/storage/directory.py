@@ -11,7 +11,7 @@ from pathlib import Path
 from crdtsync.errors import ConfigError, ForeignDirectory, StoreDamaged, StoreInUse, StoreUnavailable, UnsupportedFormat
 from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk
 from crdtsync.support.portable import locks, sync_directory, sync_file, sync_name
-from crdtsync.support.portable.files import open_file, read_at, write_at
+from crdtsync.support.portable.files import open_file, read_at, refuse_network_share, write_at
 from crdtsync.support.portable.processes import after_fork_in_child
 
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
@@ -90,11 +90,12 @@ after_fork_in_child(_close_locks_in_child)
 
 
 def check_path(path: str | os.PathLike[str]) -> Path:
-    """Return `path` as a Path. Raises ConfigError if it is invalid or empty ("" would mean the current directory)."""
+    """Return `path` as a Path. Raises ConfigError if it is invalid, empty, or on a network share of Windows."""
     if not isinstance(path, str | os.PathLike) or not isinstance(os.fspath(path), str):
         raise ConfigError(f"The path is of type {type(path).__name__}; it must be a str, a pathlib.Path or None.")
-    if not os.fspath(path) or "\0" in os.fspath(path):
+    if not os.fspath(path) or "\0" in os.fspath(path):  # "" would mean the current directory
         raise ConfigError(f"The path is {os.fspath(path)!r}; it must name a directory.")
+    refuse_network_share(path, ConfigError)
     return Path(path)
 
 

@@ -17,7 +17,7 @@ from crdtsync.storage.identity import Identity
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal import record_types
 from crdtsync.support.clock import monotonic
-from crdtsync.support.portable.waits import waitable
+from crdtsync.support.portable.waits import next_slice
 
 T = TypeVar("T")
 LONGEST_DELAY = 0.005  # seconds by which a write is delayed just below dirty_bytes_max
@@ -168,5 +168,5 @@ class LocalWrites:
                     error = DiskFull("The row table has no room for the earlier writes.")
                 core.errors.count(error)
                 raise error
-            core.changed.wait(waitable(left))
+            core.changed.wait(next_slice(left))
             core.wal.check_usable()

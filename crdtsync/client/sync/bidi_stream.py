@@ -11,7 +11,7 @@ import grpc
 
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.errors import CrdtsyncError
-from crdtsync.support.portable.waits import waitable
+from crdtsync.support.portable.waits import take, waitable
 
 
 def cancel(stream: Any) -> None:
@@ -79,7 +79,7 @@ class BidiStream:
     def next(self, timeout: float) -> bytes:
         """Return the next response. Raises CallFailed."""
         try:
-            answer = self._answers.get(timeout=waitable(timeout))
+            answer = take(self._answers, timeout)
         except queue.Empty:
             failure = CallFailed("no answer in time")
             failure.timed_out = True

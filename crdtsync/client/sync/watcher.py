@@ -18,7 +18,7 @@ from crdtsync.client.sync.connection import Connection, Responses
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.handles import Change
 from crdtsync.support.clock import monotonic
-from crdtsync.support.portable.waits import waitable
+from crdtsync.support.portable.waits import take, wait_until, waitable
 
 PUT_INTERVAL = 0.1  # seconds between checks whether the watcher was closed, while the thread is blocked
 
@@ -62,7 +62,7 @@ class RemoteWatcher:
 
     def _await_start(self, time_left: float) -> None:
         """Wait until the node has started the watch; no later change is missed. Raises what prevents the start."""
-        if not self._started.wait(waitable(time_left)):
+        if not wait_until(self._started.wait, time_left):
             raise self._state.start_timeout()
         first = self._queue.get()
         if first is None:
@@ -138,7 +138,7 @@ class RemoteWatcher:
                 return None
             try:
                 left = None if deadline is None else max(0.0, deadline - monotonic())
-                received = self._queue.get(timeout=waitable(left))
+                received = take(self._queue, left)
             except queue.Empty:
                 return None
             if received is not None:

@@ -11,7 +11,7 @@
 | `epoll`         | waits for many sockets                                                  |
 | `local_sockets` | connects the processes of one machine through a name in a directory     |
 | `processes`     | handles forks, signals and background processes                         |
-| `waits`         | fits a timeout to what the system can count                             |
+| `waits`         | fits a wait to what the system can count, and lets Ctrl+C end it        |
 | `allocators`    | tunes the C library's allocator                                         |
 | `windows`       | makes the calls of Windows that Python does not offer                   |
 

@@ -9,7 +9,9 @@ import os
 import shutil
 import stat
 import sys
+from collections.abc import Callable
 from pathlib import Path
+from urllib.parse import quote
 
 if sys.platform == "win32":
     from crdtsync.support.portable import windows
@@ -83,6 +85,15 @@ def is_mounted_read_only(path: AnyPath) -> bool:
     return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
 
 
+def refuse_network_share(database: AnyPath, error: Callable[[str], Exception]) -> None:
+    """On Windows, raise `error` if the path of a store or of an SQLite file leads to a network share."""
+    if sys.platform == "win32":
+        # Only a path that looks local is resolved, since an absent server takes long to time out.
+        forms = (form(database) for form in (os.path.abspath, os.path.realpath))
+        if any(map(windows.is_on_network_drive, forms)):
+            raise error(f"{database} is on a network share, where a database can be corrupted. Use a local disk.")
+
+
 def is_world_readable(path: AnyPath) -> bool:
     """Return whether every user is known to be able to read a file.  Windows has no mode that says so."""
     return sys.platform != "win32" and bool(os.stat(path).st_mode & stat.S_IROTH)
@@ -130,6 +141,13 @@ def open_to_writers(path: Path, directory: AnyPath) -> None:
         path.chmod(0o600 | group | (0o006 if owner.st_mode & stat.S_IWOTH else 0))
 
 
+def sqlite_uri(file: Path) -> str:
+    """Return the URI of a database."""
+    if (file := file.absolute()).drive.startswith("\\\\"):  # `as_uri` would take the ? of \\?\C: for a host
+        return f"file:{quote(str(file))}"
+    return file.as_uri()
+
+
 def sqlite_uri_for_one_process(file: Path) -> str:
     """Return the URI of a database that no other process opens, so that Unix needs no file lock for each query."""
-    return file.absolute().as_uri() + ("" if sys.platform == "win32" else "?vfs=unix-excl")
+    return sqlite_uri(file) + ("" if sys.platform == "win32" else "?vfs=unix-excl")

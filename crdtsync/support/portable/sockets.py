@@ -10,6 +10,8 @@ import struct
 import sys
 from contextlib import suppress
 
+from crdtsync.support.portable import waits
+
 NO_SIGPIPE = int(getattr(socket, "MSG_NOSIGNAL", 0))  # a program may have given that signal its default action back
 BYTES_RECEIVED = struct.Struct("128xQ")  # in Linux's `tcp_info`
 WAKEUPS_AT_ONCE = 64
@@ -22,6 +24,19 @@ def is_readable(descriptor: int, seconds: float) -> bool:
     poll = select.poll()  # `select` fails on descriptors from 1024
     poll.register(descriptor, select.POLLIN)
     return bool(poll.poll(max(seconds, 0) * 1000))
+
+
+def receive(connection: socket.socket, size: int) -> bytes:
+    """Read like `recv` from a socket that blocks, in a way that Ctrl+C can end."""
+    if not waits.SIGNALS_END_WAITS:
+
+        def is_ready_within(seconds: float | None) -> bool:
+            descriptor = connection.fileno()  # it is negative once another thread has closed the socket
+            return descriptor < 0 or is_readable(descriptor, seconds or 0)
+
+        if not waits.wait_until(is_ready_within, connection.gettimeout()):
+            raise TimeoutError("timed out")
+    return connection.recv(size)
 
 
 def ignore_closed_connections(listener: socket.socket) -> None:

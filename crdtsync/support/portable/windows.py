@@ -6,6 +6,7 @@ import ctypes
 import errno
 import os
 import sys
+import time
 from ctypes import wintypes
 
 assert sys.platform == "win32"
@@ -20,6 +21,8 @@ ACCESS_DENIED, LOCK_VIOLATION, HANDLE_EOF, ALREADY_EXISTS = 5, 33, 38, 183
 DISK_FULL, NO_ROOM = 112, (39, 1295)  # Python turns only the first into ENOSPC.  The last is an exceeded quota
 CANNOT_FLUSH = (1, ACCESS_DENIED, 50, 87)  # the file system has no such call for a directory
 LOCKED_BYTE = 1 << 62  # a lock keeps other processes from reading its bytes, so it lies far beyond the content
+LOCK_POLL_SECONDS = 0.01
+REMOTE_DRIVE = 4
 INVALID_HANDLE = wintypes.HANDLE(-1).value
 ACCESS = {os.O_RDONLY: GENERIC_READ, os.O_WRONLY: GENERIC_WRITE, os.O_RDWR: GENERIC_READ | GENERIC_WRITE}
 
@@ -103,16 +106,31 @@ def flush_directory(path: str) -> None:
 
 
 def lock(fd: int, *, is_shared: bool, waits: bool) -> None:
-    """Lock a file like `flock`."""
-    flags = (0 if is_shared else EXCLUSIVE_LOCK) | (0 if waits else FAIL_IMMEDIATELY)
-    if not _kernel.LockFileEx(_handle(fd), flags, 0, 1, 0, _at(LOCKED_BYTE)):
-        is_held = ctypes.get_last_error() == LOCK_VIOLATION
-        raise BlockingIOError(errno.EWOULDBLOCK, "The file is locked") if is_held else _last_error()
+    """Lock a file like `flock`.  It polls, because Ctrl+C would not end a wait of the system."""
+    flags = FAIL_IMMEDIATELY | (0 if is_shared else EXCLUSIVE_LOCK)
+    while not _kernel.LockFileEx(_handle(fd), flags, 0, 1, 0, _at(LOCKED_BYTE)):
+        if ctypes.get_last_error() != LOCK_VIOLATION:
+            raise _last_error()
+        if not waits:
+            raise BlockingIOError(errno.EWOULDBLOCK, "The file is locked")
+        time.sleep(LOCK_POLL_SECONDS)
 
 
 def unlock(fd: int) -> None:
     """Release the lock that `lock` has taken."""
     _kernel.UnlockFileEx(_handle(fd), 0, 1, 0, _at(LOCKED_BYTE))
+
+
+def is_on_network_drive(path: str) -> bool:
+    r"""Return whether an absolute path begins with \\server\share, or with a letter that is mapped to a share."""
+    drive = os.path.splitdrive(path)[0].upper()
+    if drive.startswith(("\\\\?\\", "\\\\.\\")):  # these also name local volumes, as in \\?\C:
+        if drive[4:].partition("\\")[0] == "UNC":
+            return True
+        drive = drive[4:] if drive.endswith(":") else drive
+    elif drive.startswith("\\\\"):
+        return True
+    return bool(_kernel.GetDriveTypeW(f"{drive}\\") == REMOTE_DRIVE)
 
 
 def take_name(name: str) -> int | None:

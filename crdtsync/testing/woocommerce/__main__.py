@@ -9,6 +9,7 @@ import threading
 from contextlib import suppress
 from decimal import Decimal
 
+from crdtsync.support.portable.waits import wait_until
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 
 COMMANDS = "Commands: list | sell SKU QUANTITY | cancel ORDER | price SKU PRICE | title SKU TITLE | delete SKU"
@@ -58,7 +59,7 @@ def main() -> None:
             except (ValueError, ArithmeticError):
                 print(COMMANDS)
             sys.stdout.flush()
-        threading.Event().wait()  # without input, as in the background, go on serving
+        wait_until(threading.Event().wait, None)  # without input, as in the background, go on serving
 
 
 if __name__ == "__main__":

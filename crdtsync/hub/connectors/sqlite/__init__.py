@@ -141,7 +141,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
         return [problem for flow in self.flows for problem in sql.flow_problems(flow)]
 
     def check(self) -> list[Problem]:
-        if not self._database.path.exists() and any(flow.may_create_table for flow in self.flows):
+        if not self._database.exists() and any(flow.may_create_table for flow in self.flows):
             return list(checks.of_new_file(self._database.path, self.flows))
         with self._database.writing() as db:  # which fails if the file cannot be written
             return list(checks.problems(db, self.flows))
@@ -177,7 +177,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
         return list(planning.changes(self._database, self.system.name, self.flows, prospect))
 
     def hub_objects(self, use: Use) -> list[HubObject]:
-        if not self._database.path.exists() and not use.read:  # the hub has not come to create it
+        if not self._database.exists() and not use.read:  # the hub has not come to create it
             return []
         with self._database.reading() as db:
             return list(removal.objects(db, self.system.name, use))

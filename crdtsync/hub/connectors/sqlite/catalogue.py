@@ -254,7 +254,7 @@ class SQLiteCatalogue(Catalogue):
 
     def create_file(self, mode: int = 0o644) -> None:
         path = self._database.path
-        if path.exists() and path.stat().st_size:
+        if self._database.exists() and path.stat().st_size:
             return
         try:
             path.touch(0o600 | (mode & 0o044))

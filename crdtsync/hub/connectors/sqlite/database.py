@@ -22,6 +22,7 @@ from crdtsync.hub.connectors.sqlite.fence import enter
 from crdtsync.hub.connectors.sqlite.file_watch import settled_state
 from crdtsync.hub.connectors.sqlite.spare_readers import SpareReaders
 from crdtsync.hub.spec import Flow
+from crdtsync.support.portable.files import refuse_network_share, sqlite_uri
 
 PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
@@ -167,6 +168,11 @@ class Database:
         self._look: ExitStack | None = None  # within `one_look`.  It closes the connections
         self._spare: list[sqlite3.Connection] = []  # those of the look that are between two reads
 
+    def exists(self) -> bool:
+        """Return whether the file is there.  Raises Unavailable if no database may be in its place."""
+        refuse_network_share(self.path, Unavailable)
+        return self.path.is_file()
+
     @contextmanager
     def one_look(self) -> Iterator[None]:
         """Within it, reads use the same connection.  Each still has its own snapshot, and no lock outlasts it."""
@@ -272,9 +278,9 @@ class Database:
             yield connection
 
     def _connect(self, mode: str, timeout: float) -> sqlite3.Connection:
-        if not self.path.is_file():
+        if not self.exists():
             raise Unavailable(f"The database {self.path} does not exist. Create it, or correct `path`.")
-        address, kind = f"{self.path.as_uri()}?mode={mode}", Reader if mode == "ro" else sqlite3.Connection
+        address, kind = f"{sqlite_uri(self.path)}?mode={mode}", Reader if mode == "ro" else sqlite3.Connection
         connection = sqlite3.connect(
             address, timeout=timeout, isolation_level=None, check_same_thread=mode != "ro", factory=kind, uri=True
         )
