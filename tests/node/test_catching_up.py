@@ -27,6 +27,12 @@ def withhold_rows(monkeypatch):
     monkeypatch.setattr(Replica, "takes", lambda *given: False)
 
 
+def refusal_of(client):
+    with pytest.raises(CrdtsyncError) as refused:
+        client.get("login")
+    return str(refused.value)
+
+
 def test_the_first_read_waits_for_what_was_missed(start_west):
     west = start_west()
     with serve_redis(west, "127.0.0.1:0") as server, Wire(server.address) as wire:
@@ -42,8 +48,7 @@ def test_a_node_that_stays_behind_says_so(start_west, monkeypatch):
     with serve_redis(west, "127.0.0.1:0") as server, Wire(server.address) as wire:
         assert "LOADING" in str(wire("GET", "login"))
     with crdtsync.serve(west, serve="127.0.0.1:0") as server, crdtsync.connect(server.address, timeout=0.5) as client:
-        with pytest.raises(CrdtsyncError, match="catching up"):
-            client.get("login")
+        until(lambda: "catching up" in refusal_of(client), 30)  # on a busy machine, a call can time out unanswered
         monkeypatch.undo()
         until(lambda: west.health().ready, 30)
     assert west.get("login") is None

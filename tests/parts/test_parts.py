@@ -34,7 +34,7 @@ def test_every_server_of_an_area_can_be_installed():
 def test_the_stored_durations_keep_the_limits():
     minutes = {name: part.seconds() / 60 for name, part in all_parts().items()}
     assert all(minutes.values()), minutes
-    assert max(minutes.values()) <= 15 and sum(minutes.values()) <= 135, minutes
+    assert max(minutes.values()) <= 15 and sum(minutes.values()) <= 145, minutes
 
 
 @pytest.mark.parametrize(("processor", "elapsed"), [(CORES, CORES), (0, WORKERS)], ids=["busy", "waiting"])

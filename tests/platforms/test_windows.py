@@ -1,5 +1,6 @@
 """The store, its clients, the command line and a branch work under Wine, together with nodes on Linux."""
 
+import signal
 import sqlite3
 from contextlib import closing
 
@@ -8,18 +9,13 @@ import pytest
 import crdtsync
 from tests.hub.helpers import until
 from tests.hub.invitations.office import Office, succeed
-from tests.platforms.wine import PATIENCE, Wine, on_windows
+from tests.platforms.wine import PATIENCE, on_windows
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wine")]
 
 CRDTSYNC = ("-m", "crdtsync")
+ON_SHARE = "is on a network share, where a database can be corrupted. Use a local disk."
 AWKWARD = "a\r\nb\n\x1aé"  # which a file in text mode would change
-
-
-@pytest.fixture(scope="module")
-def wine(tmp_path_factory):
-    with Wine(tmp_path_factory.mktemp("wine")) as made:
-        yield made
 
 
 def program(text):
@@ -133,6 +129,72 @@ def test_the_command_line_starts_backs_up_and_stops_a_node(wine, tmp_path):
 def test_workers_are_refused_with_a_reason(wine, tmp_path):
     printed = wine.run(*CRDTSYNC, "start", tmp_path / "data", "--workers", "2", code=2)
     assert "do not work on Windows" in " ".join(printed)
+
+
+def test_ctrl_c_ends_a_program_that_waits_for_a_change(wine):
+    text = """
+import threading
+with crdtsync.open(None) as node, node.watch() as changes:
+    threading.Timer(0.5, print, ["waiting"]).start()
+    try:
+        next(changes)
+    except KeyboardInterrupt:
+        print("interrupted")
+"""
+    with wine.start(*program(text)) as waiting:
+        waiting.wait_for("waiting")
+        waiting.process.send_signal(signal.SIGINT)  # which Wine turns into the console's event
+        waiting.wait_for("interrupted")
+        assert waiting.finish() == 0
+
+
+def test_ctrl_c_ends_the_commands_watch_and_start(wine, tmp_path):
+    with wine.start(*CRDTSYNC, "start", tmp_path / "data") as node:
+        node.wait_for(" is ready: ")
+        with wine.start(*CRDTSYNC, "watch", "--node", tmp_path / "data") as watch:
+            watch.wait_for("Watching")
+            for command in watch, node:
+                command.process.send_signal(signal.SIGINT)
+                assert command.finish() == 130, command.seen
+
+
+def test_no_store_is_opened_on_a_network_share(wine):
+    text = """
+for path in sys.argv[1:]:
+    for shared in False, True:
+        try:
+            crdtsync.open(path, shared=shared)
+        except crdtsync.errors.ConfigError as error:
+            print(error.message)
+"""
+    paths = [r"\\office\files\data", "//office/files/data", r"\\?\UNC\office\files\data", r"N:\data", r"\\?\n:\data"]
+    assert wine.run(*program(text), *paths) == [f"{path} {ON_SHARE}" for path in paths for _ in range(2)]
+    for command, code in ("start", 2), ("doctor", 1):
+        assert ON_SHARE in " ".join(" ".join(wine.run(*CRDTSYNC, command, paths[0], code=code)).split())
+    assert not (wine.share / "data").exists()
+
+
+def test_the_hub_uses_no_database_on_a_network_share(wine, tmp_path):
+    for database in tmp_path / "local.db", wine.share / "old.db":
+        with closing(sqlite3.connect(database)) as connection:
+            connection.execute("CREATE TABLE stock (id INTEGER PRIMARY KEY)")
+    local = rf"\\?\{on_windows(tmp_path)}\local.db"  # it begins like a share
+    for source, target, code in (r"\\office\files\old.db", local, 1), (local, r"N:\new.db", 0):
+        ends = "--from", f"sqlite:///{source}", "--to", f"sqlite:///{target}"
+        printed = wine.run(*CRDTSYNC, "hub", "init", tmp_path / "hub.toml", *ends, code=code)
+        assert ON_SHARE in " ".join(printed)
+    with wine.start(*CRDTSYNC, "start", tmp_path / "data", "--hub", tmp_path / "hub.toml") as node:
+        node.wait_for(ON_SHARE)
+    assert not (wine.share / "new.db").exists()
+
+
+def test_a_local_path_that_begins_like_a_share_works(wine, tmp_path):
+    text = """
+with crdtsync.open(sys.argv[1]) as node:
+    node.map("stock:tea").update({"quantity": 7})
+    print(node.sql("select quantity from stock")[0]["quantity"])
+"""
+    assert wine.run(*program(text), rf"\\?\{on_windows(tmp_path)}\data") == ["7"]
 
 
 def test_an_invited_branch_sells_offline_and_ends_equal_with_an_office_on_linux(wine, tmp_path):

@@ -11,6 +11,8 @@ from tests.hub.servers import absent, installed
 from tests.parts.areas import ROOT
 
 PATIENCE = 180  # seconds
+LINES_SHOWN = 50
+OF_OUTER_RUN = ("CRDTSYNC_", "PYTEST_", "ALL_CASES")  # the beginnings of variables that Windows does not inherit
 
 
 def on_windows(path):
@@ -30,8 +32,13 @@ class Program:
                 self._lines.put(line.rstrip())
         self._lines.put(None)
 
-    def _next_line(self):
-        if (line := self._lines.get(timeout=PATIENCE)) is not None:
+    def _next_line(self, patience=PATIENCE):
+        try:
+            line = self._lines.get(timeout=patience)
+        except queue.Empty:
+            last = "\n".join(self.seen[-LINES_SHOWN:])
+            raise AssertionError(f"The program has printed nothing for {patience} s, after:\n{last}") from None
+        if line is not None:
             self.seen.append(line)
         return line
 
@@ -43,9 +50,9 @@ class Program:
         printed = "\n".join(self.seen)
         raise AssertionError(f"The program has ended with {self.process.wait()} before {text!r}:\n{printed}")
 
-    def finish(self):
+    def finish(self, patience=PATIENCE):
         """Return the exit code, once all output is in `seen`."""
-        while self._next_line() is not None:
+        while self._next_line(patience) is not None:
             pass
         return self.process.wait(PATIENCE)
 
@@ -62,20 +69,33 @@ class Wine(ExitStack):
         self._python = installed("windows")
         if not (shutil.which("wine") and (self._python / "python.exe").exists()):
             absent("Wine or Python for Windows is not installed (.ci/servers platforms)")
-        self._variables = {name: value for name, value in os.environ.items() if not name.startswith("CRDTSYNC_")} | {
+        self._variables = {name: value for name, value in os.environ.items() if not name.startswith(OF_OUTER_RUN)} | {
             "WINEARCH": "win64",
             "WINEPREFIX": str(prefix),
             "WINEDEBUG": os.environ.get("WINEDEBUG", "-all"),
             "WINEDLLOVERRIDES": "mscoree=;mshtml=;winedbg.exe=d",  # no downloads, and no debugger after a crash
             "WINEPATH": f"{on_windows(self._python)};{on_windows(self._python / 'Library/bin')}",
             "PYTHONPATH": on_windows(ROOT),
+            "PYTHONPYCACHEPREFIX": r"C:\bytecode",  # else Linux would load pytest's bytecode with the paths of Windows
+            "CRDTSYNC_KERNELS": "pure",
+            "CRDTSYNC_PURE": "1",  # tells the tests that no compiled kernels are built
             "PYTHONUNBUFFERED": "1",
             "PYTHONFAULTHANDLER": "1",
         }
         self.callback(self._run_quietly, "wineserver", "--kill")
-        self._run_quietly("wineserver", "--persistent")
         self._run_quietly("wine", "winecfg", "-v", "win10")
+        self.share = self._add_share(prefix)
+        self._run_quietly("wineserver", "--wait")  # it learns of drives only as it starts
+        self._run_quietly("wineserver", "--persistent")
+        self._run_quietly("wine", "wineboot")  # else its services would inherit the first program's output, and keep it
         self._variables["WINEDLLOVERRIDES"] += ";ucrtbase=n"  # numpy needs functions that Wine's own lacks
+
+    def _add_share(self, prefix):
+        r"""Return a local folder that Wine presents as \\office\files, and as the network drive N:."""
+        (folder := prefix / "dosdevices/unc/office/files").mkdir(parents=True)
+        (prefix / "dosdevices/n:").symlink_to(folder)
+        self._run_quietly("wine", "reg", "add", r"HKLM\Software\Wine\Drives", "/v", "n:", "/d", "network")
+        return folder
 
     def _run_quietly(self, *command):
         subprocess.run(command, env=self._variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=600)
@@ -85,7 +105,7 @@ class Wine(ExitStack):
         """Yield the program that Python runs with these arguments, of which paths get their form on Windows."""
         arguments = [on_windows(each) if isinstance(each, os.PathLike) else each for each in arguments]
         process = subprocess.Popen(
-            ["wine", self._python / "python.exe", *arguments], env=self._variables, stdin=subprocess.PIPE,
+            ["wine", self._python / "python.exe", *arguments], env=self._variables, cwd=ROOT, stdin=subprocess.PIPE,
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace",
         )  # fmt: skip
         program = Program(process)
