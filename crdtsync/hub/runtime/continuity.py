@@ -180,7 +180,9 @@ class _Noting:
 
     def _await_next_second(self) -> None:
         """Only its time tells a write to a one-way copy from a later edit there, and MySQL's log has whole seconds."""
-        self._store.clock.sleep(max(0.0, self._next_second - self._store.clock.time()))
+        if self._next_second:  # one wait serves all tables
+            self._store.clock.sleep(max(0.0, self._next_second - self._store.clock.time()))
+            self._next_second = 0
 
     def _note_turn(self, holder: Holder, reader: Flow | None, writer: Flow | None) -> None:
         if reader is not None and writer is None and holder.writer and holder.is_read:

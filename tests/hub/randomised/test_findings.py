@@ -485,3 +485,14 @@ TIMED_PLANS = [
 def test_a_plan_that_has_found_a_fault_passes(seed, setup, events, tmp_path):
     plan = Plan.with_events(seed, setup, events.split())
     verdicts.require_success(plan, tmp_path, "pytest tests/hub/randomised/test_findings.py -m long")
+
+
+def test_a_reload_that_reads_many_copies_again_keeps_its_heartbeat(start):
+    trial = start(*(f"CREATE TABLE item{number} (name text PRIMARY KEY)" for number in range(14)))
+    for direction in "--one-way", "--two-way":
+        commands.edit_with_init(trial, "--to", commands.system_of(trial, trial.sites[1]), direction)
+        clock.sleep(1.01 - clock.time() % 1)  # so that the wait for the next second is long
+        commands.reload(trial)
+        clock.sleep(3)
+    trial.sites[1].run("INSERT INTO item0 VALUES ('lamp')")
+    assert rows_of(trial, "SELECT * FROM item0") == [[("lamp",)]] * 2
