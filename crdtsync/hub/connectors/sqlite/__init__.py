@@ -27,6 +27,7 @@
 | `new_rows.py`     | inserts in bulk                                                     |
 | `multisets.py`    | writes to a table without a key                                     |
 | `switching.py`    | puts a new copy of a table in its place                             |
+| `parent_notes.py` | tells which row a reused id means while a table is copied again     |
 | `renames.py`      | changes keys in place                                               |
 | `ids.py`          | local ids, and the ids that SQLite hands out again                  |
 | `removal.py`      | finds and undoes what the hub has put into the file                 |
