@@ -158,6 +158,10 @@ class ChangeTable:
         """Whether changes were made after a position, and none of them is left."""
         return self.latest() > position.seq and not self.page_after(position.seq)[0]
 
+    def goes_on_after(self, position: Position) -> bool:
+        """Return whether a position's history has lost only its start, so that the numbers of the rest still hold."""
+        return self.relation_to(position) == "lost" and position.seq <= self._before_first() < self.latest()
+
     def prune(self, position: Position) -> None:
         """Delete the changes up to a position."""
         self.db.execute(f"DELETE FROM {self.table} WHERE seq <= ?", (position.seq,))
