@@ -60,6 +60,7 @@ class RecoveringFinder:
         if (sighting := ordinary.prepare(work, record, snapshot, arrival)) is None:
             return False
         _note_doubts(sighting, gap)
+        restated = dict(sighting.link.restated)
         row = (
             Recovery(work, self._route, ordinary.writer, record, arrival, gap) if ordinary.has_rivals(record) else None
         )
@@ -77,7 +78,9 @@ class RecoveringFinder:
             sighting.edited = list({*(sighting.edited or ()), *forgotten})
         if row is not None and sighting.edited:
             row.mark(sighting.edited)
-        return ordinary.finish(sighting)
+        has_edits = ordinary.finish(sighting)
+        gaps.keep_restated_across_cascades(sighting.link, sighting.edited or (), restated)
+        return has_edits
 
     def _take_forgotten_writes(self, sighting: Sighting) -> list[str]:
         route, record, arrival = self._route, sighting.record, sighting.arrival

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from crdtsync.hub.store.links import pending_writes
-from crdtsync.hub.store.links.edit import EXISTS, REMOVED, Snapshot, Time, fields_of
+from crdtsync.hub.store.links.edit import EXISTS, REMOVED, Snapshot, Time, fields_of, time_of
 from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.links.marks import Basis, Mark
 
@@ -23,6 +23,18 @@ def note_absence(link: Link, time: Time) -> None:
 def note_restated(link: Link, names: Iterable[str], time: Time) -> None:
     """Note that an update has shown these fields unchanged, and may have taken back a delivery from before `time`."""
     link.restated |= dict.fromkeys(names, time)
+
+
+def keep_restated_across_cascades(link: Link, edited: Iterable[str], earlier: Mapping[str, Time]) -> None:
+    """Put back the `earlier` state of `restated` for those of the edits that have only followed a parent's key.
+
+    A cascade cannot take a delivery back, and does not settle whether an update before it has.
+    """
+    for name in edited:
+        if (mark := link.marks.get(name)) and mark.followed and mark.time == time_of(link.edits.get(name)):
+            link.restated.pop(name, None)
+            if name in earlier:
+                link.restated[name] = earlier[name]
 
 
 def note_reverted(link: Link, totals: Mapping[str, object], digests: Mapping[str, str]) -> None:
