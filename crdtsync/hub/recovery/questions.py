@@ -40,6 +40,10 @@ MAY_BE_A_MISTAKE = (
     "them would delete the rows in the other systems too."
 )
 LISTING = "To list all of them, run `crdtsync hub reconcile FILE {flow} --limit 0`."
+MAY_HAVE_NEW_KEY = (
+    "The new row {new} has the values of {old}, so it may be that row under another key. Following would then lose "
+    "the changes and child rows that other systems have given {old}. Keeping leaves both rows."
+)
 WENT_BACK = "The table has gone back to an earlier state, as when an older dump is loaded."
 
 
@@ -80,6 +84,7 @@ class Questions:
         self._outside = 0  # of the vanished ones, those that have only left the flow's filter
         self._cascades: list[Effect] = []
         self._uncounted: list[str] = []  # the keys whose cascades matter only to a new conflict
+        self._possible_keys: dict[str, str] = {}  # see `KeyChanges.possible`
         self._verdict, self._digest = Verdict(), ""  # see `Question.missing`
 
     def _remember_answer(self) -> None:
@@ -141,6 +146,12 @@ class Questions:
         self._offer = self._load.offer(len(missing or ()), listed)
         self.is_restore |= has_changed_rows and self._load.needs_answer_for_rollback
 
+    def about_possible_key_changes(self, possible: dict[str, str]) -> None:
+        """Take the missing records that a new row looks like.  Only other writers have anything to lose with those."""
+        is_decided = self._load is not None or self._cause in self._allowed
+        if self.has_lost_changes and self._side.route.two_way and not is_decided:
+            self._possible_keys = possible
+
     def about_missing(self, vanished: list[str], outside: list[str], listed: int, doubt: str) -> Answer:
         """What to do about the records that a system no longer has, or whose rows have left the flow's filter.
 
@@ -157,7 +168,7 @@ class Questions:
             return "follow"
         self._offer = self._load.offer(len(keys), listed) if self._load else _offer_for(self._cause)
         allowance = self._load.allowance_for(self._offer) if self._load and self._offer else None
-        doubt = doubt or self._doubt(allowance, len(keys))
+        doubt = doubt or self._doubt(allowance, keys)
         reached = [] if doubt else self._count_cascades(keys)
         now = self._store.clock.time()
         if self._load is not None and allowance is not None and not doubt:
@@ -191,15 +202,17 @@ class Questions:
     def _count_cascades(self, keys: list[str]) -> list[Effect]:
         return cascades.in_other_systems(self._config, self._store, self._routes, self._side.route, keys)
 
-    def _doubt(self, allowance: Allowance | None, missing: int) -> str:
+    def _doubt(self, allowance: Allowance | None, missing: list[str]) -> str:
         """What speaks against the deletions, whatever the policy says.  `allowance` is an answer about such loads."""
         if self.is_restore:
             return "The system was restored." if self._was_restored else WENT_BACK
         if allowance is not None:
             too_many = f"They are more than the {allowance.rows_max or 0:,} that a remembered answer covers."
-            return "" if allowance.covers(missing) else too_many
+            return "" if allowance.covers(len(missing)) else too_many
         if "held" in self._kinds:
             return MAY_BE_A_MISTAKE
+        if old := next((key for key in missing if key in self._possible_keys), None):
+            return MAY_HAVE_NEW_KEY.format(old=old, new=self._possible_keys[old])
         if self._has_changed:
             return "The flow has changed since its last verification."
         if self._earlier is not None and self._cause != "reload":

@@ -13,7 +13,7 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import forgotten_increments
-from crdtsync.hub.recovery.changed_keys import with_former_keys
+from crdtsync.hub.recovery.changed_keys import find_key_changes
 from crdtsync.hub.recovery.computed_columns import ComputedColumns
 from crdtsync.hub.recovery.doubled_rows import report_doubles
 from crdtsync.hub.recovery.earlier_values import EarlierValues
@@ -176,7 +176,9 @@ class SourceRecovery(SourcePass):
         missing = yield from self._missing_keys(with_deleted=True)
         held, self._unknown = self._unknown, []
         unknown = [each for each in self._compare_again(held) if _is_unknown(each)] if missing else []
-        self.repairs.take(events := with_former_keys(self._job.pipeline.state, self._side, unknown, missing))
+        events, possible = find_key_changes(self._job.pipeline.state, self._side, unknown, missing)
+        self._questions.about_possible_key_changes(possible)
+        self.repairs.take(events)
         self._notes.mark_cascades(events)
         self.tally.add_repaired(len(events))
         moved = set(map(self._side.key, events))

@@ -110,6 +110,8 @@ def test_a_row_that_has_nothing_in_common_with_a_renamed_record_is_not_its_moved
     branch.lose_log()
     site.cluster.restore("a", backup)
     site.start(FLOWS, entities=ENTITIES)
+    assert "The new row 4 has the values of 3" in site.question()["why"]
+    site.answer("branch")
     site.wait(90)
     names = [[(id, name) for id, name, *_ in rows(each)] for each in (erp, branch)]
     assert names == [[("2", "Desk"), ("3", "Rug"), ("4", "Lamp")]] * 2
@@ -130,6 +132,10 @@ def test_only_a_unique_text_makes_a_new_row_in_a_lost_log_a_missing_one(site, ot
     site.wait(1)
     erp.come_up()
     site.wait(25)
+    assert bool(site.conflicts()) == (others == "Desk")
+    if site.conflicts():
+        site.answer("erp")
+        site.wait(10)
     assert [[row for row in rows(each) if "Lamp" in row] for each in (erp, branch)] == [
         [("3", "Lamp", "old", left)]
     ] * 2
