@@ -93,8 +93,12 @@ class Questions:
         self._expect("type", table, column, lost, column.type.read)
 
     def allow_about_type(self, table, column):
-        """An UPDATE has made the values fit, but a table that was just replaced may have hidden some from the hub."""
-        if any(each is table for each in self._replaced):
+        """An UPDATE has made the values fit, but a table that was just replaced may have hidden some from the hub.
+
+        So may one that was just renamed, if SQLite then builds it again.  The hub cannot know it for the same table.
+        """
+        is_renamed = table.former_names and all(name != table.name for name, _ in self._copied)
+        if any(each is table for each in self._replaced) or (is_renamed and self._trial.source.kind == SQLITE):
             self._expect("type", table, column)
 
     def note_new_key(self, table):
