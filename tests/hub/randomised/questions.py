@@ -198,7 +198,7 @@ class Questions:
             self._drop_views()
         self.stranded_edits.drop_reports()
         is_awaited = self._replaced or self._unexplained or not all(each.answered for each in self._expected)
-        if is_awaited or self._trial.setup.is_contended:
+        if is_awaited or self._trial.setup.is_contended or self._trial.setup.has_subsets:
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":
                     self._answer_about_rename(conflict)
@@ -243,8 +243,11 @@ class Questions:
                 del self._numbers[name]
 
     def _answer_about_repeat(self, conflict):
-        """Two sites may by chance end the same session and move a counter alike.  Nothing else resembles one event."""
-        if "have both deleted sessions:" in conflict["cause"]:
+        """Two sites may by chance change one row alike, and each move a counter alike a moment later.
+
+        SQLite's log does not show that those were two transactions.  Sales alone must raise no such question.
+        """
+        if re.search("have both (deleted|made the same change to) ", conflict["cause"]):
             self._resolve(conflict, next(each for each in conflict["sides"] if each["system"] == "both"))
 
     def _answer_about_rename(self, conflict):
