@@ -74,6 +74,19 @@ class Setting(NamedTuple):
         return (self.first, self.second) if self.timing.endswith("12") else (self.second, self.first)
 
     @property
+    def is_second_unlogged(self):
+        """Return whether the second operation is in no log, since the incident has put an end to the logging.
+
+        A table that has taken another's place has no triggers in SQLite, and is in no publication in PostgreSQL, until
+        the hub reads on.  A restored PostgreSQL database has no replication slot.
+        """
+        if self.moment != "between" or not self.overlaps:
+            return False
+        swaps = {"sqlite": ("swap-table", "widen-type"), "postgres": ("swap-table",)}.get(self.engine, ())
+        has_no_slot = (self.engine, self.incident) == ("postgres", "restored-database")
+        return has_no_slot or (self.incident in swaps and self.second == OFFICE)
+
+    @property
     def has_children(self):
         return self.children != "childless"
 

@@ -29,8 +29,8 @@ def scripts_of(setting, pair):
     # Two new rows under one key: the operator chooses the later one.
     if first == second == "insert" and setting.key == "natural":
         return [[(SECOND, second)]]
-    # Two new rows with one unique value: the older one stays.  After an incident the hub may not know which that is.
-    if first == second == "insert" and setting.extra == "unique" and setting.incident in RECOVERIES:
+    # Two new rows with one unique value: the older one stays.
+    if first == second == "insert" and setting.extra == "unique" and _may_hide_age(setting):
         return [in_turn, in_turn[::-1]]
     # The rule of the foreign key decides about a child that the deleting site has not seen.
     if (first, second) == ("delete", "child"):
@@ -44,6 +44,11 @@ def scripts_of(setting, pair):
     if first == "recreate" and second in ("child", *ADDITIONS):
         return [in_turn, [*in_turn[::-1], *[(SECOND, "edit")] * (second == "overwrite")]]
     return [in_turn]
+
+
+def _may_hide_age(setting):
+    """Return whether the incident can leave no log that says which of two new rows is the older."""
+    return setting.incident in RECOVERIES or setting.is_second_unlogged
 
 
 def _after_leaving(setting, pair):
@@ -94,8 +99,7 @@ class Expectations:
         results = [self._rows(lambda pair, at=at: scripts_of(self._setting, pair)[at]) for at in (0, -1)]
         if self._setting.overlaps:
             sides = self.at_start(), self.alone(FIRST), self.alone(SECOND)
-            # After an incident the hub may not know which of two rows without a key is the older.
-            orders = sides, (sides[0], sides[2], sides[1]) if self._setting.incident in RECOVERIES else sides
+            orders = sides, (sides[0], sides[2], sides[1]) if _may_hide_age(self._setting) else sides
             results = [
                 {n: self._combined(rows[n], *(side[n] for side in order)) for n in rows}
                 for rows, order in zip(results, orders, strict=True)

@@ -7,14 +7,11 @@ It also lists its `symptoms`, so that another fault in the same cases still fail
 from collections.abc import Callable
 from typing import NamedTuple
 
-from tests.hub.cases.dimensions import BRANCH, OFFICE
+from tests.hub.cases.dimensions import BRANCH
 from tests.hub.cases.symptoms import symptoms_of
 
 REINSERTIONS = {"reinsert", "recreate"}
-EDITS = {"edit", "note", "null", "add", "upsert", "leave"}  # the operations that change a row's values
-VALUES = {"items.name", "items.note", "items.code", "items.quantity", "items.region"}  # the columns that they change
-REPEATED_VALUES = {"items.code", "items.region"}  # a re-insertion gives these the values that they had at first
-LOST_CHILDREN = {"parts missing", "parts.item"}  # as by CASCADE, and by SET NULL
+CODE_EDITS = {"edit", "null", "upsert"}  # the operations that change the unique column
 
 
 class Fault(NamedTuple):
@@ -40,30 +37,17 @@ def has_one_unique_value_twice(setting, pair):
     return setting.second == BRANCH and pair[0] == "leave" and pair[1] in creations
 
 
-def is_amid_unread_operations(setting, incident):
-    return setting.incident == incident and setting.moment == "between" and setting.overlaps
-
-
-def is_swapped_unread(setting):
-    return setting.engine != "sqlite" and is_amid_unread_operations(setting, "swap-table")
-
-
-def has_no_slot(setting):
-    """Return whether the second operation is in no log, since a restored database has lost its replication slot."""
-    return setting.engine == "postgres" and is_amid_unread_operations(setting, "restored-database")
-
-
-def is_second_unlogged(setting):
-    """A table that has taken another's place is in no publication, until the hub reads on."""
-    is_unpublished = is_swapped_unread(setting) and (setting.engine, setting.second) == ("postgres", OFFICE)
-    return is_unpublished or has_no_slot(setting)
-
-
 def in_lost_log(setting, pair):
     """Return the operation that only a lost log had, if the other site has not waited for it."""
     if setting.incident != "lost-log" or not setting.overlaps:
         return None
     return {"before": None, "between": pair[0], "after": pair[1]}[setting.moment]
+
+
+def before_unlogged_reinsertion(setting, pair):
+    """Return the first operation if the second is a reinsertion that no log has, and that has not waited for it."""
+    is_unlogged = setting.is_second_unlogged or (setting.moment == "after" and in_lost_log(setting, pair))
+    return pair[0] if is_unlogged and pair[1] in REINSERTIONS else None
 
 
 FAULTS = []
@@ -74,19 +58,31 @@ UNSEEN_REINSERTION = (
 )
 INVISIBLE = [
     Fault(
-        "unchanged-in-lost-log",
+        "unchanged-in-lost-log",  # the reinsertion gives the column the value that it had at first
         UNSEEN_REINSERTION,
         "natural-unique,unseen-21,lost-log,after edit/reinsert",
-        lambda setting, pair: (
-            in_lost_log(setting, pair) in REINSERTIONS or (is_second_unlogged(setting) and pair[1] in REINSERTIONS)
-        ),
-        {4: {"items missing", *REPEATED_VALUES}},
+        lambda setting, pair: setting.extra == "unique" and before_unlogged_reinsertion(setting, pair) in CODE_EDITS,
+        {4: {"items.code"}},
+    ),
+    Fault(
+        "return-in-lost-log",  # likewise for the column that decides about the subset
+        UNSEEN_REINSERTION,
+        "natural-plain,unseen-21,branch,swap-table,between,subsets leave/reinsert",
+        lambda setting, pair: before_unlogged_reinsertion(setting, pair) == "leave",
+        {4: {"items.region"}},
+    ),
+    Fault(
+        "revival-in-lost-log",  # it leaves the row that an update would, and an update loses to a deletion
+        UNSEEN_REINSERTION,
+        "natural-plain,unseen-21,branch,swap-table,between delete/reinsert",
+        lambda setting, pair: before_unlogged_reinsertion(setting, pair) == "delete",
+        {4: {"items missing"}},
     ),
     Fault(
         "recount-in-lost-log",  # it leaves the row that an update would, so nothing suggests a repeat
         UNSEEN_REINSERTION,
         "natural-counter,restrict,unseen-21,lost-log,between,three reinsert/reinsert",
-        lambda setting, pair: {*pair} <= REINSERTIONS and (in_lost_log(setting, pair) or is_second_unlogged(setting)),
+        lambda setting, pair: {*pair} <= REINSERTIONS and (in_lost_log(setting, pair) or setting.is_second_unlogged),
         {4: {"items.quantity"}},
     ),
 ]

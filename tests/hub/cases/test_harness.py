@@ -1,19 +1,22 @@
 """The parts of the enumerated cases that could weaken them unnoticed."""
 
 import shlex
+from contextlib import closing
 
 import pytest
 
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from tests.hub.cases import __main__ as command
+from tests.hub.cases import migrations, tables
 from tests.hub.cases.covering import all_combinations, combinations_of, covering
 from tests.hub.cases.dimensions import Setting, is_possible
 from tests.hub.cases.expectations import FIRST, SECOND, scripts_of, single_database
 from tests.hub.cases.known_faults import FAULTS, INVISIBLE, fault_of
 from tests.hub.cases.laws import Failure, difference
-from tests.hub.cases.operations import pairs_of
+from tests.hub.cases.operations import pairs_of, perform
 from tests.hub.cases.reports import COMMAND, findings_of
 from tests.hub.cases.run import run_on_sqlite
+from tests.hub.cases.sites import Site
 from tests.lengths import first_few
 from tests.parts.areas import ROOT
 
@@ -52,20 +55,43 @@ def test_a_case_that_no_design_can_see_has_a_row_in_the_known_limits(case):
     assert f"\n| {case.reason} |" in (ROOT / "docs/limits.md").read_text()
 
 
+def test_a_reinsertion_into_a_rebuilt_table_leaves_the_same_file_as_an_update():
+    """The rebuild drops the triggers, so the log has only the deletion of the row's child."""
+    setting = Setting.parse("local-unique,cascade")
+
+    def file_after(change):
+        with closing(Site("office", setting)) as site:
+            tables.fill(site, [1])
+            site.run("CREATE TABLE log (name)")
+            for name in "items", "parts":
+                body = f"BEGIN INSERT INTO log VALUES ('{name}'); END"
+                site.run(f"CREATE TRIGGER of_{name} AFTER DELETE ON {name} {body}")
+            migrations.migrate(site, "swap-table")
+            change(site)
+            return {name: site.run(f"SELECT rowid, * FROM {name}") for name in {"sqlite_master", *site.table_names()}}
+
+    def update(site):
+        site.run("DELETE FROM parts WHERE pair = 1")
+        site.update("pair = 1", {"name": "p1 name of office", "note": "p1 note of office"})
+
+    assert file_after(lambda site: perform(site, "office", {1: "reinsert"})) == file_after(update)
+
+
 def test_the_known_faults_have_different_names():
     names = [each.name for each in [*FAULTS, *INVISIBLE]]
     assert len(set(names)) == len(names)
 
 
 def test_a_known_fault_excuses_only_its_own_symptoms():
-    setting = Setting.parse("unseen-12,lost-log,between")
-    (pair,) = few_pairs(setting, "reinsert/edit")
+    setting = Setting.parse("unseen-12,lost-log,after")
+    pair, other = few_pairs(setting, "delete/reinsert", "rekey/reinsert")
     item, part = {"table": "goods", "label": "old", "title": "new"}, {"table": "parts", "label": "old"}
 
-    def fault(law, found):
+    def fault(law, found, pair=pair):
         return fault_of(setting, pair, Failure(law, difference([item, part], found)))
 
-    assert fault(4, [part]).name == "unchanged-in-lost-log"
+    assert fault(4, [part]).name == "revival-in-lost-log"
+    assert fault(4, [part], other) is None
     assert fault(5, [part]) is None
     assert fault(4, []) is None
     assert fault(4, [item | {"title": "old"}, part]) is None
