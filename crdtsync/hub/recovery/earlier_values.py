@@ -2,8 +2,8 @@
 
 Any other value is an edit from after the restore.  That is certain only if the hub knows all that the field has held:
 
-- The backup has the row as the first copy left it, or a later state.  Or the hub has seen the row being created, and
-  `proofs.py` says that no new row has taken its key.
+- The backup has the row as the first copy left it, or a later state.  Or the hub has seen the row being created since
+  the table's latest backfill, which may have been for a new column, and `proofs.py` says that no new row has its key.
 - The system has not changed the field itself.  The change log lacks the steps between edits that were read together.
 - No migration has added the column, which a restore can take away again.
 - The row has never got another value from the hub, or the change log has all of those.
@@ -22,7 +22,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.recovery.open_gaps import OpenGap
-from crdtsync.hub.recovery.proofs import has_first_copy, is_name, is_old_record, naming_fields
+from crdtsync.hub.recovery.proofs import backfilled_at, has_first_copy, is_name, is_old_record, naming_fields
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
@@ -34,6 +34,7 @@ from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.state import State
 
 EARLIER_VALUES_MAX = 1_000_000  # that are remembered, the latest first
+CUT_SHORT = 0  # is among the hashes if the logs have more than that
 
 
 class EarlierValues:
@@ -53,20 +54,20 @@ class EarlierValues:
         if not (link.exists and link.known.get(EXISTS)) or all(is_same.values()):
             return set()
         is_known = self._knows_whole_life(merged, link, is_same)
-        return {
-            name
-            for name, value in row.items()
-            if not is_same.get(name, True)
-            if (is_known and self._would_know(key, merged, link, name, value)) or self._has_rival(merged, link, name)
-            if not self.has_had(key, name, value)
-        }
+        changed = [name for name, is_unchanged in is_same.items() if not is_unchanged]
+        provable = {name for name in changed if is_known and self._would_know(key, merged, link, name, row[name])}
+        contested = {name for name in changed if self._has_rival(merged, link, name)}
+        return {name for name in provable | contested if not self.has_had(key, name, row[name])}
 
     def _knows_whole_life(self, merged: Merged, link: Link, is_same: dict[str, bool]) -> bool:
+        """Return whether the hub has followed the row since before the backup.  `is_same` compares it by field."""
         created_at, flow = link.created_at, self._flow
         if self.gap.at_takeover or NEVER < merged.deleted_at < created_at:  # the backup may have an earlier row
             return False
         if not is_dated(created_at):
             return self._has_first_copy
+        if created_at < backfilled_at(self._store, flow):  # the hub may not have read all of its columns before
+            return False
         is_seen = flow.backfill and not flow.where and link.basis(EXISTS, created_at) is Basis.REPORTED
         if EXISTS in link.edits and not is_seen:  # the hub may have first met the row in an update
             return False
@@ -102,8 +103,9 @@ class EarlierValues:
         is_plain = value is None or (type(value) in (str, int, bool) and type(value) is type(written.value))
         if not (is_plain and equal(written.stored, written.value)):  # a column may round what it gets
             return False
-        hashes, is_retained = self._hashes, ChangeLog(self._store).start(self._flow.entity) <= link.created_at
-        return is_retained and hash((key, name)) in hashes and hashes.isdisjoint((hash(key), hash(None)))
+        if ChangeLog(self._store).start(self._flow.entity) > link.created_at or CUT_SHORT in self._hashes:
+            return False
+        return _changed_field(key, name) in self._hashes and _unlisted_change(key) not in self._hashes
 
     @cached_property
     def _has_first_copy(self) -> bool:
@@ -120,22 +122,32 @@ class EarlierValues:
 
     @cached_property
     def _hashes(self) -> set[int]:
-        """Has also those of each changed field, of each key with unlisted changes, and of None if it is cut short."""
+        """Return the hashes of the latest facts in the logs, which take less memory than the facts."""
         latest = deque(self._read_logs(), 2 * EARLIER_VALUES_MAX)
-        return {*latest, hash(None)} if len(latest) == latest.maxlen else {*latest}
+        return {*latest, CUT_SHORT} if len(latest) == latest.maxlen else {*latest}
 
     def _read_logs(self) -> Iterator[int]:
-        """Only the conflict log has an edit that lost before the record got it."""
+        """Yield a hash for each fact.  Only the conflict log has an edit that lost before the record got it."""
         entity, system = self._flow.entity, self._flow.system
         for _, row in self._store.rows.items(state.CLOSED_CONFLICTS):
             sides = (side for side in row["sides"] if (row["entity"], side["system"]) == (entity, system))
             yield from (hash_of(row["key"], row["field"], side["value"]) for side in sides)
         for change in ChangeLog(self._store).changes(entity):
             if change.kind == "rename" or (change.kind == "update" and change.old is None):
-                yield hash(change.key)
+                yield _unlisted_change(change.key)
             for name, value in (change.old or {}).items():
-                yield from (hash_of(change.key, name, value), hash((change.key, name)))
+                yield from (hash_of(change.key, name, value), _changed_field(change.key, name))
 
 
 def hash_of(key: str, name: str, value: object) -> int:
     return hash((key, name, repr(value)))
+
+
+def _changed_field(key: str, name: str) -> int:
+    """Return the hash which says that the change log has an earlier value of this field."""
+    return hash((key, name))
+
+
+def _unlisted_change(key: str) -> int:
+    """Return the hash which says that the record has had a change whose old values the change log lacks."""
+    return hash(key)

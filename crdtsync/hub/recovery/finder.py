@@ -57,9 +57,10 @@ class RecoveringFinder:
         ordinary = self._ordinary
         if not self._route.exact or (gap := open_gap(work.state, self._route.flow.name)) is None:
             return ordinary.find(work, record, snapshot, arrival)
+        follows_deletion = self._route.link_prefix + record.key in work.before_deletion
         if (sighting := ordinary.prepare(work, record, snapshot, arrival)) is None:
             return False
-        _note_doubts(sighting, gap)
+        _note_doubts(sighting, gap, follows_deletion=follows_deletion)
         restated = dict(sighting.link.restated)
         row = (
             Recovery(work, self._route, ordinary.writer, record, arrival, gap) if ordinary.has_rivals(record) else None
@@ -90,10 +91,12 @@ class RecoveringFinder:
         return echoes.take_forgotten_writes(route, record, sighting.snapshot, arrival.version)
 
 
-def _note_doubts(sighting: Sighting, gap: OpenGap) -> None:
-    """Withdraw what the ordinary steps take for granted."""
+def _note_doubts(sighting: Sighting, gap: OpenGap, *, follows_deletion: bool) -> None:
+    """Withdraw what the ordinary steps take for granted.  `follows_deletion`: the page has deleted the row before."""
     sighting.may_be_filled_in = True
     sighting.is_next_state = not (gap.has_unknown_writes or gap.may_have_gone_back)
     sighting.are_all_rows_linked = not (gap.at_takeover or gap.may_have_gone_back)
     if gap.may_have_gone_back:  # nobody has entered the rows that a restore or a load has brought
-        sighting.is_reinserted = sighting.is_missed = False
+        sighting.is_missed = False
+        # A restore logs no deletions, so only a load can look like an application that deletes a row and inserts it.
+        sighting.is_reinserted &= follows_deletion and not gap.loaded_at

@@ -42,13 +42,19 @@ def is_name(value: Any) -> bool:
     return isinstance(value, str) and not SERIAL_NUMBER.fullmatch(value)
 
 
+def backfilled_at(store: State, flow: Flow) -> float:
+    """Return when the flow's latest backfill began, or 0."""
+    started: float = store.rows.get(state.BACKFILLS + flow.name, {}).get("started", 0)
+    return started
+
+
 def has_first_copy(store: State, flow: Flow, readers: Sequence[Flow]) -> bool:
     """Return whether a restored table has got the rows without a time of creation, since its backup has the hub's mark.
 
     A table that has joined later, or an earlier gap, may have added such rows.  `readers` are the entity's flows.
     """
     system = known.load(store, flow.system)
-    starts = {each.name: store.rows.get(state.BACKFILLS + each.name, {}).get("started", 0) for each in readers}
+    starts = {each.name: backfilled_at(store, each) for each in readers}
     if system is None or not system.left or not 0 < system.marked_since <= starts[flow.name]:
         return False
     has_recovered = any(store.logs.get(state.VERIFIED + name, {}).get("recovered") for name in starts)

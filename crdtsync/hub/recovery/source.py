@@ -22,6 +22,7 @@ from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
 from crdtsync.hub.recovery.link_notes import LinkNotes
 from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.open_gaps import OpenGap
+from crdtsync.hub.recovery.proofs import has_first_copy
 from crdtsync.hub.recovery.questions import Questions
 from crdtsync.hub.recovery.rollbacks import LoadedTable
 from crdtsync.hub.recovery.unmerged_edits import await_merges
@@ -69,6 +70,8 @@ class SourceRecovery(SourcePass):
         readers = [each for each in job.pipeline.config.flows if each.inbound and each.entity == self._flow.entity]
         self._earlier = EarlierValues(job.pipeline.state, route, readers, gap)
         self._may_hide_key_changes = route.exact and gap.lost_at > 0 and not self._flow.is_keyless
+        if "restored" in gap.kinds:  # an older backup can have a key that the hub has never seen
+            self._may_hide_key_changes &= has_first_copy(job.pipeline.state, self._flow, readers)
         self._unknown: list[Mismatch] = []  # the missed rows that may be missing ones under another key
         self._taken: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # the last keys of rows that the pass has taken
         self._gone: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # and of those that it has missed
@@ -224,7 +227,8 @@ class SourceRecovery(SourcePass):
         """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
         is_undecided = not self._questions.answer and "restored" in self._gap.kinds
         known = [each for each in missed if is_undecided and self._is_reverted(each)]
-        if any([self._notes.doubt_new_levels(known), self._take_later_edits(known)]):
+        has_new_levels = self._notes.doubt_new_levels(known)
+        if self._take_later_edits(known) or has_new_levels:
             missed = [each for each in self._compare_again(missed) if each.differences and self._is_missed(each)]
         reverted = [each for each in missed if self._is_reverted(each)]
         if self._questions.answer == "keep":

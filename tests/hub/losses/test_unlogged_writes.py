@@ -25,14 +25,14 @@ def pair(site):
     return erp, branch
 
 
-def restore(site, database, backup, *statements):
+def restore(site, database, backup, *statements, entities=ENTITIES):
     """A dump brings no slot, so no log has the statements."""
     site.wait(3)
     site.stop()
     database.restore(backup, as_dump=True)
     for statement in statements:
         execute(database, statement)
-    site.start(FLOWS, entities=ENTITIES)
+    site.start(FLOWS, entities=entities)
     site.wait(5)
 
 
@@ -71,6 +71,37 @@ def test_a_value_of_a_backup_from_before_the_first_copy_is_no_edit(site):
     site.answer("erp")  # it lacks the hub's mark, and is the known database all the same
     site.wait(10)
     assert_name_waits(site, branch, "Lamp", "Candle")
+
+
+def test_a_key_of_a_backup_from_before_the_first_copy_is_no_change_of_key(site):
+    erp, branch = site.database("erp", STOCK), site.database("branch", STOCK)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100), ('3', 'Desk', 100)")
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET id = '2' WHERE id = '1'")
+    execute(erp, "INSERT INTO items VALUES " + ", ".join(f"('{key}', 'Lamp {key}', 100)" for key in "abcdefghijk"))
+    site.start(FLOWS, entities=ENTITIES)
+    restore(site, erp, backup)
+    site.answer("erp")  # it lacks the hub's mark, and is the known database all the same
+    site.wait(10)
+    assert rows(branch)[0] == ("2", "Lamp", 100)
+    (question,) = (each for each in site.conflicts() if each["kind"] == "restore")
+    assert previews(question)["hub"]["items:2", ""] == "kept"
+
+
+def test_a_value_from_before_the_hub_file_had_its_column_is_no_edit(site):
+    erp, branch = (site.database(name, STOCK.replace("quantity", "note TEXT, quantity")) for name in ("erp", "branch"))
+    execute(erp, "INSERT INTO items (id, name) VALUES " + ", ".join(f"('{key}', '{key}')" for key in "abcdefghijk"))
+    site.start(FLOWS, entities=ENTITIES)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 'old', 100)")
+    site.wait(3)
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET note = 'new' WHERE id = '1'")
+    site.wait(3)
+    entities = ENTITIES.replace('name = "lww"', 'name = "lww", note = "lww"')
+    site.start(FLOWS, entities=entities)
+    site.until(lambda: rows(branch)[0] == ("1", "Lamp", "new", 100))
+    restore(site, erp, backup, entities=entities)
+    assert (rows(branch)[0], site.question()["kind"]) == (("1", "Lamp", "new", 100), "restore")
 
 
 def test_a_value_between_two_edits_that_were_read_together_is_no_edit(site, pair):
@@ -147,6 +178,13 @@ def test_a_reference_that_a_restore_has_set_back_to_a_former_key_is_no_edit():
     """The office's reference had followed the hub's change of key by a cascade, and so without a write."""
     setting = Setting.parse("natural-unique,restrict,seen-21,branch,restored-database,after,sites")
     check(run_on_sqlite(setting, [pair for pair in pairs_of(setting) if str(pair) == "rekey/nothing"]))
+
+
+def test_a_logged_reinsertion_after_a_restore_wins_against_earlier_operations():
+    """A SQLite file is restored with its triggers, so its log has the deletion and the insert."""
+    setting = Setting.parse("natural-unique,childless,unseen-21,branch,restored-database,between")
+    names = "delete/reinsert", "edit/reinsert"
+    check(run_on_sqlite(setting, [pair for pair in pairs_of(setting) if str(pair) in names]))
 
 
 def test_a_new_row_in_a_replaced_table_clashes_with_an_insert_that_is_not_sent_yet(site):
