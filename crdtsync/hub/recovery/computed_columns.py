@@ -18,7 +18,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 
 
 class ComputedColumns:
-    """It serves one pass over the table of a flow."""
+    """Notes the computed columns during one pass over a flow's table."""
 
     def __init__(self, pipeline: Pipeline, flow: Flow, gap: OpenGap) -> None:
         self._pipeline, self._store, self._flow, self._gap = pipeline, pipeline.state, flow, gap

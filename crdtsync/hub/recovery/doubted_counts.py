@@ -51,7 +51,7 @@ def is_in_doubt(record: Record, ledgers: Collection[str]) -> bool:
 
 
 class DoubtedCounts:
-    """It serves one entity.  `routes` are the flows that read its records."""
+    """Recovers the doubted levels of one entity.  `routes` are the flows that read its records."""
 
     def __init__(self, routes: list[Route], conflicts: Conflicts) -> None:
         self._routes, self._conflicts = {route.flow.link: route for route in routes}, conflicts

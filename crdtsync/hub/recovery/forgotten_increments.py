@@ -42,7 +42,7 @@ def noted(store: State, route: Route) -> Iterator[list[str]]:
 
 
 def review(work: Work, route: Route, gap: OpenGap, counters: Iterable[list[str]]) -> None:
-    """End their notes.  After a lost log, each is in doubt."""
+    """End the notes of these counters.  After a lost log, each counter is in doubt."""
     for key, name in counters:
         work.late[_prefix(route) + state.digest(key, name)] = None
         if not gap.is_log_whole:

@@ -194,7 +194,7 @@ class Gaps:
             note_gap(self._store, flow.name, kind, reason, **traits)
 
     def screen(self, events: list[Event]) -> list[Event]:
-        """The events without those that are held back.  Raises Unavailable."""
+        """Return the events without those that are held back.  Raises Unavailable."""
         if self.unread:
             events = self._without_unread(events)
         if self._brakes:
@@ -253,7 +253,7 @@ class Gaps:
         return events
 
     def quiet_for(self, flow: Flow) -> float:
-        """Seconds since the flow's resource last had an event or a gap, counted from the first call at the earliest."""
+        """Return the seconds since the last event or gap of the flow's resource, or since the first call if later."""
         with self._lock:
             return self._clock.monotonic() - self._watched.setdefault(flow.resource, self._clock.monotonic())
 

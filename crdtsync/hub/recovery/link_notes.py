@@ -24,7 +24,7 @@ from crdtsync.hub.store.logs.verifications import CORRELATION
 
 
 class LinkNotes:
-    """Serves one pass over one table."""
+    """Writes the notes of one pass over one table."""
 
     def __init__(self, pipeline: Pipeline, side: Side) -> None:
         self._pipeline, self._side = pipeline, side

@@ -89,5 +89,5 @@ class Load:
 
 
 def _kinds(gap: OpenGap) -> tuple[Kind, Kind]:
-    """(if the table has rows again, if it stays empty or nearly so)"""
+    """Return the kind of event if the table has rows again, and the kind if it stays empty or nearly so."""
     return ("swap", "empty-swap") if gap.is_replaced else ("reload", "truncate")

@@ -48,7 +48,10 @@ WENT_BACK = "The table has gone back to an earlier state, as when an older dump 
 
 
 class Questions:
-    """For one pass.  An answer holds only for what the person has seen: not after a further gap, nor for many more."""
+    """Asks the questions of one pass.
+
+    An answer holds only for what the person has seen: not after a further gap, nor for many more records.
+    """
 
     def __init__(self, job: Job, gap: OpenGap | None) -> None:
         config, store, side, report = job.pipeline.config, job.pipeline.state, job.side, job.report
@@ -96,12 +99,12 @@ class Questions:
 
     @property
     def may_be_empty(self) -> bool:
-        """Whether a listing without any row is to be believed."""
+        """Return whether a listing without any row is to be believed."""
         return self.is_cascade or (self._load is not None and self._load.may_stay_empty)
 
     @property
     def reload_pause(self) -> float:
-        """See `Report.reload_pause`."""
+        """Return the value for `Report.reload_pause`."""
         return self._load.pause if self._load else 0
 
     def _cause_of(self, gap: OpenGap | None) -> Cause:
@@ -153,7 +156,7 @@ class Questions:
             self._possible_keys = possible
 
     def about_missing(self, vanished: list[str], outside: list[str], listed: int, doubt: str) -> Answer:
-        """What to do about the records that a system no longer has, or whose rows have left the flow's filter.
+        """Decide what to do about the records that a system no longer has, or whose rows have left the flow's filter.
 
         Without an answer, they are held.  `doubt` is why the listing, which has `listed` rows, may not prove that.
         Raises Unavailable.
@@ -203,7 +206,7 @@ class Questions:
         return cascades.in_other_systems(self._config, self._store, self._routes, self._side.route, keys)
 
     def _doubt(self, allowance: Allowance | None, missing: list[str]) -> str:
-        """What speaks against the deletions, whatever the policy says.  `allowance` is an answer about such loads."""
+        """Return what speaks against the deletions, whatever the policy.  `allowance` is an answer about such loads."""
         if self.is_restore:
             return "The system was restored." if self._was_restored else WENT_BACK
         if allowance is not None:
@@ -220,7 +223,7 @@ class Questions:
         return ""
 
     def _has_waited(self) -> bool:
-        """Whether the very same records have been missing for as long as a reload may pause."""
+        """Return whether the very same records have been missing for as long as a reload may pause."""
         earlier = self._earlier
         is_over = (
             earlier is not None and earlier.missing == self._digest and earlier.passes_at <= self._store.clock.time()

@@ -76,7 +76,7 @@ class Restores:
         self._loaded: set[int] = set()  # hashes of the values that a load has brought
 
     def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
-        """The part of a row that the restore cannot have reverted, or None if it has brought all of it back.
+        """Return the part of a row that the restore cannot have reverted, or None if it has brought all of it back.
 
         Raises Invalid if it is a new row, which would overwrite another one.
         """

@@ -38,7 +38,7 @@ Outcome = Literal["set back", "returned", "removed", "kept", "unknown"]
 
 
 class _Step(NamedTuple):
-    """A change of one field, or of a record's existence.  Unless the record differs now, values are hashes."""
+    """A step changes one field, or a record's existence.  Unless the record differs now, values are hashes."""
 
     transaction: str | float
     is_own: bool  # the table's system has made it
@@ -127,7 +127,7 @@ class LoadedTable:
                 yield _Step(*start, name, *((old, new) if is_needed else (hash(repr(old)), hash(repr(new)))))
 
     def _values(self, change: Change) -> Iterator[tuple[str, Any, Any]]:
-        """(name, old, new).  A field that a migration has added has no old value."""
+        """Yield the name, old value and new value of each field.  One that a migration has added has no old value."""
         if change.kind in ("update", "delete") and change.movement is None:
             yield from ((name, old, (change.new or {}).get(name)) for name, old in (change.old or {}).items())
 
