@@ -378,7 +378,7 @@ class Flow(Table):
         return msgspec.structs.replace(self, **self.first_names, renamed={}) if self.first_names else self
 
     def first_name(self, column: str) -> str:
-        """Of a column.  Without a `map`, it is the name of its field."""
+        """Return the first name of a column.  Without a `map`, it is the name of its field."""
         return next((first for first, name in self.renamed.items() if name == column), column)
 
     def column_for(self, first_name: str) -> str:
@@ -574,7 +574,7 @@ class Naming(Struct):
 
     @classmethod
     def of(cls, flow: Flow) -> Naming:
-        """Of a flow that has had none."""
+        """Return the naming of a flow that has had none so far."""
         return cls(flow.system, flow.entity, flow.first_resource, [flow.resource], bool(flow.map))
 
     @property

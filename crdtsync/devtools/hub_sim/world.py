@@ -105,7 +105,7 @@ class World:
             self._show(line)
 
     def digest(self) -> str:
-        """Of the trace.  Its times depend on every step, and on every look at a clock."""
+        """Return a digest of the trace.  Its times depend on every step, and on every look at a clock."""
         return self._digest.hexdigest()[:16]
 
     def count(self, situation: str, times: int = 1) -> None:

@@ -101,7 +101,7 @@ def numbering_flows(config: HubConfig, system: str, entity: str) -> list[Flow]:
 
 
 def is_about_customers(flow: Flow) -> bool:
-    """Of a shop."""
+    """Return whether a shop's flow is about customers, either its accounts or the buyers in its orders."""
     return flow.resource == "customers" or reads_buyers(flow)
 
 

@@ -34,7 +34,10 @@ FORM = f"Write a type, and then any of `not null`, `unique` and `default VALUE`,
 
 
 def declared_table(flow: Flow) -> TableDefinition:
-    """Of a valid flow, without its foreign keys.  The flow's `key` is the primary key, or else a document's id."""
+    """Return the table that a valid flow declares, without its foreign keys.
+
+    The primary key is the flow's `key`, or else a document's id.
+    """
     key = tuple(map(column_of, flow.row_paths))
     parts = {name: match for name, text in flow.create_table.items() if (match := DECLARATION.fullmatch(text))}
     unique = tuple((name,) for name, match in parts.items() if match["unique"] and (name,) != key)

@@ -53,7 +53,7 @@ def table_names(config: HubConfig) -> dict[str, str]:
 
 
 def describe(config: HubConfig, flow: Flow, table: TableDefinition, before: Description | None) -> Description:
-    """Of the records that a flow reads from its table."""
+    """Describe the records that a flow reads from its table."""
     fields, is_sqlite = config.entities[flow.entity].fields, config.systems[flow.system].type == "sqlite"
     is_preset = any(flow.entity in section["entities"] for section in config.whole.spelled_out.values())
     by_name = {each.name.lower(): each for each in table.columns} | {each.name: each for each in table.columns}

@@ -24,7 +24,7 @@ class TypedColumn(NamedTuple):
 
 @dataclass
 class IdColumns:
-    """Of one table."""
+    """Says which columns of one table hold local ids."""
 
     flow: Flow  # one of the entity whose local ids the table has, or else any of the table
     id: str = ""  # the column of those ids
@@ -294,7 +294,7 @@ def _match(config: HubConfig, entity: Entity) -> Findings:
 
 
 def _flow(config: HubConfig, flow: Flow, of_its_table: list[Flow]) -> Iterator[tuple[str, str]]:
-    """Of a database."""
+    """Yield the mistakes about ids in one flow of a database."""
     entity, is_sqlite = config.entities[flow.entity], config.systems[flow.system].type == "sqlite"
     if is_sqlite and entity.ids == "interleaved" and interleaves(config, flow):
         reason = f'{flow.system} counts on from its highest id, so it cannot keep to ids = "interleaved".'

@@ -27,7 +27,7 @@ class Lineage:
         self._distances: dict[Topic, dict[str, int]] = {}
 
     def has_rule(self, topic: Topic, entity: str) -> bool:
-        """Of its own."""
+        """Return whether the entity has a rule of its own about the topic."""
         return bool(getattr(self.entities[entity], topic))
 
     def is_covered(self, topic: Topic, entity: str) -> bool:

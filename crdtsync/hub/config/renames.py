@@ -49,7 +49,10 @@ def stored_namings(store: State, system: str) -> list[Naming]:
 
 
 def namings_in(stores: Sequence[State], config: HubConfig) -> list[Naming]:
-    """Of a hub and then its partitions, which alone know the names in the tables that they only write."""
+    """Return the namings in a hub's store, and then in those of its partitions.
+
+    Only the partitions know the names in the tables that they only write.
+    """
     found: dict[tuple[str, str, str], Naming] = {}
     for naming in (each for store in stores for system in config.systems for each in stored_namings(store, system)):
         found.setdefault((naming.system, naming.entity, naming.first_resource), naming)
@@ -61,7 +64,7 @@ def store_namings(store: State, system: str, namings: Sequence[Naming]) -> None:
 
 
 def naming_of(flow: Flow, namings: Sequence[Naming]) -> Naming | None:
-    """Of a flow as the file has it, or as `with_namings` has made it."""
+    """Find the naming of a flow, whether it is as the file has it or as `with_namings` has made it."""
     own = (each for each in namings if (each.system, each.entity) == (flow.system, flow.entity))
     return next((each for each in own if flow.first_resource in (each.first_resource, *each.resources)), None)
 

@@ -18,7 +18,7 @@ P = TypeVar("P")
 
 
 class Acknowledgements(Generic[P]):
-    """Of one connection's positions."""
+    """Holds back the positions of one connection."""
 
     def __init__(self, replicated_until: Callable[[], float], clock: Clock = SYSTEM_CLOCK) -> None:
         self._replicated_until, self._clock = replicated_until, clock

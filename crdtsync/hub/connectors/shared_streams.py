@@ -23,7 +23,7 @@ class SharedStream(ABC):
 
     @abstractmethod
     def places_of(self, position: Any) -> Places:
-        """Of a position as `CanStream.stream` has it."""
+        """Split a position, as `CanStream.stream` has it, into the position of each shard."""
 
     @abstractmethod
     def position_of(self, places: Places) -> Any: ...

@@ -212,7 +212,7 @@ class Catalogue(Protocol):
     def identities(
         self, tables: Mapping[str, TableDefinition], known: Mapping[str, TableIdentity], mark: Any
     ) -> Identities:
-        """Of these present tables.  `known` and `mark` are from the last result that the hub has stored."""
+        """Identify these present tables.  `known` and `mark` are from the last result that the hub has stored."""
         return Identities({})
 
     # -- the closest copies between kinds

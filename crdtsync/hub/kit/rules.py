@@ -64,7 +64,7 @@ class Rule:
 
     @property
     def labels(self) -> tuple[str, ...]:
-        """Of an enum."""
+        """Return the labels of an enum."""
         return tuple(each.value for each in self.condition.operands[1:]) if self.condition else ()
 
     def renamed(self, names: Mapping[str, str]) -> Rule:

@@ -49,8 +49,6 @@ def may_need_references(clear: Values, held: Sequence[Values]) -> bool:
 
 
 class LargeValues:
-    """Of one entity."""
-
     def __init__(self, entity: Entity, store: State) -> None:
         self._entity, self._rows, self.pieces = entity.name, store.rows, Pieces(store.rows, store.writer)
         self._computed = {name for name, field in entity.fields.items() if not _is_opaque(field)}

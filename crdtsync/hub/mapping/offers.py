@@ -9,7 +9,7 @@ from crdtsync.hub.spec import Field, Flow, Sells, location_field
 
 
 class Offer:
-    """Of one field with a level: a ledger, a ledger's location, or the total of its locations."""
+    """An offer is made from one field with a level: a ledger, a ledger's location, or the total of its locations."""
 
     def __init__(self, name: str, spec: Field, sells: Sells) -> None:
         locations = sells.locations or spec.locations if spec.locations else ()

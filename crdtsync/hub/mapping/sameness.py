@@ -88,7 +88,7 @@ def is_stamp(found: Any, written: Any, changed_at: float, now: float) -> bool:
 
 
 def seconds_of(value: Any) -> float | None:
-    """Of a date or a time, or of text that is one; otherwise None."""
+    """Return the Unix time of a date or a time, or of text that is one, and otherwise None."""
     if not isinstance(value, date) and not (isinstance(value, str) and value[4:5] == "-"):
         return None
     try:

@@ -339,7 +339,7 @@ class Comparison:
         return [key for key in keys if plain_form(key) in forms]
 
     def expected(self, keys: list[str]) -> list[Mismatch]:
-        """Of records that were not listed, those that the system should have had all through the pass."""
+        """Return a mismatch for each unlisted record that the system should have had all through the pass."""
         side, keys = self.side, self.side.existing(self._store, keys)
         missing = [
             Mismatch(key, None, [Difference("missing")], merged, link)

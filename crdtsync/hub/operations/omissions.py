@@ -44,7 +44,7 @@ class Judged(NamedTuple):
 
 
 class Omissions:
-    """Of one comparison: `count` and `note` while the system lists its records, and then `judged`."""
+    """Serves one comparison.  Call `count` and `note` while the system lists its records, and then `judged`."""
 
     def __init__(self, store: State, side: Side, connector: Connector, vouched: int) -> None:
         """`vouched`: a person allows that so many records lose a field."""

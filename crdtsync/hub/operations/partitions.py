@@ -33,7 +33,7 @@ def partition_state(store: State, number: int) -> State:
 
 
 def partition_of_record(hub: Description, name: str) -> int | None:
-    """Of the record `entity:key`; None if the main hub has it."""
+    """Return the partition of the record `entity:key`, or None if the main hub has it."""
     entity, _, key = name.partition(":")
     return partition_of(key, hub.partitions[entity]) if key and entity in hub.partitions else None
 

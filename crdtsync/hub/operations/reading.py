@@ -32,7 +32,7 @@ def instant(seconds: float | None) -> str | None:
 
 
 def record_keys(store: State, entity: str) -> Iterator[str]:
-    """Of every record that the hub has merged, deleted ones included."""
+    """Yield the key of every record that the hub has merged, deleted ones included."""
     prefix = state.merged_prefix(entity)
     return map(itemgetter(slice(len(prefix), None)), store.bucket.keys(prefix))
 

@@ -75,7 +75,7 @@ class Recomputation:
         return found
 
     def _differences(self, key: str, row: Values | None, record: Published, stored: Values) -> list[Difference]:
-        """Of the record that flows deliver, or else of the map that services see."""
+        """Return the differences in the record that flows deliver, or else those in the map that services see."""
         expected: Values = {}
         if row is not None and not record.erased:
             try:

@@ -52,5 +52,5 @@ def degradations(row: Row) -> list[str]:
 
 
 def worst(schedules: Iterable[Row]) -> Row:
-    """Of one flow's partitions."""
+    """Return the schedule in the worst state among those of one flow's partitions."""
     return min(schedules, key=lambda schedule: STATES.index(schedule["state"]))

@@ -94,7 +94,7 @@ def runner_of(beats: dict[str, Row], role: str) -> str:
 
 
 def backfill_progress(store: State, flow: str, direction: str) -> Row | None:
-    """Of a flow's latest backfill: id, state (running or done), done, total (None if unknown) and started."""
+    """Describe a flow's latest backfill: id, state (running or done), done, total (None if unknown) and started."""
     row = store.rows.get((REDELIVERIES if direction == "out" else state.BACKFILLS) + flow)
     if row is None:
         return None

@@ -109,7 +109,7 @@ def _backfill(rows: list[Row]) -> Row:
 
 
 def verification(rows: list[Row]) -> Row:
-    """Of one flow; see `health.verification_of`."""
+    """Add up one flow's verification over its partitions; see `health.verification_of`."""
     worst = min(rows, key=lambda row: VERIFICATION_STATES.index(row["state"]))
     total = worst | {name: _over(rows, name, sum) for name in ("records", "drift", "foreign", "repaired")}
     total |= {"last": _over(rows, "last", min), "age": _over(rows, "age", max), "agreed": _over(rows, "agreed", min)}

@@ -20,7 +20,7 @@ _decode_change = codec.decoder(Change)
 
 
 class ChangesByRecord:
-    """Of one entity: each record's changes from its first selected one on, under the key that it has now."""
+    """Holds each record's changes from its first selected one on, under its present key, for one entity."""
 
     def __init__(self, db: sqlite3.Connection, entity: str) -> None:
         self._db, self._entity, self._is_empty = db, entity, True

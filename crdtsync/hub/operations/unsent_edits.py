@@ -20,7 +20,7 @@ from crdtsync.hub.store.links.link import Link
 
 
 class UnsentEdits:
-    """Of one flow that reads."""
+    """Finds the unsent edits for one inbound flow."""
 
     def __init__(self, route: Route, routes: Sequence[Route]) -> None:
         """`routes` are those of its entity."""

@@ -69,7 +69,7 @@ def adopt_rows(store: State, link: str, keyed_like: Flow) -> None:
 
 
 class Claims:
-    """Of one flow's table."""
+    """Holds the claims on the rows of one flow's table."""
 
     def __init__(self, store: State, flow: Flow) -> None:
         self._rows, self._id = store.rows, table_id(flow)

@@ -181,7 +181,7 @@ class Merged(Published):
         )
 
     def time_of(self, name: str) -> Time:
-        """Of the edit that a field has its value from."""
+        """Return the time of the edit that gave a field its value."""
         return self.winners[name].time if name in self.winners else NEVER
 
     def current_traces(self) -> list[TraceMark]:

@@ -103,7 +103,7 @@ def _packed(place: Place) -> bytes | None:
 
 
 class Places:
-    """Of one link or one-way flow, in one unit of work.  A unit that changes them has to be atomic."""
+    """Holds the places of one link or one-way flow in one unit of work.  A unit that changes them must be atomic."""
 
     def __init__(self, work: Work, route: Route) -> None:
         self._work, self._route = work, route

@@ -85,7 +85,7 @@ class Settled(Published, gc=False):
         return created
 
     def time_of(self, name: str) -> Time:
-        """Of the edit that a field has its value from."""
+        """Return the time of the edit that gave a field its value."""
         if name in self.winners:
             return self.links[self.winners[name]].edits[name].time
         return BLANK if self.values[name] is None else self.created

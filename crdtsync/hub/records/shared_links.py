@@ -72,7 +72,7 @@ _decode = codec.decoder(dict[str, SharedLink])
 
 
 class SharedLinks:
-    """Of one entity, as far as a unit of work or a tool has read them."""
+    """Holds the shared links of one entity, as far as a unit of work or a tool has read them."""
 
     def __init__(self, rows: Rows, entity: str) -> None:
         self._rows, self._prefix = rows, f"{SHARED}{entity}/"

@@ -23,7 +23,7 @@ KEYS_IN_A_ROW = 4000  # so many of the longest keys fit into one value of the st
 
 
 class Spellings:
-    """Of one link, in one unit of work."""
+    """Holds the spellings of one link in one unit of work."""
 
     def __init__(self, work: Work, route: Route) -> None:
         self._work, self._entity = work, route.flow.entity

@@ -50,7 +50,7 @@ WrittenAt = dict[str, float]  # by the key of a record, when a service wrote to 
 
 
 def consumer_names(entity: str) -> tuple[str, str]:
-    """Of the records, and of the links."""
+    """Return the names of the consumers that follow an entity's records and its links."""
     return f"hub-records:{entity}", link_follower.consumer_name(entity)
 
 

@@ -37,7 +37,7 @@ WORDS = {"in": ("read", "from"), "out": ("written", "to")}
 
 
 class Rows(NamedTuple):
-    """Of one table or of several."""
+    """Counts the copied rows of one table, or of several."""
 
     done: int
     total: int | None  # an estimate until they are finished; None while there is none

@@ -39,7 +39,7 @@ STARTING_SECONDS = 60  # but a member that has just come back may be about to st
 
 
 class Progress(Struct, array_like=True):
-    """Of the conversion of one entity."""
+    """Says how far the conversion of one entity has come."""
 
     after: str = ""  # the key of the last row that was looked at
     done: bool = False

@@ -81,7 +81,7 @@ def has_references(values: Mapping[str, Any]) -> bool:
 
 
 def ids_in(packed: bytes) -> list[str]:
-    """Of all references anywhere in a packed row."""
+    """Return the ids of all references anywhere in a packed row."""
     return [id.decode() for id, _ in _PACKED_REFERENCE.findall(packed)]
 
 

@@ -128,7 +128,7 @@ def log_bucket(bucket: str) -> str:
 
 
 def entity_prefix(entity: str) -> str:
-    """Of the merged states and the links of an entity."""
+    """Return the prefix of an entity's merged states and links."""
     return f"{ENTITIES}{entity}/"
 
 
@@ -142,7 +142,10 @@ def link_prefix(entity: str, link: str) -> str:
 
 
 def accounts_prefix(entity: str, link_prefix: str) -> str:
-    """Of a link's stock accounts.  It is below the entity's, so that a two-way flow learns of their changes."""
+    """Return the prefix of a link's stock accounts.
+
+    It is below the entity's prefix, so that a two-way flow learns of their changes.
+    """
     base = entity_prefix(entity)
     return f"{base}a/{link_prefix.removeprefix(base + 'l/')}"
 
@@ -213,7 +216,10 @@ class Rows:
             after = group + "~"  # which sorts after all of its rows
 
     def allows_pieces(self) -> bool:
-        """Of the records' bucket.  A hub of format 1 would take the reference to a large value for the value."""
+        """Return whether the records' bucket may hold large values in pieces.
+
+        A hub of format 1 would take the reference to a large value for the value.
+        """
         return bool(self.get(FORMAT_KEY, FORMAT) >= 2)
 
     def items(self, prefix: str) -> Iterator[tuple[str, Any]]:

@@ -83,7 +83,7 @@ class InnerKeys:
 
 
 class Computation:
-    """Of one stage. Its methods raise QueryError and sqlite3.Error."""
+    """Computes one stage. Its methods raise QueryError and sqlite3.Error."""
 
     def __init__(self, stage: Stage, keys: Keys | InnerKeys, workspace: Workspace, partitions: Partitions) -> None:
         self.stage, self._keys, self._workspace, self._partitions = stage, keys, workspace, partitions

@@ -27,7 +27,7 @@ class Use:
 
 
 class Lineage:
-    """Of a `select` whose names are resolved. The tables in `unlinked` need no link. Raises QueryError."""
+    """Traces a `select` whose names are resolved. The tables in `unlinked` need no link. Raises QueryError."""
 
     def __init__(self, text: str, core: Core, unlinked: Container[str]) -> None:
         self._text, self._unlinked = text, unlinked

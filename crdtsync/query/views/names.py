@@ -118,7 +118,7 @@ def _reads_clock(node: Any) -> bool:
 
 
 class Names:
-    """Of one query, whose tree it changes. Raises QueryError."""
+    """Resolves the names of one query, and changes its tree. Raises QueryError."""
 
     def __init__(self, text: str, select: Select, schema: Schema) -> None:
         self._text, self._schema = text, schema

@@ -46,7 +46,7 @@ LISTS = frozenset(("group_concat", "string_agg", "json_group_array", "json_group
 
 
 class Staging:
-    """Of one query whose names are resolved. The methods raise QueryError."""
+    """Divides one query whose names are resolved. The methods raise QueryError."""
 
     def __init__(self, text: str, names: Names) -> None:
         self._text, self._names = text, names

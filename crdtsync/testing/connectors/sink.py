@@ -192,7 +192,7 @@ class SinkContract(Contract):
 
 
 def _contents(connector: Connector, absent: Write, present: Write, deletion: Write) -> list[object]:
-    """Of the rows of the last two writes, as the hub would load them from its store."""
+    """Return the contents of the rows of `present` and `deletion`, as the hub would load them from its store."""
     __tracebackhide__ = True
     try:
         rows = connector.look_up(connector.flows[0], [absent, present, deletion])

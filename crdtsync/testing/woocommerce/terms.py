@@ -81,7 +81,7 @@ class SharedAttribute:
 
 @dataclass(slots=True)
 class Attribute:
-    """Of one product."""
+    """Holds one attribute of one product."""
 
     name: str
     options: list[str] = field(default_factory=list)

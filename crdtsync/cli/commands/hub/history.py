@@ -190,7 +190,7 @@ def _execute(store: State, plan: Plan, by: str, reason: str, wait: float) -> Row
 
 
 def _totals(counts: Row) -> str:
-    """Of a plan, or of an undo."""
+    """Return the summary of what a plan would change, or an undo has changed."""
     rows = sum(each["rows"] for each in counts["kept"]) if "kept" in counts else counts["put_back"] + counts["cascaded"]
     return ", ".join(filter(None, [_record_totals(counts), f"{plural(rows, 'row')} put back" if rows else ""]))
 

@@ -23,9 +23,9 @@ UNITS = {
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """Of `rows` registers, `missed` change while one of two nodes is away: first to random digits, then to bytes.
+    """While one of two nodes is away, `missed` of the `rows` registers change.
 
-    Values are 20 bytes long and all distinct.
+    They change first to random digits, then to bytes.  Values are 20 bytes long and all distinct.
     """
 
     rows: int

@@ -183,7 +183,7 @@ class Erp:
 
 
 def _lines(rows: Iterable[Any]) -> Lines:
-    """Of an outer join that ends with the SKU and the quantity."""
+    """Return the lines in the rows of an outer join, each of which ends with a SKU and a quantity."""
     return lines_of((sku, quantity) for *_, sku, quantity in rows if sku is not None)
 
 

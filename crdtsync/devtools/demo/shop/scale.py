@@ -51,7 +51,7 @@ class Scale(NamedTuple):
 
     @property
     def node_settings(self) -> dict[str, Any]:
-        """Of the hub's node and the tills'."""
+        """Return the settings for the hub's node and the tills' nodes."""
         return BULK_NODE_SETTINGS if self.is_long else {}
 
     @property

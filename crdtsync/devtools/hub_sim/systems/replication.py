@@ -49,7 +49,7 @@ class Position(NamedTuple):
 
 
 class Replication:
-    """Of one connection.  Every accident breaks that, so the lineage stays the same."""
+    """Streams the log over one connection.  Every accident breaks the connection, so the lineage stays the same."""
 
     def __init__(self, connector: Connector, server: Database) -> None:
         self._server, self._lineage, self._slot = server, server.lineage, connector.system.name
@@ -125,7 +125,10 @@ class Replication:
         return [Gap(f"The table {table} was truncated.", "emptied", table, commit.id) for table in tables]
 
     def _event(self, commit: Commit, change: Recorded) -> Event:
-        """Of the old row it has only the key, unless that is deferred: such a table needs REPLICA IDENTITY FULL."""
+        """Make the event of a change, with only the key of the old row.
+
+        A table with a deferred key needs REPLICA IDENTITY FULL, so its deletions have the whole row.
+        """
         table, before, after = change.table, change.before, change.after
         old_key = {name: before.get(name) for name in self._keys[table]} if before else {}
         is_deferred = table in self._server.deferred_keys

@@ -39,13 +39,11 @@ class Person(Struct, array_like=True):
 
 
 class People:
-    """Of one entity."""
-
     def __init__(self, store: State, entity: str, cipher: Cipher | None) -> None:
         self._store, self._rows, self._cipher, self._prefix = store, store.rows, cipher, f"{state.PEOPLE}{entity}/"
 
     def mark(self, values: Iterable[Any]) -> str:
-        """Of the `match` fields in clear text, whatever their case.  Empty if one of them is."""
+        """Return a digest of the clear-text values of the `match` fields, ignoring case, or "" if any is empty."""
         texts: Sequence[str] = ["" if value is None else str(value).strip().lower() for value in values]
         if not (texts and all(texts)):
             return ""

@@ -22,7 +22,7 @@ from crdtsync.hub.store.links.link import Link
 
 
 class Customers:
-    """Of one flow.  Use it under the pipeline's lock.  Its methods raise Invalid."""
+    """Recognises the customers that one flow reads.  Use it under the pipeline's lock.  Its methods raise Invalid."""
 
     def __init__(self, route: Route, mapper: CustomerMapper, *, reads_accounts: bool) -> None:
         """`reads_accounts`: some flow reads the shop's customers themselves."""

@@ -36,7 +36,7 @@ def _flow(config: HubConfig, flow: Flow) -> Mistakes:
 
 
 def _numbered(config: HubConfig, flow: Flow) -> Mistakes:
-    """Of a shop's orders, their parts, or its customers."""
+    """Yield the mistakes in a flow of a shop's orders, their parts, or its customers."""
     entity, is_customer = config.entities[flow.entity], shops.is_about_customers(flow)
     has_orders = any(each.inbound and each.resource == "orders" for each in config.flows_of(flow.system))
     if is_customer and has_orders and flow.restriction is not None and flow.restriction.purposes:

@@ -30,14 +30,14 @@ def shop_id(shop: str, key: object) -> str | None:
 
 
 class Identity(NamedTuple):
-    """Of a customer in a shop.  Either may be empty."""
+    """A shop's customer is identified by an id and a mark, either of which may be empty."""
 
     id: str
     mark: str
 
 
 class CustomerMapper(ElementMapper):
-    """Of a shop's accounts, or with `each`, of the customers in its orders.
+    """Maps a shop's accounts or, with `each`, the customers in its orders.
 
     Reading only looks customers up.  `customers/recognition.py` decides who a new one is.
     """
@@ -111,7 +111,7 @@ class CustomerMapper(ElementMapper):
 
 
 class OrderMapper(ElementMapper):
-    """Of a shop's orders, or with `each`, of a list in them."""
+    """Maps a shop's orders or, with `each`, a list in them."""
 
     def __init__(
         self, flow: Flow, fields: Fields, *, is_local: bool, references: Mapping[str, CustomerMapper | None]
@@ -150,7 +150,7 @@ class OrderMapper(ElementMapper):
 
 
 class ActionMapper(Mapper):
-    """Of a shop's shipments, cancellations or notes.  It leaves out those that are about another system's order."""
+    """Maps a shop's shipments, cancellations or notes, and leaves out those about another system's order."""
 
     def __init__(self, flow: Flow, fields: Fields, names: tuple[str, ...], *, is_order: bool, is_local: bool) -> None:
         """`names` are those in a write, first the order's id.  That is the record's own key if it `is_order`."""

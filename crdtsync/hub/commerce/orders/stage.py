@@ -177,7 +177,7 @@ class _Kind:
         return findings + self._find_in_state(work, arrival, readers)
 
     def _kept_links(self, work: Work, headers: list[Reading]) -> list[tuple[Reading, Link]]:
-        """Of a deletion: the links of the records that outlast it, unless it is a repeat.  See `deleted.py`."""
+        """Return the links of the records that outlast a deletion, unless it is a repeat.  See `deleted.py`."""
         found = []
         for header in headers:
             route = self._keepers.get(header.flow.name)
@@ -270,7 +270,10 @@ class _Kind:
         return header.values is not None and not work.record(header.flow.entity, header.key or "").merged.erased
 
     def _read_buyers(self, work: Work, arrival: Arrival, *, is_new: bool) -> tuple[list[Reading], list[Finding]]:
-        """Of the customers to create, and of the others.  An erasure finds a person's events by their findings."""
+        """Return readings for the customers to create, and findings for the others.
+
+        An erasure finds a person's events by their findings.
+        """
         readings, known = [], []
         for mapper, customers in self._buyers:
             flow = mapper.flow
@@ -353,6 +356,6 @@ def _records(mapper: ElementMapper, data: dict[str, Any]) -> _Records:
 
 
 def _reading(arrival: Arrival, flow: Flow, key: str, values: dict[str, Any] | None) -> Reading:
-    """Of one element, or without values, of its deletion."""
+    """Make the reading of one element or, without values, of its deletion."""
     event = dataclasses.replace(arrival.event, deleted=values is None, aliases=(), previous=None, shares_key=False)
     return Reading(replace(arrival, event=event), flow, key, values)

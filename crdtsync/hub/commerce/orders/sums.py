@@ -59,7 +59,7 @@ def _term(flows: Sequence[Flow], ways: list[tuple[str, ...]]) -> _Term | None:
 
 
 class SumCheck:
-    """Of the flows that read one kind of document.  It does nothing unless they map total, lines, shipping and tax."""
+    """Checks the flows that read one kind of document, but only if they map total, lines, shipping and tax."""
 
     def __init__(self, config: HubConfig, flows: Sequence[Flow]) -> None:
         is_order = flows[0].resource == "orders" and shops.is_shop(config, flows[0].system)

@@ -95,7 +95,7 @@ class Lasting(NamedTuple):
 
 
 class Account(Struct, array_like=True):
-    """Of one level of one record in one system."""
+    """An account tracks one stock level of one record in one system."""
 
     expected: int
     basis: Any  # what the record and the link had when this was last true; see `accounts.py`

@@ -28,7 +28,7 @@ Entries = dict[str, tuple[int, float]]  # of a ledger: by id, the amount and the
 
 
 class ContestedDocuments:
-    """Of one flow, for one page of its readings."""
+    """Reviews the documents in one page of one flow's readings."""
 
     def __init__(self, work: Work, route: Route, system: System, locations: LineLocations) -> None:
         self._work, self._flow, self._system, self._locations = work, route.flow, system, locations

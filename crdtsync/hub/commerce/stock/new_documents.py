@@ -39,7 +39,7 @@ class NewDocuments:
     """Takes the readings of one flow, until the unit of work is flushed."""
 
     def __init__(self, work: Work, booking: Booking, readings: Sequence[Reading], *, after: float) -> None:
-        """Of the documents up to the time `after`, it only loads the rows."""
+        """For the documents up to the time `after`, the shortcut only loads the rows."""
         self._work, self._booking, self._flow = work, booking, booking.route.flow
         self._records = work.entity(self._flow.entity)
         self._folded_before = work.clock.time() - booking.fold_after

@@ -57,7 +57,7 @@ class Posted(Struct, array_like=True):
 
 
 def document_key(flow: Flow, spec: Movements, id: str) -> str:
-    """Of the row that has a document's `Posted`."""
+    """Return the key of the row that holds a document's `Posted`."""
     return state.DOCUMENTS + state.digest(flow.entity, flow.link, spec.field, id)
 
 

@@ -110,7 +110,7 @@ def described(field: Any) -> Column:
 
 
 def type_for(values: Iterable[Any]) -> str:
-    """Of a new column with these values.  Empty if all are None."""
+    """Return the type for a new column with these values, or "" if all are None."""
     kinds = {parquet.type_of(value) for value in values if value is not None}
     if kinds & {"list", "json"}:
         return "json"

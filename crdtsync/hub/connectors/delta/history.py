@@ -20,7 +20,7 @@ TOO_LATE = "The table has a later version of this record. Drop the dead letter."
 
 
 class Versions:
-    """Of one record: its latest row, if it has one, and those that writes add."""
+    """Holds the latest row of one record, if it has one, and the rows that writes add."""
 
     def __init__(self, latest: Row | None, now: float) -> None:
         self.rows = [latest] if latest else []

@@ -38,7 +38,7 @@ class Unreadable(Unavailable):
 
 
 class Rows:
-    """Of a loaded table.  It remembers eight bytes for each record, to know which file has it."""
+    """Finds the rows of a loaded table.  It remembers eight bytes for each record, to know which file has it."""
 
     def __init__(self, table: Table, key_columns: Sequence[str]) -> None:
         self._table, self._key_columns = table, key_columns

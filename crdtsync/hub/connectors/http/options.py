@@ -31,7 +31,7 @@ def plain_name(name: str) -> str:
 
 
 class Calls(NamedTuple):
-    """Of one resource.  None: the API has no such call."""
+    """Holds the calls for one resource.  None means that the API has no such call."""
 
     read: Call | None
     find: Call | None

@@ -59,7 +59,7 @@ class _Progress:
 
 
 class Poller:
-    """Of one resource."""
+    """Polls one resource."""
 
     def __init__(self, api: Api, settings: HttpSettings, flow: Flow) -> None:
         self._api, self._settings, self._flow = api, settings, flow

@@ -17,7 +17,7 @@ PAGES_MAX = 100  # that are remembered
 
 
 class Shifts:
-    """Of one listing."""
+    """Follows the pages of one listing."""
 
     def __init__(self, paging: Paging, id_field: str, get: Callable[[str], Listed | None]) -> None:
         """`get` reads the page at a URL."""

@@ -40,7 +40,7 @@ class Topic:
 
 
 def checksum_of(message: Any) -> int:
-    """Of a message's timestamp, key and value.  Compaction removes messages, but changes none."""
+    """Return a checksum of a message's timestamp, key and value.  Compaction removes messages, but changes none."""
     return zlib.crc32(b"%d %s" % (message.timestamp()[1], message.key() or b""), zlib.crc32(message.value() or b""))
 
 

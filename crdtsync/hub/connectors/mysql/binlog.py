@@ -44,7 +44,7 @@ _uint32 = struct.Struct("<I").unpack_from
 
 
 class Kind(IntEnum):
-    """Of an event."""
+    """These are the type codes of the log's events."""
 
     QUERY = 2
     FORMAT_DESCRIPTION = 15

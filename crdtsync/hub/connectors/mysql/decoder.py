@@ -35,7 +35,7 @@ PAST_TENSES = {"CREATE": "created", "DROP": "dropped", "RENAME": "renamed", "TRU
 
 
 class _Changes(Struct, gc=False):
-    """Of the rows in one event of the log."""
+    """Holds the row changes in one event of the log."""
 
     layout: Layout
     operation: str

@@ -44,7 +44,7 @@ class Layouts:
         self._by_description.clear()
 
     def name_now(self, name: Name) -> Name:
-        """Of a table that had this name at this point of the log."""
+        """Return the present name of the table that had this name at this point of the log."""
         if not self.steps:
             return name
         tables = self._watch.schema.tables

@@ -102,7 +102,7 @@ def _comparable(values: Sequence[Any]) -> bytes:
 
 
 def _folded(value: Any) -> Any:
-    """Of two columns that a foreign key connects, only one may be read with a zone or as a UUID."""
+    """Fold a value for comparison.  A foreign key may have a zone or a UUID on only one of its sides."""
     if isinstance(value, datetime):
         return value.replace(tzinfo=None)
     if isinstance(value, UUID):

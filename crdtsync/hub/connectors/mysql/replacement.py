@@ -84,7 +84,7 @@ class Replacer:
         self._reader, self._db, self._database = reader, reader.db, database
 
     def definitions(self) -> list[Definition]:
-        """Of the application's triggers.  One that a spare stands in for is among them."""
+        """Return the application's triggers, including any that a spare stands in for."""
         found = {each.name: each for each in self._stored()}
         originals = (_original_of(each) for each in found.values() if each.name.startswith(guards.SPARE_PREFIX))
         found = {each.name: each for each in originals if each} | found

@@ -80,7 +80,7 @@ def table_obstacle(table: Relation, status: horizon.LogStatus) -> str:
 
 
 def engine_obstacle(table: Relation, flow: Flow, *, numbers_rows: bool = False) -> str:
-    """Of the writes that cannot be repeated without harm, and so need a transaction."""
+    """Return the obstacle if the flow's writes cannot safely be repeated, and the table has no transactions."""
     if table.has_transactions or not (numbers_rows or flow.options.mode == "history"):
         return ""
     remedy = 'Remove ids = "local" from its entity, or run' if numbers_rows else "Run"

@@ -167,7 +167,7 @@ def renames_in(statement: Statement) -> list[Renaming]:
 
 
 def _beginnings_of_parts(words: list[str]) -> Iterator[int]:
-    """Of ALTER TABLE."""
+    """Yield the index of the first word of each comma-separated part of an ALTER TABLE."""
     at = _after_condition(words, words.index("TABLE") + 1)
     at += 3 if words[at + 1 : at + 2] == ["."] else 1
     at += {"WAIT": 2, "NOWAIT": 1}.get("".join(words[at : at + 1]), 0)

@@ -19,7 +19,7 @@ DECIMAL_CHARACTERS = 32  # any two such numbers fit the 65 digits of one DECIMAL
 
 
 class Updates:
-    """Of one table.  An update that names one of the `kept_columns` keeps its ON UPDATE from stamping it."""
+    """Builds the updates of one table.  Naming one of the `kept_columns` keeps its ON UPDATE from stamping it."""
 
     def __init__(
         self, table: Relation, key: KeyColumns, kept_columns: Sequence[str], counters: Collection[str]

@@ -317,5 +317,5 @@ class Writer:
 
 
 def _by_column(rows: Sequence[Mapping[str, Any]]) -> dict[str, Sequence[Any]]:
-    """Of rows that have the same names in the same order."""
+    """Turn rows into columns.  All rows must have the same names in the same order."""
     return dict(zip(rows[0], zip(*[row.values() for row in rows], strict=True), strict=True))

@@ -54,7 +54,7 @@ class Tombstones:
         self._server, self.index, self._exists = server, server.settings.tombstone_index, False
 
     def versions(self, ids: list[str]) -> dict[str, int]:
-        """Of those tombstones that exist."""
+        """Return the versions of those tombstones that exist, by id."""
         versions = {}
         for some in chunks(ids, PAGE):
             response = self._server.client.mget(

@@ -174,7 +174,7 @@ def with_numbers(db: Database, flow: Flow, error: psycopg2.Error, writes: list[W
 
 
 def sequence_problems(db: Database, flow: Flow) -> Iterator[Problem]:
-    """Of a table that the hub writes."""
+    """Yield a warning for each sequence of a written table that the hub may not use or set."""
     for column, sequence in sequences_of(db, flow.resource).items():
         if not (sequence.may_take and sequence.may_set):
             danger = (

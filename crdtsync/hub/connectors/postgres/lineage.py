@@ -48,7 +48,7 @@ class Resumption(NamedTuple):
 
 
 class Lineage:
-    """Of the server that a connection has reached."""
+    """Holds the log history of the server that a connection has reached."""
 
     def __init__(self, db: Database, publication: Publication) -> None:
         self._db, self._publication = db, publication

@@ -171,7 +171,7 @@ class Decoder:
 
     @property
     def commit_time(self) -> float:
-        """Of the last transaction that it has begun to decode, or 0."""
+        """Return the commit time of the last transaction that the decoder has begun, or 0."""
         return self._transaction.time
 
     @property

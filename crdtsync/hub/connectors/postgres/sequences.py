@@ -172,7 +172,7 @@ class PostgresSequences(Sequences, SteppedSequences):
         return self._highest(partial(_tells_apart, value), TRIED, f"the default of {place.table}.{place.column}")
 
     def _rule_limits(self, place: Place, sign: int, rules: list[Rule]) -> Iterator[Limit]:
-        """Of a column that holds the numbers as they are."""
+        """Yield the limits that the rules put on a column which holds the numbers as they are."""
 
         def value(expression: str, number: int) -> str:
             return f"(SELECT {expression} FROM (SELECT ({sign * number})::bigint AS {quote(place.column)}) trial)"

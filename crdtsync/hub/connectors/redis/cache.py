@@ -114,7 +114,7 @@ def _values(client: Client, flow: Flow, names: list[bytes]) -> dict[bytes, Any]:
 
 
 def parsed(value: bytes | list[bytes]) -> Any:
-    """Of a hash only lists and objects are parsed, because it does not say what type the other values had."""
+    """Parse a cached value.  A hash does not keep types, so only its lists and objects are parsed."""
     if isinstance(value, list):
         return {name: _field(text.decode(errors="replace")) for name, text in pairs(value).items()}
     with suppress(ValueError):

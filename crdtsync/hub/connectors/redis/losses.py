@@ -39,7 +39,7 @@ def may_evict(client: Client) -> bool:
 
 
 class Witnesses:
-    """Of one flow.  Its note has the number of losses so far, and the names of the witnesses."""
+    """Keeps the witnesses of one flow.  Its note has the number of losses so far, and the names of the witnesses."""
 
     def __init__(self, client: Client, flow: Flow, notes: Notes) -> None:
         self._client, self._flow, self._notes, self._note = client, flow, notes, f"witnesses/{flow.name}"

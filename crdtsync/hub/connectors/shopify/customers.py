@@ -26,7 +26,7 @@ def saving(name: str, fields: str) -> Mutation:
 
 
 class Content(TypedDict):
-    """Of a `WholeRow`."""
+    """This is the content of a customer's `WholeRow`."""
 
     data: Node
     written: list[str]  # the fields that the write may have changed

@@ -17,7 +17,7 @@ PLAIN_FRAGMENT = re.compile(r"\.\.\. on \w+ {[^{}]*}")  # it has no object, and 
 
 
 def cost(fields: str) -> int:
-    """Of one object with these fields."""
+    """Return the cost in points of querying one object with these fields."""
     total, copies = 1, [1]
     for first, brace in re.findall(r"(?:first: (\d+)\) )?([{}])", PLAIN_FRAGMENT.sub("", fields.replace(MORE, ""))):
         if brace == "}":

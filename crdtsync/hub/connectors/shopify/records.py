@@ -192,7 +192,7 @@ def customer_event(customer: Node) -> Event:
 
 
 def contact_fields(node: Node) -> Node:
-    """Of a customer from GraphQL, under the names that webhooks have."""
+    """Return the contact fields of a customer from GraphQL, under the names that webhooks use."""
     return {
         "email": (node["defaultEmailAddress"] or {}).get("emailAddress"),
         "phone": (node["defaultPhoneNumber"] or {}).get("phoneNumber"),

@@ -76,7 +76,7 @@ def acting_keys(db: SqlRows[Any], table: Table) -> list[ForeignKey]:
 
 
 class Cascade:
-    """Of some deletions in one table.  Close it."""
+    """Follows some deletions in one table through its foreign keys.  Close it after use."""
 
     def __init__(self, db: SqlRows[Any], table: Table, doomed: Iterable[tuple[int, Row]], *, reads_all: bool) -> None:
         """`doomed` are whole rows, each with the number of its deletion.  Only with `reads_all` are there `pages`."""

@@ -138,7 +138,7 @@ class Dialect(ABC):
         return []
 
     def definition_of(self, rule: Rule, table: TableDefinition) -> str:
-        """Of a check, what a table's SQL has.  Otherwise a statement, or what adds it.  Raises NoCounterpart."""
+        """Return a check's clause in the table's SQL, or the SQL that adds another rule.  Raises NoCounterpart."""
         name = self.quote(name_of(rule, table))
         if rule.kind == "stamp":
             if (column := table.column(rule.name)) is None:

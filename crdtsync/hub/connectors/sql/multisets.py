@@ -92,7 +92,7 @@ class Multiset:
         return data | {ROW: row_name(values, len(self._references), self._personal), COPIES: copies}
 
     def key_of(self, data: Mapping[str, Any]) -> Key:
-        """Of an event's data, or of a write's key."""
+        """Return the key in an event's data, or in a write's key."""
         return tuple(None if data.get(name) is None else str(data[name]) for name in (*self._references, ROW))
 
     # -- finding rows

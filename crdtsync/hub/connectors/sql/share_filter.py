@@ -54,7 +54,7 @@ def condition_on(hash_sql: str, share: shares.Share) -> str:
 
 
 class ShareFilter:
-    """Of one flow and its table.  `parts` has the columns of the types that the dialect can hash."""
+    """Filters the table of one flow.  `parts` has the columns of the types that the dialect can hash."""
 
     def __init__(self, flow: Flow, parts: Mapping[str, KeyPart], dialect: Dialect) -> None:
         self._flow, self._columns = flow, plain_key_columns(flow)

@@ -88,5 +88,5 @@ class Table:
         return next((index for index in self.indexes if index.unique and set(index.columns) <= set(names)), None)
 
     def places(self, names: Iterable[str]) -> list[int]:
-        """Of some columns, in a row that has all."""
+        """Return the positions of these columns in a row that has all columns."""
         return list(map(list(self.columns).index, names))

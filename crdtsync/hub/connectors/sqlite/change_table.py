@@ -53,7 +53,7 @@ class Position(NamedTuple):
 
 
 class ChangeTable:
-    """Of one system, within one transaction."""
+    """Gives access to one system's change table within one transaction."""
 
     def __init__(self, db: Transaction, system: str) -> None:
         self.db, self.system, self.name = db, system, f"crdtsync_{system}_changes"

@@ -27,7 +27,7 @@ Place = Sequence[Any]
 
 
 class Scanner:
-    """Of one flow, within one transaction."""
+    """Scans the table of one flow within one transaction."""
 
     def __init__(self, changes: ChangeTable, flow: Flow) -> None:
         self._db, self._flow, self._version = changes.db, flow, changes.latest()

@@ -37,7 +37,7 @@ def order_amounts(item: Item) -> Item:
 
 
 def refund_amounts(refund: Item) -> Item:
-    """Of an item of `/orders/ID/refunds`, whose parts are negative."""
+    """Return the tax and shipping that an item of `/orders/ID/refunds` pays back.  Its parts are negative."""
     shipping = refund.get("shipping_lines") or []
     parts = [*(refund.get("line_items") or ()), *(refund.get("fee_lines") or ()), *shipping]
     return {"tax": _paid_back(parts, "total_tax"), "shipping": _paid_back(shipping, "total")}

@@ -82,7 +82,7 @@ def refunded_units(*refunds: Item) -> Counter[int]:
 
 
 def restocked_units(line: Item) -> int:
-    """Of all the line's refunds together.  The shop does not record which of them have restocked."""
+    """Return the units that all of a line's refunds have restocked.  The shop does not record them by refund."""
     return int(amount(meta_of(line).get("_restock_refunded_items")))
 
 

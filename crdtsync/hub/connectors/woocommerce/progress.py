@@ -41,7 +41,7 @@ def fulfilled_units(*fulfillments: Item) -> Units:
 
 
 def shipment_key(fulfillment: Item) -> str | None:
-    """Of the shipment for which a hub has made it."""
+    """Return the key of the shipment for which a hub has made this fulfillment, if any."""
     mark = meta_of(fulfillment).get(MARK)
     return mark.get("key") if isinstance(mark, dict) else None
 

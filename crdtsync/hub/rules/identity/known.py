@@ -35,7 +35,7 @@ class Known(Struct, frozen=True):
         return Known(random.randbytes(8).hex())
 
     def counter_in(self, found: Identity) -> int:
-        """Of this hub's mark, or 0."""
+        """Return the counter of this hub's mark in an identity, or 0."""
         return max((mark.counter for mark in found.marks if mark.hub == self.hub), default=0)
 
     def behind(self, found: Identity) -> Known:

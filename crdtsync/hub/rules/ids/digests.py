@@ -65,7 +65,7 @@ class NaturalKey(NamedTuple):
 
 
 class Digest(NamedTuple):
-    """Of one row."""
+    """Holds the digests of one row."""
 
     cells: bytes  # a digest for each of `Digests.fields`
     numbers: bytes  # the same, but of the database's own id where a field is a reference

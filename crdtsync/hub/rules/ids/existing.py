@@ -158,7 +158,7 @@ def ancestors_of(tables: Mapping[str, IdColumns], entity: str, *, only_listed: b
 
 
 class Pairing:
-    """Of one group.  Its results can be read until it is closed."""
+    """Pairs the rows of one group of entities.  Its results can be read until it is closed."""
 
     def __init__(self, config: HubConfig, store: State, ours: Database, tasks: Mapping[str, Task]) -> None:
         """`tasks` are by entity."""

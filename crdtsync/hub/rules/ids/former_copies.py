@@ -91,12 +91,12 @@ class History:
 
     @property
     def last_values(self) -> Snapshot:
-        """Of a record that is deleted.  Empty if the log has lost them."""
+        """Return the last values of a deleted record.  They are empty if the log has lost them."""
         return next((change.old or {} for change in reversed(self._changes) if change.kind == "delete"), {})
 
 
 def _of_last_holder(changes: list[Change]) -> list[Change]:
-    """Of the changes under one key, return those of the last record that has had the key.
+    """Given the changes under one key, return those of the last record that has had the key.
 
     A key passes to another record when one moves to it (`rename`) or away from it (`vacate`).  The result begins with
     the last such move, since earlier changes belong to another record.
@@ -106,7 +106,7 @@ def _of_last_holder(changes: list[Change]) -> list[Change]:
 
 
 def _last_rename(changes: list[Change]) -> Change | None:
-    """Of the changes under one key, return the rename that has brought its present record there, if any."""
+    """Given the changes under one key, return the rename that has brought its present record there, if any."""
     return next((change for change in _of_last_holder(changes) if change.kind == "rename"), None)
 
 
@@ -117,7 +117,7 @@ def is_alike(config: HubConfig, flow: Flow, states: list[Snapshot], row: Row) ->
 
 
 class DeliveredIds:
-    """Of one copy whose entity has had shared keys, and gets local ids."""
+    """Finds the ids that the hub has written to one copy, whose entity has had shared keys and gets local ids."""
 
     def __init__(self, config: HubConfig, store: State, flow: Flow, column: str, copy: Copy) -> None:
         self._config, self._store, self._flow, self._column, self._copy = config, store, flow, column, copy

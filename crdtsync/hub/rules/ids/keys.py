@@ -31,7 +31,7 @@ def as_value(key: str) -> int | str:
 
 
 class Spelling(NamedTuple):
-    """Of the keys of one table's rows."""
+    """Says how the keys of one table's rows are made from their ids."""
 
     system: str
     is_plain: bool

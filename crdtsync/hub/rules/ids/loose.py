@@ -34,7 +34,7 @@ Group = tuple[IdColumns, dict[int, Write]]  # a table without type columns, and 
 
 
 class LooseReferences:
-    """Of one database."""
+    """Writes the loose references of one database."""
 
     def __init__(
         self,

@@ -134,7 +134,7 @@ class Tally:
 
 
 class Likeness(NamedTuple):
-    """Of the contents of two rows, in numbers of fields.  Two nulls count for nothing."""
+    """Counts the fields in which two rows agree and differ.  Two nulls count for nothing."""
 
     telling: int  # equal, in a column in which most rows differ
     common: int  # equal, in another column

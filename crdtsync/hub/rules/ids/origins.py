@@ -52,7 +52,7 @@ def _has_records(store: State, entity: str) -> bool:
 
 
 def set_up_prefix(entity: str) -> str:
-    """Of a row for each of its tables that has a mark in its database's pair table."""
+    """Return the prefix of the rows that say which of an entity's tables have a mark in their pair tables."""
     return f"{state.IDS}{entity}/set-up/"
 
 

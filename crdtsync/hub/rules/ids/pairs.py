@@ -209,7 +209,7 @@ class Keys:
         return values if only_differing else {id: id for id in ids} | values
 
     def since(self, id: int) -> int:
-        """Of the present key."""
+        """Return the version from which an id's present key holds."""
         return self.later[id][0].since if id in self.later else 0
 
 

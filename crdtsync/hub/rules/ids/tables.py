@@ -377,7 +377,7 @@ class Tables:
             request.withdraw(self._store)
 
     def _pair_existing_rows(self, entity: str) -> None:
-        """Of its table, and of all others that are due, so that a person gets all questions at once."""
+        """Pair the rows of the entity's table and all others that are due, so a person gets all questions at once."""
         needed = ancestors_of(self.local, entity)
         self._require_answers(needed)
         with _setting_up[self._system, ""], ExitStack() as stack:

@@ -57,7 +57,7 @@ class Parents(NamedTuple):
 
 
 class Types:
-    """Of one database."""
+    """Reads the type columns of one database."""
 
     def __init__(self, config: HubConfig, system: str, db: Numbering) -> None:
         self._config, self._system, self._db = config, system, db

@@ -145,7 +145,10 @@ def _key_stem(table: TableDefinition) -> list[str]:
 
 
 def _bare_stem(table: TableDefinition, column: Column) -> list[str]:
-    """Of `buyer`, `buyer_ref`, or MediaWiki's `rev_page` beside the key `rev_id`.  A plural is a count."""
+    """Return the stem of `buyer`, `buyer_ref`, or MediaWiki's `rev_page` beside the key `rev_id`.
+
+    A plural is a count, and has none.
+    """
     words = _words(column.name)
     if len(words) > 1 and words[-1] in WEAK_WORDS:
         return words[:-1]

@@ -118,7 +118,7 @@ def _latest(losses: Sequence[Loss]) -> list[Loss]:
 
 
 def _open(store: State, doubts: Sequence[Doubt], flow: Flow, losses: Sequence[Loss]) -> list[Question]:
-    """Of several doubts about one new name, the first is the most likely."""
+    """Open the question about these doubts.  Among several about one new name, the first is the most likely."""
     by_new_name = grouped(doubts, lambda each: f"{each.column and each.table}/{each.name}")
     proposed = [first for first, *_ in by_new_name.values()]
     reason = [*(_change(each, flow.system) for each in doubts), "The hub cannot tell whether that is a rename."]

@@ -56,7 +56,7 @@ class Withheld(Merged):
 
 
 class Screen:
-    """Of one flow, or of one source of a derived entity."""
+    """Screens the records for one flow, or for one source of a derived entity."""
 
     def __init__(self, store: State, lineage: Lineage, entity: str, restriction: Restriction) -> None:
         self.lineage, self.entity, self.restriction, self._store = lineage, entity, restriction, store

@@ -153,7 +153,7 @@ def _is_respelled(old: object, new: object) -> bool:
 
 
 class Messages(Writes):
-    """Of a flow whose system cannot be compared.  It gets the records that change, and at first all of them."""
+    """Plans a flow whose system cannot be compared.  It gets the records that change, and at first all of them."""
 
     def run(self) -> None:
         flow, planner = self._flow, OneWay(self._pipeline, self._route)
@@ -174,7 +174,7 @@ class Messages(Writes):
 
 
 class OneWayWrites(Writes):
-    """Of a target that is compared with the copy, as `reconcile` compares it with the store."""
+    """Plans the writes to a target by comparing it with the copy, as `reconcile` compares it with the store."""
 
     def __init__(
         self, pipeline: Pipeline, previous: Previous, outcome: Outcome, side: Side, connector: ReadOnly

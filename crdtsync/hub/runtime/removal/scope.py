@@ -120,7 +120,7 @@ class Scope:
         return {name} & self.config.entities.keys() or {flow.entity for flow in flows if flow.resource == name}
 
     def _kept_flows(self) -> list[Flow]:
-        """Of the file without what goes."""
+        """Return the flows that the file has without the entities and systems that go."""
         entities = sorted(self.entities & self.config.entities.keys())
         systems = [name for name in self._request.systems if name in self.config.systems]
         if not (entities or systems):
@@ -163,7 +163,7 @@ class Scope:
         return spared
 
     def _has_had_local_ids(self, system: str) -> bool:
-        """Of a system whose settings are still in the file, so that its tables may come back."""
+        """Return whether a system has had local ids and is still in the file, so that its tables may come back."""
         if any(flow.has_local_ids for flow in self.config.flows_of(system)):
             return True
         if self._store is None or system not in self.config.systems or not is_database(self.config, system):

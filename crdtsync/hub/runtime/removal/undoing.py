@@ -36,7 +36,7 @@ STEPS = {SEQUENCE: "Move {} past the highest id.", REPLICA_IDENTITY_OF: "Restore
 
 @dataclass
 class Findings:
-    """Of one system."""
+    """Says which of the hub's objects in one system go, and which stay."""
 
     system: str  # its name, or `FormerPlace.label`
     going: list[HubObject] = field(default_factory=list)  # in the order of their removal

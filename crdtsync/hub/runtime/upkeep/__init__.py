@@ -27,7 +27,7 @@ class Upkeep:
         self._recorder.record()
 
     def workers(self, context: WorkerContext) -> list[Worker]:
-        """Of the node that merges.  Escalation waits for other machines, so it has a lane of its own."""
+        """Return the merging node's workers.  Escalation waits for other machines, so it has a lane of its own."""
         pipeline, config = self._pipeline, self._pipeline.config
         jobs: dict[str, Job] = {"retention": Retainer(pipeline).run, "large values": partial(remove_unused, pipeline)}
         if has_references(config):

@@ -8,7 +8,7 @@ REMEMBERED_MAX = 200_000  # beyond this, every difference counts as new
 
 
 class Attempts:
-    """Of one flow.  A difference is the same as long as the record does not change, and the same fields differ."""
+    """Tracks one flow's differences.  One stays the same while its record is unchanged and the same fields differ."""
 
     def __init__(self) -> None:
         self._before: dict[int, int] = {}

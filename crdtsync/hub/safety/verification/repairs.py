@@ -37,7 +37,7 @@ class Repairs:
 
     @cached_property
     def keys_with_open_ended_letters(self) -> set[str]:
-        """Of the records whose dead letters all end with a later change in the system."""
+        """Return the keys of the records whose dead letters all end with a later change in the system."""
         letters = [letter for letter in self._letters() if letter["kind"] != "report"]
         lasting = {letter["key"] for letter in letters if not (letter.get("subject") or letter.get("ignored"))}
         return {letter["key"] for letter in letters} - lasting

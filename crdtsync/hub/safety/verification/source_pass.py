@@ -193,7 +193,10 @@ class SourcePass(Pass):
         return any(refused[name] == wanted.get(name) for name in names) and not self._is_missed(mismatch)
 
     def _take_deferred(self) -> None:
-        """Of several rows with one key, only one may be inside the flow's filter.  Two would take turns for ever."""
+        """Take in the deferred rows, unless several with one key are inside the flow's filter.
+
+        Two such rows would take turns for ever.
+        """
         if not (self._missed or self._outside):
             return
         repeats = self._comparison.repeated_keys()

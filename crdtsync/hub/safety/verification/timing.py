@@ -18,7 +18,7 @@ from crdtsync.hub.tasks.steps import Steps
 
 
 class Timing:
-    """Of one pass.  `go_on` raises if the pass has to be given up.  Without a `pace`, the pass does not rest."""
+    """Times one pass.  `go_on` raises if the pass has to be given up.  Without a `pace`, the pass does not rest."""
 
     def __init__(
         self,

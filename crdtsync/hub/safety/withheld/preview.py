@@ -52,7 +52,7 @@ def compare(
 
 
 class Preview:
-    """Of one flow that `addresses.awaits_preview`."""
+    """Previews one flow for which `addresses.awaits_preview` is true."""
 
     def __init__(self, config: HubConfig, store: State, route: Route, *, can_list: bool) -> None:
         self._store, self._route, self._flow, self._can_list = store, route, route.flow, can_list

@@ -46,8 +46,6 @@ Held = dict[str, Claim]  # by key
 
 
 class Review:
-    """Of one flow."""
-
     def __init__(self, pipeline: Pipeline, delivery: Delivery, system: Collection[Review] = ()) -> None:
         """`system` has the reviews of all flows into its system."""
         self._system = system

@@ -60,7 +60,7 @@ class Address:
         return {self._variable(name): value for name, value in self.secrets.items() if not VARIABLE.fullmatch(value)}
 
     def settings(self, *, insecure: bool) -> dict[str, str | bool]:
-        """Of its `[systems.NAME]` table."""
+        """Return the settings for the system's `[systems.NAME]` table."""
         shown = {
             name: value if VARIABLE.fullmatch(value) else f"${{{self._variable(name)}}}"
             for name, value in self.secrets.items()

@@ -53,7 +53,7 @@ def obstacle(table: TableDefinition) -> str:
 
 
 def subjects(tables: Sequence[TableDefinition], *, two_way: bool, ids: Ids = "local") -> list[Subject]:
-    """Of tables without an obstacle.  `ids` are those of two-way tables; see `interleaving`."""
+    """Make subjects of tables that have no obstacle.  `ids` are those of two-way tables; see `interleaving`."""
     names, found = Names(NAME_LENGTH_MAX), {}
     referenced = {key.table: key.referenced for table in tables for key in table.foreign_keys}
     for table in tables:

@@ -107,7 +107,7 @@ class _Finder:
         return [value for (value,) in db.query(query)]
 
     def _count(self, parent: Subject, values: list[Any]) -> int:
-        """Of those that are ids of its rows."""
+        """Count the parent's rows whose ids are among the values."""
         db, ids = self._db, ", ".join(str(id) for value in values if (id := as_id(value)) is not None)
         query = f"SELECT count(*) FROM {db.table(parent.table.name)} WHERE {db.quote(parent.key[0])} IN ({ids})"
         return int(db.query(query)[0][0]) if ids else 0

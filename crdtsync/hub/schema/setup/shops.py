@@ -56,7 +56,7 @@ class ShopAddress:
         return self.own_name or NAMES[self.type]
 
     def settings(self, *, insecure: bool) -> dict[str, Value]:
-        """Of its `[systems.NAME]` table, without the credentials."""
+        """Return the settings for the shop's `[systems.NAME]` table, without the credentials."""
         host = urlsplit(self.url).hostname or ""
         is_usual = self.type == "shopify" and host.endswith(SHOPIFY_DOMAIN)
         place: dict[str, Value] = {"shop": host} if is_usual else {"url": self.url}

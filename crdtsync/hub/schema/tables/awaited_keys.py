@@ -140,7 +140,7 @@ class Look:
 
 
 class AwaitedKeys:
-    """Of the tables of one system that are no exact copies."""
+    """Adds the awaited keys to those tables of one system that are no exact copies."""
 
     def __init__(self, config: HubConfig, store: State, flows: Sequence[Flow]) -> None:
         self._config, self._store, self._flows = config, store, flows

@@ -76,7 +76,7 @@ class _Pass:
 
 
 class Rules:
-    """Of one system."""
+    """Follows the rules for the tables of one system."""
 
     def __init__(self, store: State) -> None:
         self._store, self._clock = store, store.clock

@@ -80,7 +80,7 @@ class _Misfits(NamedTuple):
 
 
 class Conversions:
-    """Of one system.  `fitted` returns a likeness with the types that the model's rows really keep to."""
+    """Converts one system's columns.  `fitted` returns a likeness with the types that the model's rows keep to."""
 
     def __init__(self, fitted: Callable[[Likeness], Likeness]) -> None:
         self._fitted = fitted

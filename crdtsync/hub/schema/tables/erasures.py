@@ -99,7 +99,7 @@ def _naming_columns(config: HubConfig, store: State, flow: Flow) -> dict[str, st
 
 
 class RetainedTables:
-    """Of one system.  While it has none, no method reads anything."""
+    """Lists the retained tables of one system.  While it has none, no method reads anything."""
 
     def __init__(self, pipeline: Pipeline, worker: Worker, system: str) -> None:
         self._pipeline, self._store, self._worker, self._system = pipeline, pipeline.state, worker, system

@@ -40,7 +40,7 @@ def _has_consent(entity: Entity) -> bool | None:
 
 
 class OldRecords:
-    """Of one entity that has ended.  `outlines` are from before that."""
+    """Finds the old records of one entity that has ended.  `outlines` are from before that."""
 
     def __init__(self, config: HubConfig, store: State, entity: str, outlines: Mapping[str, Outline]) -> None:
         self._config, self._store, self._entity = config.whole, store, entity

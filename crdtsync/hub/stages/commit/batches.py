@@ -125,7 +125,10 @@ class Committer:
                     follower.news.set()
 
     def _erase_copies(self, work: Work) -> None:
-        """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""
+        """Erase the copies of the records that are being erased.
+
+        That includes a record for which another node's rows have arrived after its erasure.
+        """
         for entity, records in work.entities.items():
             if keys := {
                 key for key, record in records.expanded.items() if record.merged.erased and record.merged_changed

@@ -87,7 +87,7 @@ class Derivation:
         return self._is_at_cut
 
     def _take_last_changes(self) -> bool:
-        """Of the sources without partitions.  Returns whether they end with whole transactions."""
+        """Apply the last changes of the unpartitioned sources.  Return whether they end with whole transactions."""
         with self.pipeline.lock:  # so that it sees no half of a unit of work
             changes = {source.entity: source.read(source.changed_keys()) for source in self.sources}
             is_whole = not self.pipeline.boundaries.open_spans(changes)

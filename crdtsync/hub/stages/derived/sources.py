@@ -40,7 +40,7 @@ def keys_under(store: State, prefix: str) -> Iterator[list[str]]:
 
 
 def stored_keys(store: State, entity: str) -> Iterator[list[str]]:
-    """Of an entity's records, and then of its maps, in pages."""
+    """Yield the keys of an entity's records, and then those of its maps, in pages."""
     return itertools.chain(keys_under(store, state.merged_prefix(entity)), keys_under(store, f"{entity}:"))
 
 
@@ -82,7 +82,10 @@ class Source:
         return self._records(dict(zip(keys, self._store.rows.packed(self._prefix, keys), strict=True)))
 
     def changed_keys(self, about: float = math.inf, *, only_foreign: bool = False) -> list[str]:
-        """Of `about` so many of the next changes, or of those that other nodes have made.  Raises LogLost."""
+        """Return the keys of `about` so many of the next changes, or only of those that other nodes have made.
+
+        Raises LogLost.
+        """
         if self._table is not None and self._table != self._described_table():
             raise LogLost
         keys: dict[str, None] = {}
@@ -118,7 +121,7 @@ class Source:
         return records
 
     def _further_rows(self, key: str, values: dict[str, Any] | None, copies: int) -> Records:
-        """Of a table without a key: a record's second and later rows, and None for those that it had before."""
+        """Return a keyless record's second and later rows, and None for each such row that it no longer has."""
         before, copies = self._copies.pop(key, 1), 0 if values is None else copies
         if copies > 1:
             self._copies[key] = copies

@@ -51,7 +51,7 @@ CLOCKS = ("CURRENT_TIMESTAMP", "CURRENT_DATE")
 
 
 class Defaults:
-    """Of one flow that reads."""
+    """Dates the defaults that one inbound flow reads."""
 
     def __init__(self, route: Route, routes: Sequence[Route], writer: Route | None) -> None:
         """`routes` are those of its entity, and `writer` is the one that writes its table."""

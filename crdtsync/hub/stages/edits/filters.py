@@ -22,8 +22,6 @@ def columns_of(where: str) -> set[str]:
 
 
 class Filter:
-    """Of one flow."""
-
     def __init__(self, route: Route, *, lists_records: bool) -> None:
         self._route, self._flow, self.lists_records = route, route.flow, lists_records
         self._columns = columns_of(route.flow.where)

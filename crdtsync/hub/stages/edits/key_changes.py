@@ -55,8 +55,6 @@ class Located(Struct, gc=False):
 
 
 class KeyChanges:
-    """Of one flow."""
-
     def __init__(self, route: Route, routes: Sequence[Route]) -> None:
         """`routes` are those of its entity."""
         self._route, self._entity, self._renamer = route, route.flow.entity, Renamer(route, routes)

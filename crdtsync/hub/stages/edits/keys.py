@@ -27,8 +27,6 @@ from crdtsync.hub.store.links.marks import Basis
 
 
 class KeyReader:
-    """Of one flow."""
-
     def __init__(self, route: Route, changes: KeyChanges, overlaps: Overlaps) -> None:
         self._route, self._entity, self._overlaps = route, route.flow.entity, overlaps
         self._changes = changes

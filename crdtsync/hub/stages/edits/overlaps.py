@@ -56,12 +56,12 @@ def has_survived(work: Work, route: Route, record: Record, arrival: Arrival) -> 
 
 
 def rows_key(link_prefix: str, key: str) -> str:
-    """Of the row that has the values of the earlier rows under a key."""
+    """Return the key of the stored row that holds the values of the earlier rows under a key."""
     return state.OVERLAPS + state.digest(link_prefix, key)
 
 
 def newcomer_key(link_prefix: str, key: str) -> str:
-    """Of the row that has the values of a new row, while the earlier row under its key is being renamed."""
+    """Return the key under which a new row's values wait while the earlier row under its key is being renamed."""
     return rows_key(link_prefix, key) + "/newcomer"
 
 

@@ -67,7 +67,7 @@ class _Decisions:
 
 
 class Gate:
-    """Of one flow.  Only the task that writes it uses it."""
+    """Guards the writes of one flow.  Only the task that writes the flow uses it."""
 
     def __init__(
         self, pipeline: Pipeline, witnesses: Witnesses, route: Route, is_copied: Callable[[], bool] = lambda: True

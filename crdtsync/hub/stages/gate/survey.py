@@ -25,7 +25,7 @@ STEP_SECONDS = 0.5  # after which the other flows of a database get a turn
 
 
 class Surveyor:
-    """Of one flow.  Only the task that writes it advances it."""
+    """Surveys the target of one flow.  Only the task that writes the flow advances it."""
 
     def __init__(self, store: State, route: Route, *, can_list: bool) -> None:
         self._clock = store.clock

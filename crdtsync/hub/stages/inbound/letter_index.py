@@ -38,7 +38,7 @@ class Subject(NamedTuple):
 
 
 class LetterIndex:
-    """Of one system.  Use it under the pipeline's lock."""
+    """Indexes the dead letters of one system.  Use it under the pipeline's lock."""
 
     def __init__(self, store: State, prefix: str, routes: Sequence[Route]) -> None:
         """`prefix` is the start of the ids of the system's letters."""
@@ -143,7 +143,10 @@ class LetterIndex:
 
 
 def _may_be_only_copy(flow: Flow) -> bool:
-    """Of the documents with movements, only a receipt is corrected as a whole by its next version."""
+    """Return whether the flow has documents with movements that their next version does not correct as a whole.
+
+    Only a receipt is corrected in that way.
+    """
     return flow.movements is not None and not flow.movements.receipts
 
 

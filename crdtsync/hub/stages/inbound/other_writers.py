@@ -21,7 +21,7 @@ REASON = (
 
 
 class OtherWriters:
-    """Of the inbound flows of one system."""
+    """Watches the inbound flows of one system."""
 
     def __init__(self, routes: Sequence[Route]) -> None:
         writers = ((route.flow, route.mapper.fields.entity.writer) for route in routes)

@@ -106,7 +106,7 @@ def _forget_value(link: Link, name: str) -> None:
 
 
 class _Conversion:
-    """Of one field of one flow."""
+    """Adapts one field in the links of one flow."""
 
     def __init__(self, pipeline: Pipeline, route: Route, name: str, alteration: Alteration) -> None:
         self._route, self._name, self._alteration, self._rows = route, name, alteration, pipeline.state.rows

@@ -33,7 +33,7 @@ PRECEDENCE: tuple[Outcome, ...] = ("duplicate", "quarantined", "applied", "dry_r
 
 
 class Reporter:
-    """Of one system."""
+    """Reports on the events of one system."""
 
     def __init__(self, config: HubConfig, store: State, stats: Stats, system: str, cipher: Cipher | None) -> None:
         self._clock, self._stats, self._system, self._cipher = store.clock, stats, system, cipher

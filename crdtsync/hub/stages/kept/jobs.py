@@ -63,7 +63,7 @@ def add(store: State, job: Job, keys: list[str]) -> None:
 
 
 def waiting(store: State, system: str = "") -> Iterator[Job]:
-    """Of one system, or of all."""
+    """Yield the waiting jobs of one system, or of all."""
     for key in store.logs.bucket.keys(JOBS + (system and system_id(system))):
         digest, undo, page = key.removeprefix(JOBS).split("/")
         yield Job(digest, undo, Name.parse(page))

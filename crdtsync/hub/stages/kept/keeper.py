@@ -175,7 +175,7 @@ class Keeper:
                     by_key[row.key].only_new = False
 
     def _awaited(self, keys: dict[str, Write]) -> Iterator[Row]:
-        """Of these records, the deleted rows that undos want back."""
+        """Yield those deleted rows of these records that undos want back."""
         store, remaining = self._store, set(keys)
         for job in jobs.waiting(store, self._flow.system):
             if job.page.table != self._table or not (wanted := jobs.keys_of(store, job) & remaining):

@@ -33,7 +33,7 @@ INLINE_BYTES = 200_000  # of the parts within a page
 
 
 class Name(NamedTuple):
-    """Of a page.  Retention and selection need not read a page to know this much of it."""
+    """A page's name says enough about it that retention and selection need not read the page."""
 
     table: str  # the flow's `table_id`
     stamp: str  # a `Clock.unique_id`
@@ -165,7 +165,7 @@ def rewrite(store: State, name: Name, old: Page, new: Page) -> None:
 
 
 def names(store: State, table: str = "") -> Iterator[Name]:
-    """Of one table, oldest first, or of all."""
+    """Yield the names of one table's pages, oldest first, or those of all pages."""
     return (Name.parse(key.removeprefix(PAGES)) for key in store.logs.bucket.keys(PAGES + table))
 
 

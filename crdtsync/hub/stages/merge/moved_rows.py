@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 
 
 class MovedRows:
-    """Of one entity."""
-
     def __init__(self, fields: Fields, ledgers: frozenset[str]) -> None:
         """`ledgers` are those that are no location."""
         self._least = {name: fields.entity.fields[name].min for name in ledgers} if compiled.AVAILABLE else {}

@@ -81,7 +81,7 @@ def _deletion(record: Record, earlier: Earlier) -> list[Change]:
 
 
 def _updates(record: Record, before: Values, moved: set[str]) -> list[Change]:
-    """Of all fields but the ledgers that have `moved`."""
+    """Return the updates of all fields except the ledgers that have `moved`."""
     after, stepwise = record.merged.values, _stepwise_fields(record) - moved
     by_system: dict[str, list[str]] = defaultdict(list)
     for name in before | after:
@@ -124,7 +124,7 @@ def _change(record: Record, kind: ChangeKind, source: Source, old: Values | None
 
 
 def _source(record: Record, name: str) -> Source:
-    """Of the value that a field has now."""
+    """Return the source of the value that a field has now."""
     cause, winner = record.cause, record.merged.winners.get(name)
     system = STORE if winner is None else winner.system
     return cause.source if name in cause.resolved or system == cause.system else Source(system, 0)

@@ -222,9 +222,10 @@ class Renamer:
         return moves.vacated(link, NO_LINK.version if events_follow_record else arrival.version, arrival.time)
 
     def _left_behind(self, work: Work, route: Route | None, key: str, link: Link) -> Link:
-        """Of another system.  If the record's row has never come to the key, its version says nothing of the key.
+        """Return the link that another system keeps under the old key.
 
-        An earlier row may have left the key since, whose events must not create a record when they are read again.
+        If the record's row has never come to the key, its version says nothing of the key.  An earlier row may have
+        left the key since, whose events must not create a record when they are read again.
         """
         if route is None or not (places := Places(work, route)).get(key).location or places.last_change is None:
             return Link(link.version)

@@ -47,8 +47,6 @@ def restore_map(record: Record, stored: dict[str, Any]) -> None:
 
 
 class ServiceEdits:
-    """Of one entity."""
-
     def __init__(self, fields: Fields, policies: Policies) -> None:
         self._fields, self._policies = fields, policies
 

@@ -42,7 +42,7 @@ class RowMover(Protocol):
 
 
 class CarriedRows:
-    """Of one flow, below one parent.  It lasts for one turn, since it lists the flow's keys at most once."""
+    """Tracks one flow's rows below one parent.  It lasts for one turn, since it lists the flow's keys at most once."""
 
     def __init__(self, pipeline: Pipeline, route: Route, references: Sequence[Positions], mover: RowMover) -> None:
         self._pipeline, self._route, self._references, self.mover = pipeline, route, references, mover

@@ -376,5 +376,5 @@ def _add_keys(piece: Piece, batch: Batch) -> tuple[Delivery, Postponement] | Non
 
 
 def _has_backlog(dues: Dues) -> bool:
-    """Of changes.  Requests do not count."""
+    """Return whether any flow has a backlog of changes.  Requests do not count."""
     return any(due.has_more and not due.is_all for due in dues.values())

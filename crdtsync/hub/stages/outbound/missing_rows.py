@@ -24,7 +24,7 @@ def has_found_no_row(item: Item, result: Result) -> bool:
 
 
 class MissingRows:
-    """Of one flow into a system with an exact log.  Only the task that writes the flow changes it."""
+    """Guards one flow into a system with an exact log.  Only the task that writes the flow changes it."""
 
     def __init__(self, system: str, has_read_until: Callable[[float], bool]) -> None:
         self._system, self._has_read_until = system, has_read_until

@@ -54,7 +54,7 @@ SILENCE_SECONDS = 30.0  # then a shop's move needs no webhook any more, and a pa
 
 
 class Mover:
-    """Of one flow.  Only the flow's loop uses it."""
+    """Moves the rows of one flow.  Only the flow's loop uses it."""
 
     def __init__(
         self, pipeline: Pipeline, route: Route, planner: OneWay | TwoWay, worker: Worker, source: Source

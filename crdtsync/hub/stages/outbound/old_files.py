@@ -24,8 +24,6 @@ def mark_of_sources(store: State, sources: Iterable[str]) -> list[Any] | None:
 
 
 class OldFiles:
-    """Of one flow."""
-
     def __init__(self, flow: Flow, worker: Worker, failures: Failures) -> None:
         self._flow, self._worker, self._failures, self._rows = flow, worker, failures, worker.context.store.rows
         self._mark: Any = None

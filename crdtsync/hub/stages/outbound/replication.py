@@ -22,7 +22,7 @@ from crdtsync.hub.tasks.lifecycle import conditions
 
 
 class Replication:
-    """Of one flow's planned writes."""
+    """Holds one flow's planned writes until a standby knows of them."""
 
     def __init__(self, pipeline: Pipeline, route: Route, worker: Worker) -> None:
         self._pipeline, self._route, self._worker = pipeline, route, worker

@@ -18,7 +18,7 @@ from crdtsync.hub.store.logs import queues
 
 
 class Resends:
-    """Of one flow.  After a restart, a record that was waiting may be sent one more time than needed."""
+    """Resends one flow's records.  After a restart, a record that was waiting may be sent once more than needed."""
 
     def __init__(self, route: Route, failures: Failures) -> None:
         self._route, self._failures = route, failures

@@ -17,7 +17,7 @@ WHOLE_NUMBERS = re.compile(r"(?:[1-9][0-9]*+/)*+")  # keys or their parts, each 
 
 
 class StoredForms:
-    """Of one flow, while the hub runs."""
+    """Remembers, while the hub runs, whether one flow's database stores values in forms of its own."""
 
     def __init__(self, config: HubConfig, route: Route) -> None:
         self._mapper, self._has_same_types = route.mapper, _has_same_types(config, route)

@@ -45,7 +45,7 @@ def collected_pages(exchange: Exchange, cipher: Cipher | None, position: Any, wo
 
 
 class Collector:
-    """Of one connection.  Close it."""
+    """Collects the portions of one connection.  Close it after use."""
 
     def __init__(self, divided: DividedStream, outlets: dict[str, Outlet], session: str, position: Any) -> None:
         """`outlets` are the fetchers, by node."""

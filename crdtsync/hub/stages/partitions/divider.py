@@ -21,7 +21,7 @@ class DividedPage(Page):
 
 
 class Divider:
-    """Of one system.  Only one thread at a time may use it."""
+    """Divides the events of one system.  Only one thread at a time may use it."""
 
     def __init__(self, config: HubConfig, system: str, cipher: Cipher | None) -> None:
         """`config` is the main hub's part of the file."""

@@ -54,7 +54,7 @@ class Splitter:
         return [0 if key is None else partition_of(key, partitions) for key in keys]
 
     def _leading_keys(self, events: list[Event]) -> Sequence[str]:
-        """Of the ordinary changes at the start, which stay packed."""
+        """Return the keys of the page's leading changes that need no decoding."""
         if self._columns is None:
             return ()
         readers, origin = {"": self._columns}, Origin("stream", 0)

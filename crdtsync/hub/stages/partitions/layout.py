@@ -17,7 +17,7 @@ from crdtsync.hub.store import state
 
 
 def partition_count(config: HubConfig) -> int:
-    """Of the entity that has the most; 0 if all entities are whole."""
+    """Return the highest number of partitions that any entity has, or 0 if none is partitioned."""
     return max((entity.partitions for entity in config.entities.values() if entity.is_partitioned), default=0)
 
 

@@ -25,7 +25,7 @@ OWN_ROWS = state.ROOT + "inventory/own-rows/"  # + digest of entity and link/key
 
 
 class Copy(Struct):
-    """Of a table that the hub has written without reading it.  It has no links, or outdated ones."""
+    """Describes a table that the hub has written without reading it, and that has no links or outdated ones."""
 
     delivered_until: int = 0  # it has got every change with a lower version
     deletes: bool = True  # and those include the deletions
@@ -58,7 +58,7 @@ class Holder(Struct):
 
 
 class Decisions(Struct):
-    """Of one entity.  It is stored as a dict."""
+    """Holds the decisions about one entity.  It is stored as a dict."""
 
     holders: dict[str, Holder] = {}  # by `Flow.link`
     has_local_ids: bool = False

@@ -50,7 +50,7 @@ class Needs:
 
 @dataclass
 class Leftover:
-    """Of one system."""
+    """Lists what is left over in one system."""
 
     system: str
     type: str

@@ -36,7 +36,7 @@ class TableUse(Struct, frozen=True, array_like=True):
 
 
 class Usage(Struct, frozen=True):
-    """Of one system.  It is stored as a dict."""
+    """Says how the hub has used one system.  It is stored as a dict."""
 
     type: str  # empty for a database server that had left the file before the hub had an inventory
     tables: list[TableUse] = []

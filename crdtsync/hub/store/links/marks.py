@@ -16,7 +16,7 @@ from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, TICK, Edit, Ti
 
 
 class Basis(IntEnum):
-    """Of two edits with the same time, the one with the higher basis wins."""
+    """When two edits have the same time, the one with the higher basis wins."""
 
     NO_DEFAULT = 0  # the null in a column that the hub's insert has left out
     DEFAULT = 1  # a column's default, which nobody has entered

@@ -134,7 +134,7 @@ class LogPage(Struct, array_like=True):
 
 
 class SegmentEnd(Struct, array_like=True):
-    """Of all that was ever appended to a segment."""
+    """Counts all that was ever appended to a segment."""
 
     count: int = 0
     size: int = 0
@@ -148,7 +148,7 @@ _decode_end = codec.decoder(SegmentEnd)
 
 
 def ends_prefix(entity: str) -> str:
-    """Of the rows that change with every append."""
+    """Return the prefix of the rows that hold the ends of an entity's segments, and change with every append."""
     return f"{state.SEGMENTS}{entity}/"
 
 

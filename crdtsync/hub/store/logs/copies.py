@@ -154,7 +154,7 @@ class Copies:
         return rows | {HEADS + self._me: codec.pack(self.head)}
 
     def pages(self, node: str = "", after: str = "") -> Iterator[PageInfo]:
-        """Of all nodes, or of one from after an id.  Each node's are in order."""
+        """Yield the pages of all nodes, or those of one node after an id.  Each node's are in order."""
         prefix = f"{PAGES}{node}/" if node else PAGES
         for key in self._store.bucket.keys(prefix, after=f"{prefix}{after}/~" if after else ""):
             writer, id, _ = key.removeprefix(PAGES).rsplit("/", 2)

@@ -14,7 +14,7 @@ REQUEST = state.ROOT + "reload"  # the id of the last request
 
 
 class Outcome(msgspec.Struct):
-    """Of a hub's last reload.  It has no text of the file."""
+    """Says how a hub's last reload went.  It has no text of the file."""
 
     request: str  # the last one that the hub has seen
     state: str  # `started` (it has had no reload), `reloading`, `applied` or `refused`

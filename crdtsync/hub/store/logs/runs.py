@@ -47,7 +47,7 @@ def load(store: State, flow: str, direction: str, fingerprint: str) -> Run | Non
 
 
 class Runs:
-    """Of one direction of one flow.  Only the task that polls or delivers it changes them."""
+    """Tracks the runs of one flow in one direction.  Only the task that polls or delivers the flow changes them."""
 
     def __init__(self, store: State, flow: Flow, direction: Literal["in", "out"], fingerprint: str) -> None:
         self._rows, self._clock, self._flow, self._direction = store.rows, store.clock, flow, direction

@@ -112,5 +112,5 @@ def outcome(store: State, id: str) -> Outcome:
 
 
 def time_of(row: list[Any]) -> float:
-    """Of a stored `Request` or `Outcome`."""
+    """Return the time of a stored `Request` or `Outcome`."""
     return float(row[0])

@@ -51,7 +51,7 @@ Product = dict[str, Any]  # sku, title and price
 
 
 class Edit(NamedTuple):
-    """Of a field, or of `exists`.  A creation is an edit of all of them."""
+    """An edit changes one field, or `exists`.  A creation is an edit of all of them."""
 
     system: str
     time: float

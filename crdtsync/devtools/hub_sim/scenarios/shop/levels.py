@@ -20,7 +20,7 @@ class Movement(NamedTuple):
 
 @dataclass
 class Level:
-    """Of one product."""
+    """Holds the last count and the movements of one product."""
 
     count: int
     counted_at: float = 0

@@ -356,7 +356,7 @@ class Tables(Scenario):
         return present_rows(self.databases[SOURCE], self.layout.tables)
 
     def _rows_to_copy(self, table: str) -> list[Row]:
-        """Of the last database that the hub reads, with its references as keys."""
+        """Return the table's rows in the last database that the hub reads, with their references as keys."""
         return self.databases[self.layout.systems("in", "both")[-1]].rows(table)
 
     def _fields(self, table: str, row: Row) -> list[str]:

@@ -190,7 +190,7 @@ class Creator:
         return created._replace(ref=ref, record=record)
 
     def _unstated_ref(self, sent: Record, response: Response) -> str:
-        """Of a new record that the answer does not have.  Empty if nothing shows it."""
+        """Find the ref of a new record that the response does not contain.  Return "" if nothing shows it."""
         if len(found := self._finder.find(sent, is_repeat=True)) == 1:
             return found[0]
         location = unquote(urlsplit(response.headers.get("location", "")).path.rstrip("/").rpartition("/")[2])

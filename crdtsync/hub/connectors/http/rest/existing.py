@@ -34,7 +34,7 @@ HubRecords = Callable[[Flow], Iterable[tuple[str, dict[str, Any]]]]  # see `Conn
 
 
 class ExistingRecords:
-    """Of one resource with local ids.  The resources to which it refers have to be paired first."""
+    """Pairs the records of one resource with local ids.  The resources to which it refers have to be paired first."""
 
     def __init__(self, reader: Reader, flows: Sequence[Flow], notes: Notes, others: Sequence[Poller]) -> None:
         """`others` list the system's other resources."""

@@ -60,7 +60,7 @@ class Owners:
             self._notes.put(name, None)
 
     def _name_of(self, record: Record) -> str:
-        """Of the note about a record's key.  Empty if the flow does not take the record."""
+        """Return the name of the note about a record's key, or "" if the flow does not take the record."""
         values = values_in(record, self._flow.key_paths) if self._resource.is_taken(record) else None
         return f"owners/{self._flow.entity}/{self._flow.resource}/{values!r}" if values else ""
 

@@ -217,7 +217,7 @@ class Resource:
         return None
 
     def outcome(self, call: Call, ref: str, response: Response, *, is_protected: bool = False) -> Result:
-        """Of a write.  `is_protected`: a 403 is only about this record.  Raises Unavailable."""
+        """Return a write's result.  With `is_protected`, a 403 is only about this record.  Raises Unavailable."""
         advice = ADVICE | {405: f"It does not take {call.method}. Check `create`, `update` and `delete`"}
         if is_protected:
             del advice[403]

@@ -24,7 +24,7 @@ HEADER = struct.Struct(">xI")
 
 
 def schema_id(data: bytes | None) -> int:
-    """Of a key or a value.  0 if it is not in the wire format."""
+    """Return the schema id of a key or a value, or 0 if it is not in the wire format."""
     return HEADER.unpack_from(data)[0] if data and data[0] == 0 and len(data) >= HEADER.size else 0
 
 

@@ -193,7 +193,7 @@ class ShopProduct:
         return self.note.sources.get(id) or str(image["url"])
 
     def entry(self, variant: Node | None = None) -> Entry:
-        """Of the product itself, or of one of its variations."""
+        """Return the entry of the product itself, or of one of its variations."""
         if variant is not None:
             address = self.address_of(image_of(variant))
             images, is_published = [address] if address else [], variant.get("isPublished", True)

@@ -25,7 +25,7 @@ class Restock(NamedTuple):
 
 @dataclass
 class Taken:
-    """Of one line, in all or at one location."""
+    """Says what one line has taken from stock, in all or at one location."""
 
     sold: int = 0
     restocks: list[Restock] = field(default_factory=list)

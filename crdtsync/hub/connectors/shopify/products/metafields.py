@@ -18,7 +18,7 @@ OWNERS = {"metafields": "Product", "variant_metafields": "ProductVariant"}  # by
 
 @dataclass(eq=False)
 class Change(Task):
-    """Of one metafield.  Each is a call of its own, so that a value which Shopify refuses holds up no other."""
+    """Changes one metafield in a call of its own, so that a value which Shopify refuses holds up no other."""
 
     item: Item
     path: tuple[str, str, str]

@@ -61,7 +61,7 @@ class Lookahead:
         self._cursor, self._traces, self._size, self._is_full = None, {}, 0, False
 
     def images(self, changes: Sequence[Change], cursor: Cursor, go_on: Callable[[], None]) -> list[Images]:
-        """Of the changes that follow the cursor, which is where the last call has ended.
+        """Return the images of the changes that follow the cursor, which is where the last call has ended.
 
         `go_on` is called between pages.  If it raises, the call can be repeated.  Raises PageMissing.
         """

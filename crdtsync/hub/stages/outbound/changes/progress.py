@@ -69,7 +69,7 @@ class Progress:
         self._write(rows)
 
     def _request_snapshots(self) -> None:
-        """Of the records that exist already.  The requests are stored before the cursor, so a kill loses none."""
+        """Request snapshots of the existing records.  They are stored before the cursor, so a kill loses none."""
         prefix, queue = state.merged_prefix(self._flow.entity), queues.outbox(self._flow.name)
         for keys in chunks((key[len(prefix) :] for key in self._store.bucket.keys(prefix)), KEYS_PER_REQUEST):
             queues.put(self._store, queue, {"keys": keys}, len(keys))

@@ -82,7 +82,7 @@ class ChangeReader:
         return entries, bool(self._opened or self._ahead.backlog(ends))
 
     def unread_keys(self) -> set[str]:
-        """Of the changes that it has not returned.  It reads them all, so ask when the backlog is short."""
+        """Return the keys of the changes not yet returned.  It reads them all, so ask when the backlog is short."""
         pages = self._returned.pages(self._log, self._log.ends(self._entity))
         return {change.key for unread in pages for change in changes_to_send(unread)[unread.start :]}
 

@@ -35,7 +35,7 @@ class Reference:
 
 @dataclass
 class Table:
-    """Of one flow."""
+    """Holds the keys and dependencies of one flow's table."""
 
     key: tuple[str, ...] = ()  # its columns
     references: list[Reference] = field(default_factory=list)

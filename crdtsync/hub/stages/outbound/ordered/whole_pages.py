@@ -42,7 +42,7 @@ class _Refused(Exception):
 
 
 class LoggedPages:
-    """Of a one-way flow."""
+    """Delivers whole pages of the change log for a one-way flow."""
 
     def __init__(self, delivery: Delivery, planner: OneWay, share: Share) -> None:
         self._delivery, self._planner, self._share = delivery, planner, share
@@ -73,7 +73,7 @@ class LoggedPages:
 
 
 class HandedPages:
-    """Of a two-way flow."""
+    """Delivers the pages that were handed to a two-way flow."""
 
     def __init__(self, delivery: Delivery, planner: TwoWay, source: ChangedRows) -> None:
         self._delivery, self._planner, self._source, self._pages = delivery, planner, source, source.take_pages()
