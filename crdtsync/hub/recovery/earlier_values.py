@@ -38,7 +38,7 @@ CUT_SHORT = 0  # is among the hashes if the logs have more than that
 
 
 class EarlierValues:
-    """Serves one flow during one gap.  It reads the change log once, and only if it has to."""
+    """Knows one flow's earlier values during one gap.  It reads the change log once, and only if it has to."""
 
     def __init__(self, store: State, route: Route, readers: Sequence[Flow], gap: OpenGap) -> None:
         """`readers` are all flows that read the entity."""

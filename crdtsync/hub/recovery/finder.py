@@ -20,7 +20,7 @@ from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
 
 
 class RecoveringFinder:
-    """Serves one flow.  `readers` are all routes that read its entity."""
+    """Finds the edits of one flow.  `readers` are all routes that read its entity."""
 
     def __init__(self, route: Route, readers: Sequence[Route], ordinary: EditFinder) -> None:
         self._route, self._readers, self._ordinary = route, readers, ordinary

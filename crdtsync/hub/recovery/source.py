@@ -224,7 +224,7 @@ class SourceRecovery(SourcePass):
         return super()._merge(differing if self._questions.answer == "follow" else self._without_reverted(differing))
 
     def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
-        """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
+        """Return the rows that are new since a restore.  The others wait for a person, or are overruled as decided."""
         is_undecided = not self._questions.answer and "restored" in self._gap.kinds
         known = [each for each in missed if is_undecided and self._is_reverted(each)]
         has_new_levels = self._notes.doubt_new_levels(known)
@@ -298,7 +298,7 @@ class SourceRecovery(SourcePass):
         return super()._had_by_system(absent).union(unanswered)
 
     def _may_have_been_created(self, mismatch: Mismatch) -> bool:
-        """Whether a write that got no answer may have created the missing row, and the gap hides its deletion."""
+        """Return whether an unanswered write may have created the missing row, and the gap hides its deletion."""
         gaps, route = self._job.source.gaps, self._side.route
         is_hidden = self._questions.has_lost_changes and route.exact and route.flow.deletes
         is_first_pass = not self._questions.answer
@@ -381,7 +381,7 @@ def _is_unknown(mismatch: Mismatch) -> bool:
 
 
 def _has_link(mismatch: Mismatch) -> bool:
-    """Whether the hub knows that the system has had the record."""
+    """Return whether the hub knows that the system has had the record."""
     return bool(mismatch.link.known or mismatch.link.pending)
 
 
