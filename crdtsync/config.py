@@ -47,12 +47,17 @@ ACTOR_HEADROOM_DIVISOR = 16  # 1/16 of actors_per_part_max is headroom; see acto
 class ClusterSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Settings that all members must share. A mismatch fails the handshake with an error that names the setting."""
 
-    value_bytes_max: int = MIB  # size of one encoded value, which must fit in a chunk (set elements: 64 KiB)
-    key_bytes_max: int = 255  # UTF-8 bytes of a key or field name, so that an object's prefix fits LMDB's 511
-    depth_max: int = 16  # nesting depth of maps, and of lists or dicts within a value
-    part_bytes_max: int = 8 * MIB  # size of one chunk of a delta; a larger row is sent in fragments
-    batch_bytes_max: int = 4 * MIB  # size of one batch's rows; below part_bytes_max, so a batch is never split
-    evict_after: int = 0  # s of uptime without hearing from a member before voting to evict it; 0: never
+    value_bytes_max: int = MIB  # maximum size of one encoded value, which must fit in one chunk of a transfer; an
+    # element of a set is limited to 64 KiB
+    key_bytes_max: int = 255  # maximum length of a key or field name in UTF-8 bytes; names become part of LMDB keys,
+    # which are limited to 511 bytes
+    depth_max: int = 16  # maximum nesting depth of maps, and of lists or dicts within a value
+    part_bytes_max: int = 8 * MIB  # maximum size of one chunk of a transfer between nodes; a larger row is sent in
+    # fragments
+    batch_bytes_max: int = 4 * MIB  # maximum size of the rows of one batch; it must be below part_bytes_max, so that a
+    # batch is never split into chunks
+    evict_after: int = 0  # s without hearing from a member after which a node votes to evict that member, counted only
+    # while the node itself runs; 0: never
 
 
 class EdgeRole(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -66,97 +71,139 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     """Settings of one node. `crdtsync.open(path, **settings)` takes each as a keyword argument."""
 
     # -- identity and addresses
-    name: str = ""  # node name, unique in the cluster; empty: generated at the first open and kept
-    listen: str = ""  # "host:port" to accept peers on; port 0 picks a free one; empty: none, it only dials join
-    advertise: str = ""  # address that peers dial; empty: the bound address; required if that is 0.0.0.0 or [::]
-    join: tuple[str, ...] = ()  # addresses of members to join through
-    bootstrap_expect: int = 0  # number of empty nodes that found a cluster together, through join; 0: only join
+    name: str = ""  # node name, unique in the cluster; if it is empty, the node generates a name at its first start and
+    # keeps it
+    listen: str = ""  # "host:port" on which to accept peers; port 0 picks a free port; if it is empty, the node accepts
+    # no peers, and only connects to the addresses in join
+    advertise: str = ""  # address at which peers reach this node; by default the listen address, so you must set it if
+    # the node listens on 0.0.0.0 or [::]
+    join: tuple[str, ...] = ()  # addresses of members through which this node joins the cluster
+    bootstrap_expect: int = 0  # number of empty nodes that start a new cluster together, and find each other through
+    # join; with 0, a node that has join only joins an existing cluster
     insecure: bool = False  # allow plaintext on non-loopback addresses
     tls_ca: str = ""  # PEM file of trusted certificate authorities; with tls_cert and tls_key it turns TLS on
     tls_cert: str = ""  # PEM file of this node's certificate, followed by any intermediate certificates
     tls_key: str = ""  # PEM file of the certificate's private key, not encrypted
-    tls_reload_interval: float = 10.0  # s between checks of the three TLS files for changes (one stat each)
-    connection_age_max: float = 3600.0  # s after which a TLS link reconnects, so expired certificates stop working
+    tls_reload_interval: float = 10.0  # s between checks of whether the three TLS files have changed
+    connection_age_max: float = 3600.0  # s after which a TLS connection to a peer is reopened, so that an expired
+    # certificate stops working
     cluster: ClusterSettings = ClusterSettings()
 
     # -- buckets and edge nodes
-    role: str = "member"  # member | edge: an edge node only dials out, has no vote, and is forgotten after its lease
+    role: str = "member"  # member | edge: an edge node accepts no connections from peers, has no vote, and is forgotten
+    # if it stays offline for longer than its lease
     buckets: tuple[str, ...] = ()  # buckets that this node holds, as names or "prefix*"; empty: all
-    bucket_priorities: dict[str, int] = {}  # priority by bucket name or "prefix*"; higher is sent first; unlisted: 0
-    holders_min: int = 2  # holders of a bucket below which status() warns, unless every member holds it
-    lease: float = 0.0  # s that servers keep tombstones for this edge node while it is offline;
-    # 0: cluster.evict_after if that is set, else 24 hours
-    edge_lease_max: float = 30 * 86_400.0  # s: the longest lease that this server grants to an edge node
-    edges_max: int = 10_000  # edge nodes that may have a lease on this server
-    edge_roles: dict[str, EdgeRole] = {}  # for each role of edge certificates, the bucket patterns to `read` and
-    # to `write`; "{name}" in a pattern is the edge node's name
+    bucket_priorities: dict[str, int] = {}  # priorities of buckets, by name or "prefix*"; changes to a bucket with a
+    # higher priority are sent first, and an unlisted bucket has priority 0
+    holders_min: int = 2  # status() warns if fewer members than this hold a bucket, unless every member holds it
+    lease: float = 0.0  # s for which members keep deletions (tombstones) for this edge node while it is offline; 0
+    # means cluster.evict_after if that is set, and otherwise 24 hours
+    edge_lease_max: float = 30 * 86_400.0  # s that the lease of an edge node may last at most, if this member grants it
+    edges_max: int = 10_000  # maximum number of edge nodes that have a lease on this member
+    edge_roles: dict[str, EdgeRole] = {}  # for each role that an edge node's certificate can have, the patterns of the
+    # buckets that the node may `read` and `write`; "{name}" in a pattern stands for the edge node's name
 
     # -- durability and storage
-    durability: str = "group"  # group | each | os: sync writes in groups, sync each write, or leave it to the OS
-    accept_damage: bool = False  # open a corrupt store with its intact data, and quarantine the rest
-    verify_on_open: str = "unclean"  # unclean | always | never: when to verify every page of the row table at open
-    new_cluster: bool = False  # found a new cluster from a restored directory or a node that left; for one start
+    durability: str = "group"  # group | each | os: whether the node syncs writes to disk in groups, syncs each write,
+    # or leaves that to the operating system
+    accept_damage: bool = False  # open a corrupt store anyway; the node uses the intact data, and sets the corrupt data
+    # aside
+    verify_on_open: str = "unclean"  # unclean | always | never: when a starting node verifies every page of its LMDB
+    # database; "unclean" means after a shutdown that was not clean
+    new_cluster: bool = False  # start a new cluster from a restored directory, or from a node that has left its
+    # cluster; set it for one start only
     flush_interval: float = 0.002  # s that a write waits, at most, for other writes to share its fdatasync
-    flush_bytes: int = MIB  # unsynced bytes that start a flush immediately
+    flush_bytes: int = MIB  # size of the unsynced writes at which the node syncs immediately
     segment_bytes: int = 16 * MIB  # size of one segment file of the write-ahead log
-    journal_mapped: bool | None = None  # how to write the write-ahead log; True: mmap; False: pwrite;
-    # None: mmap on ext4, XFS, tmpfs and overlay unless durability is "each", else pwrite
-    checkpoint_interval: float = 1.0  # s between checkpoints of changes; up to five times that while peers lag
-    checkpoint_bytes: int = 64 * MIB  # dirty bytes that start a checkpoint early
-    dirty_bytes_max: int = 128 * MIB  # dirty bytes at which writers stall and peers are asked to retry later
+    journal_mapped: bool | None = None  # whether the write-ahead log is written with mmap (True) or pwrite (False);
+    # None chooses mmap on ext4, XFS, tmpfs and overlay, and pwrite on other file systems or if durability is "each"
+    checkpoint_interval: float = 1.0  # s between checkpoints, which write the changed rows from memory to the LMDB
+    # database; while peers lag, the interval can be up to five times as long
+    checkpoint_bytes: int = 64 * MIB  # size of the changed rows in memory at which a checkpoint starts early
+    dirty_bytes_max: int = 128 * MIB  # size of the changed rows in memory at which writes stall until a checkpoint, and
+    # peers are asked to retry later
     write_stall_max: float = 10.0  # s that a stalled write waits before it raises Overloaded
-    cache_bytes_max: int = 64 * MIB  # size of the in-memory cache of clean rows
-    slice_rows: int = 500  # rows that a long task handles before it yields to writers: a few ms
-    map_bytes: int = 64 * 1024 * MIB  # size of the sparse LMDB memory map; it grows when 80 % is used
-    auto_compact: bool = True  # compact the row table in the background once most of its file has stayed free
-    backup_time_max: float = 6 * 3600.0  # s that a backup may hold its LMDB snapshot, which blocks page reuse
-    merge_bytes_max: int = 256 * MIB  # size of the rows that merging a backup may add, atomically, to one bucket
+    cache_bytes_max: int = 64 * MIB  # size of the in-memory cache of rows that are already in the LMDB database
+    slice_rows: int = 500  # rows that a long task handles before it lets writers run; the default takes a few
+    # milliseconds
+    map_bytes: int = 64 * 1024 * MIB  # size of LMDB's sparse memory map, which grows when 80 % of it is used
+    auto_compact: bool = True  # compact the LMDB database in the background when most of its file has been unused for
+    # some time
+    backup_time_max: float = 6 * 3600.0  # s that a backup may hold its LMDB snapshot; LMDB cannot reuse freed pages
+    # meanwhile
+    merge_bytes_max: int = 256 * MIB  # maximum size of the rows that merging a backup may add to one bucket; they are
+    # added in one atomic step
 
     # -- replication
     heartbeat_interval: float = 1.0  # s between heartbeats, which send the version vectors to every peer
-    pull_interval: float = 1.0  # s on average between anti-entropy requests to a random peer
+    pull_interval: float = 1.0  # s on average between the requests in which a node asks a random peer for the changes
+    # that it lacks (anti-entropy)
     push_delay: float = 0.0005  # s that writes are collected before they are pushed to peers
-    reconnect_max: float = 2.0  # s of jittered backoff between connection attempts, at most
+    reconnect_max: float = 2.0  # s that a node waits at most between attempts to connect to a peer; the wait is
+    # randomised
     connect_timeout: float = 5.0  # s that connecting to a peer may take
-    join_timeout: float = 30.0  # s that open() waits for a member to admit it, and then for each snapshot chunk
-    joining_expiry: float = 600.0  # s after which a sponsor forgets a new node that never finished joining
-    suspect_phi: float = 8.0  # phi accrual threshold at which a peer counts as unreachable
-    part_bytes: int = PART_BYTES  # target size of the chunks of a delta
-    transfer_bytes_max: int = 64 * MIB  # delta size above which a snapshot is sent; the lower of two nodes applies
-    served_bytes_max: int = 256 * MIB  # size of rows read for peers but not yet sent; beyond, large requests queue
-    credit_parts: int = 4  # chunks in flight per transfer
-    transfers_out_max: int = 8  # concurrent outgoing transfers; a peer that has none is always given one
-    staged_bytes_max: int = 256 * MIB  # size of incomplete incoming deltas; beyond, all but one are requested again
-    parked_bytes_max: int = 32 * MIB  # size of the reorder buffer for early pushes; beyond, they are refused
-    actors_per_part_max: int = 65_536  # actors (incarnations that wrote) in one version vector or chunk
+    join_timeout: float = 30.0  # s that a joining node waits for a member to admit it, and then for each chunk of the
+    # member's snapshot
+    joining_expiry: float = 600.0  # s after which a member that has admitted a new node forgets it, if that node has
+    # not finished joining
+    suspect_phi: float = 8.0  # value of the phi accrual failure detector at which a peer counts as unreachable
+    part_bytes: int = PART_BYTES  # target size of the chunks in which a node sends a delta, which is the set of rows
+    # that a peer lacks
+    transfer_bytes_max: int = 64 * MIB  # if a delta is larger than this, the node sends a snapshot of the bucket
+    # instead; if the two nodes have different values, the lower one applies
+    served_bytes_max: int = 256 * MIB  # maximum size of the rows that the node has read for peers but not yet sent;
+    # above it, further large requests wait in a queue
+    credit_parts: int = 4  # chunks of one transfer that may be in flight at a time
+    transfers_out_max: int = 8  # maximum number of concurrent outgoing transfers; even at this limit, every peer can
+    # get one transfer
+    staged_bytes_max: int = 256 * MIB  # maximum total size of the deltas that have arrived only in part; above it, the
+    # node drops all but one of them and requests them again
+    parked_bytes_max: int = 32 * MIB  # size of the buffer for pushed changes that arrive before changes that they
+    # depend on; when it is full, further such pushes are refused
+    actors_per_part_max: int = 65_536  # maximum number of actors in one version vector or chunk; a node becomes a new
+    # actor when it first writes after each start
     collect_interval: float = 1.0  # s between rounds of tombstone garbage collection
-    retire_after: int = 4  # ended incarnations in a bucket's version vector at which they are retired; 0: never
-    max_clock_skew_warn: float = 1.0  # s of clock skew to a peer that is counted and logged
-    max_clock_skew_alarm: float = 60.0  # s of clock skew to a peer that status() shows as an alarm
-    fan_out: int = 3  # peers that a writer pushes to in clusters above full_mesh_max
+    retire_after: int = 4  # when a bucket's version vector has this many actors from earlier runs of nodes, the cluster
+    # removes (retires) them; 0: never
+    max_clock_skew_warn: float = 1.0  # s of difference from a peer's clock above which the node counts and logs the
+    # difference
+    max_clock_skew_alarm: float = 60.0  # s of difference from a peer's clock above which status() shows an alarm
+    fan_out: int = 3  # number of peers to which a node pushes its writes if the cluster is larger than full_mesh_max
     full_mesh_max: int = 8  # cluster size up to which every node pushes to every other node
-    members_max: int = 1024  # member names, including former members, at which no new node is admitted
-    buckets_max: int = 1024  # buckets with data per store; with the emptied ones, it may have 16 times as many
-    send_queue_bytes_max: int = 64 * MIB  # bytes queued on one link before the link is closed
-    message_bytes_max: int = 16 * MIB  # size of one frame on the wire, in either direction
-    links_max: int = 2048  # incoming links: two for every member that members_max allows
-    connections_max: int = 4096  # incoming connections; at most a third of the open file limit
+    members_max: int = 1024  # the cluster admits no new node once it has this many members, counting former members
+    buckets_max: int = 1024  # maximum number of buckets with data on one node; counting the buckets that have been
+    # emptied, the limit is 16 times as high
+    send_queue_bytes_max: int = 64 * MIB  # if more than this is waiting to be sent on a connection to a peer, the node
+    # closes that connection
+    message_bytes_max: int = 16 * MIB  # maximum size of one frame that is sent to or received from a peer
+    links_max: int = 2048  # maximum number of incoming links from peers; the default is two for every member that
+    # members_max allows
+    connections_max: int = 4096  # maximum number of incoming connections; the node also limits them to a third of the
+    # open file limit
     frame_batch_bytes: int = 64 * KIB  # small messages queued on one link are combined into frames up to this size
-    compression: str = "auto"  # auto | off: zstd between nodes, for large transfers and on slow lines
-    keepalive_interval: float = 5.0  # s of silence after which a link is probed
-    keepalive_timeout: float = 20.0  # s without a reply to a probe before the link is closed
+    compression: str = "auto"  # auto | off: with "auto", nodes compress their traffic with zstd for large transfers and
+    # on slow networks
+    keepalive_interval: float = 5.0  # s without incoming traffic after which the node pings a peer
+    keepalive_timeout: float = 20.0  # s that the node waits for the reply to such a ping before it closes the
+    # connection
     link_drain_timeout: float = 1.0  # s that a link may take to send its queue when it closes gracefully
     connect_proxy: str = ""  # "[user:password@]host:port" of an HTTP CONNECT proxy for outgoing links; empty: none
 
     # -- change feed, requests and shutdown
-    watch_pending_max: int = 100_000  # changes that one watcher may fall behind
-    feed_retention: float = 86_400.0  # s that garbage-collected deletions stay in the change feed for its readers
-    feed_bytes_max: int = 256 * MIB  # size of those deletions, about 70 bytes each; beyond, the oldest are dropped
-    query_timeout: float = 10.0  # s that a SQL query may run; a remote caller can only ask for less
-    query_bytes_max: int = 256 * MIB  # memory for the result of one SQL query, and again for its intermediate values
+    watch_pending_max: int = 100_000  # number of changes by which a watcher may fall behind before the node closes it
+    feed_retention: float = 86_400.0  # s for which the change feed still reports a deletion after its tombstone has
+    # been garbage-collected
+    feed_bytes_max: int = 256 * MIB  # maximum size of the deletions that are kept for feed_retention, at about 70 bytes
+    # each; above it, the oldest are dropped
+    query_timeout: float = 10.0  # s that a SQL query may run; a remote caller can ask for a shorter limit, but not for
+    # a longer one
+    query_bytes_max: int = 256 * MIB  # maximum memory for the result of one SQL query; the same limit applies
+    # separately to its intermediate values
     conflicts_kept: int = 100  # number of recent conflicts that status() reports
-    requests_kept: int = 300_000  # request ids remembered, about 250 bytes each: 15 s at 20,000 writes a second
-    request_age_max: float = 86_400.0  # s that a request id is remembered; must outlast every caller's retries
+    requests_kept: int = 300_000  # number of request ids that the node remembers in order to recognise retries, at
+    # about 250 bytes each; at 20,000 writes a second, the default lasts 15 s
+    request_age_max: float = 86_400.0  # s for which a request id is remembered; it must be longer than any caller goes
+    # on retrying
     close_timeout: float = 5.0  # s that close() spends pushing unsent writes
 
     def validate(self) -> Config:
@@ -267,33 +314,45 @@ class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     insecure: bool = False  # allow plaintext on non-loopback addresses; if the node has TLS files, TCP uses TLS
 
     # -- limits per call
-    message_bytes_max: int = MESSAGE_BYTES  # size of one request or response, which holds the largest string
-    metadata_bytes_max: int = 16 * KIB  # size of one call's headers
-    wait_max: float = 300.0  # s that a call without an earlier deadline may wait for a token or a leave
+    message_bytes_max: int = MESSAGE_BYTES  # maximum size of one request or response; the default has room for the
+    # largest string that the store accepts
+    metadata_bytes_max: int = 16 * KIB  # maximum size of one call's headers
+    wait_max: float = 300.0  # s that a call may wait, for example until the node has the writes of a token or has left
+    # the cluster; an earlier deadline of the call still applies
     stall_max: float = 60.0  # s that a response may wait for the client to read it before the call is ended
     page_bytes: int = 256 * KIB  # target size of a page of scan results, set elements or changes
-    restore_bytes_max: int = 16 * 1024 * MIB  # size of one restore's backup files, kept on the node's disk until merged
-    window_bytes: int = MIB  # size of one ApplyStream's requests that are read ahead of the store
-    heartbeat: float = 10.0  # s of silence after which a watch is sent its token, unless it sets its own interval
+    restore_bytes_max: int = 16 * 1024 * MIB  # maximum size of the backup files of one restore, which the node keeps on
+    # its disk until it has merged them
+    window_bytes: int = MIB  # size of the requests that the server reads from one ApplyStream call before the store has
+    # applied them
+    heartbeat: float = 10.0  # s without changes after which the server sends a watcher its current position (token); a
+    # watcher can choose another interval
 
     # -- limits per server
-    calls_max: int = 1024  # concurrent calls, including streams
-    work_bytes_max: int = 128 * MIB  # size of all requests being processed, excluding streams
-    watchers_max: int = 512  # concurrent watches
-    backlog_max: int = 1_000_000  # objects that a watch remembers, to send each once per backlog; 100 bytes each
-    streams_max: int = 512  # concurrent calls on one connection
-    workers: int = 4  # threads for requests above inline_bytes; as many again for admin calls, and for their waits
-    inline_bytes: int = 8 * KIB  # requests up to this size run on the event loop: a millisecond or two
+    calls_max: int = 1024  # maximum number of concurrent calls, including streams
+    work_bytes_max: int = 128 * MIB  # maximum total size of the requests that are being processed, not counting streams
+    watchers_max: int = 512  # maximum number of concurrent watches
+    backlog_max: int = 1_000_000  # number of objects that a watch remembers while it catches up, so that it sends each
+    # of them only once; each takes 100 bytes
+    streams_max: int = 512  # maximum number of concurrent calls on one connection
+    workers: int = 4  # number of threads for requests larger than inline_bytes; there are two more pools of this size,
+    # for admin calls and for calls that wait
+    inline_bytes: int = 8 * KIB  # requests up to this size run directly on the event loop; at the default, each takes a
+    # millisecond or two at most
 
     # -- connections
-    connections_max: int = 4096  # concurrent connections per address; at most a third of the open file limit
+    connections_max: int = 4096  # maximum number of connections to each address that the server listens on; it also
+    # limits them to a third of the open file limit
     handshake_timeout: float = 10.0  # s that a new connection may take to complete the HTTP/2 handshake
     connection_idle_max: float = 600.0  # s without a call after which a connection is closed
-    connection_age_max: float = 21_600.0  # s after which clients are asked to reconnect, picking up new certificates
-    connection_age_grace: float = 300.0  # s that calls on such a connection get to finish
-    keepalive_interval: float = 20.0  # s of silence after which a connection is probed
-    keepalive_timeout: float = 10.0  # s without a reply to a probe before the connection is closed
-    ping_interval_min: float = 5.0  # s between a client's pings, at least; a client that pings faster is disconnected
+    connection_age_max: float = 21_600.0  # s after which the server asks a client to reconnect, so that new
+    # certificates take effect
+    connection_age_grace: float = 300.0  # s that running calls get to finish after connection_age_max is reached
+    keepalive_interval: float = 20.0  # s without incoming traffic after which the server pings a client
+    keepalive_timeout: float = 10.0  # s that the server waits for the reply to such a ping before it closes the
+    # connection
+    ping_interval_min: float = 5.0  # s that a client must leave between its pings; a client that pings more often is
+    # disconnected
     stop_grace: float = 5.0  # s that calls get to finish when the server stops
 
     def validate(self) -> ServeConfig:
@@ -318,17 +377,22 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     """Settings of one client. `crdtsync.connect(address, **settings)` takes each as a keyword argument."""
 
     # -- one call
-    timeout: float = 15.0  # s for a call including its retries: longer than a node takes to restart
+    timeout: float = 15.0  # s that a call may take, including its retries; the default is longer than a node takes to
+    # restart
     attempt_timeout: float = 5.0  # s that one attempt may take before the call is retried
     connect_timeout: float = 5.0  # s that a node may take to identify itself
-    attempts: int = 1000  # attempts per call, over all nodes; the timeout usually comes first
-    backoff_min: float = 0.05  # s: limit of the first backoff, which starts once every node has been tried
-    backoff_max: float = 2.0  # s: the limit doubles up to this; each backoff is a random fraction of the limit
+    attempts: int = 1000  # maximum number of attempts for one call, on all nodes together; a call usually reaches its
+    # timeout first
+    backoff_min: float = 0.05  # s that the first pause between attempts lasts at most; the client pauses only after it
+    # has tried every node
+    backoff_max: float = 2.0  # s that any pause between attempts lasts at most; each pause is a random fraction of a
+    # limit that doubles from backoff_min up to this value
     retry_elsewhere: str = "never"  # never | idempotent: whether idempotent writes may be retried on another node
-    message_bytes_max: int = 16 * MIB  # size of one request or response; the server's limit also applies
+    message_bytes_max: int = 16 * MIB  # maximum size of one request or response; the server's limit also applies
 
     # -- several nodes
-    session: str = "writes"  # none | writes | reads: what a node must have before this client fails over to it
+    session: str = "writes"  # none | writes | reads: what another node must have received before the client uses it
+    # after a failover; "writes" means the client's own writes, and "reads" also means the writes that it has read
     shuffle: bool = False  # start with a random address instead of the first, to spread clients over nodes
 
     # -- security
@@ -336,22 +400,29 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     tls_ca: str = ""  # PEM file of trusted certificate authorities; with tls_cert and tls_key it turns TLS on
     tls_cert: str = ""  # PEM file of this client's certificate
     tls_key: str = ""  # PEM file of the certificate's private key, not encrypted
-    tls_node: str = ""  # name that the node's certificate must have; empty: any node of a trusted authority
-    token: str = ""  # bearer token from `crdtsync access token create`; beyond loopback it needs TLS
+    tls_node: str = ""  # node name that the server's certificate must have; if it is empty, any node with a certificate
+    # from a trusted authority is accepted
+    token: str = ""  # bearer token from `crdtsync access token create`; for an address other than loopback, it needs
+    # TLS
 
     # -- connections
-    keepalive_interval: float = 10.0  # s of silence after which a connection with an active call is probed
-    keepalive_timeout: float = 5.0  # s without a reply to a probe before the connection is closed
+    keepalive_interval: float = 10.0  # s without incoming traffic after which the client pings the node, while a call
+    # is active
+    keepalive_timeout: float = 5.0  # s that the client waits for the reply to such a ping before it closes the
+    # connection
 
     # -- listings, watchers, streams
-    lane_idle: float = 1.0  # s of idle time after which the stream that single writes reuse is closed
+    lane_idle: float = 1.0  # s after which the client closes the gRPC stream that it reuses for single writes, if that
+    # stream is idle
     page_items: int = 1000  # keys or objects that a listing fetches at a time
-    page_bytes: int = 4 * MIB  # size at which such a page ends early
+    page_bytes: int = 4 * MIB  # size at which a page of a listing ends, even if it has fewer than page_items entries
     watch_ahead: int = 1000  # responses that a watcher buffers before the node has to wait
-    watch_heartbeat: float = 5.0  # s of silence after which a node repeats a watcher's token
+    watch_heartbeat: float = 5.0  # s without changes after which the node sends a watcher its current position (token)
+    # again
     stream_operations: int = 1000  # operations of a write stream that are sent as one batch
-    stream_bytes: int = 256 * KIB  # size at which such a batch is sent early
-    stream_window: int = 16  # unacknowledged batches of a write stream before writing blocks
+    stream_bytes: int = 256 * KIB  # size at which a write stream sends a batch, even if it has fewer than
+    # stream_operations operations
+    stream_window: int = 16  # number of unacknowledged batches at which writing to a write stream blocks
 
     def validate(self) -> ConnectConfig:
         """Return self, or raise a ConfigError that names the invalid setting and its allowed values."""

@@ -90,6 +90,7 @@ SETTINGS_INTRO = """\
 
 Most nodes need only `name`, `listen`, `advertise`, `join`, `serve`, `http`, the three TLS files, `durability` and
 `log_level`. The other settings are for special uses and tuning. The hub has [its own file](hub/file.md).
+The [glossary](glossary.md#the-store) explains terms such as bucket, member, edge node and delta.
 """
 
 SETTINGS_SOURCES = f"""\
@@ -119,7 +120,7 @@ In Python, settings are keyword arguments, with sizes in bytes and durations in 
 
 | function | takes |
 |---|---|
-| `crdtsync.open` | The [node's settings](#node) except "Process" and `server.*`. `cluster` is a dict or a `ClusterSettings`. `listen` defaults to no network instead of {LISTEN}. |
+| `crdtsync.open` | The [node's settings](#node) except those under "Process" and `server.*`. `cluster` is a dict or a `ClusterSettings`. `listen` defaults to no network instead of {LISTEN}. |
 | `crdtsync.serve` | `serve`, `admin`, `insecure`, and the `server.*` settings without their prefix. |
 | `crdtsync.connect` | The [client's settings](#client). |
 """  # noqa: E501

@@ -34,7 +34,8 @@ def command_tables() -> Iterator[str]:
         differing.setdefault(command.difference, []).append(command.name)
     yield "\n| commands | difference from Redis |\n|---|---|"
     yield from (f"| {listed(names)} | {difference} |" for difference, names in differing.items() if difference)
-    yield "\nThe others get an error, and the connection goes on:\n\n| refused because | commands |\n|---|---|"
+    yield "\nAny other command gets an error, and the connection stays open. For these commands, the error says why:"
+    yield "\n| refused because | commands |\n|---|---|"
     yield from (f"| {reason} | {listed(names.split())} |" for reason, names in REASONS.items())
 
 
@@ -46,43 +47,69 @@ def limit_table() -> Iterator[str]:
     rows = [
         (
             "a value or other argument",
-            f"{size(DATA_BYTES_MAX)}, or a `cluster.value_bytes_max` above that or below 1 MiB",
+            f"{size(DATA_BYTES_MAX)}. If you set `cluster.value_bytes_max` above {size(DATA_BYTES_MAX)} or below "
+            "1 MiB, that setting is the limit instead",
             "an error",
         ),
         ("arguments of a command", f"{limits.ARGUMENTS_MAX:,}", CLOSED),
-        ("a command, or those of one `MULTI`", size(limits.REQUEST_BYTES_MAX), CLOSED),
+        ("one command, or all commands of one `MULTI` together", size(limits.REQUEST_BYTES_MAX), CLOSED),
         ("an inline command", size(limits.INLINE_BYTES_MAX), CLOSED),
-        ("an incomplete command before `AUTH`", size(limits.ANONYMOUS_BYTES_MAX), CLOSED),
-        ("a key or field", size(limits.NAME_BYTES_MAX), "an error"),
+        (
+            "a partly received command from a client that has yet to authenticate",
+            size(limits.ANONYMOUS_BYTES_MAX),
+            CLOSED,
+        ),
+        ("the name of a key or field", size(limits.NAME_BYTES_MAX), "an error"),
         ("a pattern", size(limits.PATTERN_BYTES_MAX), "an error"),
         ("a reply", size(limits.REPLY_BYTES_MAX), "an error"),
-        ("a key that a command reads whole", size(limits.WHOLE_KEY_BYTES_MAX), "an error"),
+        ("the contents of a key that one command reads in full", size(limits.WHOLE_KEY_BYTES_MAX), "an error"),
         ("a script's source", size(limits.SCRIPT_BYTES_MAX), "an error"),
         (
             "a script's run",
             f"{limits.SCRIPT_SECONDS:g} s of processor time, or {limits.SCRIPT_STALL_SECONDS:g} s without "
-            f"[progress](#scripts); {size(limits.SCRIPT_MEMORY_MAX)}",
+            f"[progress](#scripts); {size(limits.SCRIPT_MEMORY_MAX)} of memory",
             "an error, and its writes are discarded",
         ),
-        ("all loaded scripts", size(limits.SCRIPT_CACHE_BYTES_MAX), "the least recently used gets `NOSCRIPT`"),
-        ("indexed members of a database", f"{limits.INDEXED_MAX:,}", "the least recently used index is dropped"),
+        (
+            "all loaded scripts",
+            size(limits.SCRIPT_CACHE_BYTES_MAX),
+            "the least recently used script is dropped, and `EVALSHA` then gets `NOSCRIPT` for it",
+        ),
+        (
+            "entries in the in-memory indexes of a database's large keys",
+            f"{limits.INDEXED_MAX:,}",
+            "the least recently used index is dropped",
+        ),
         ("unread messages of a subscriber", size(limits.UNHEARD_BYTES_MAX), "the connection is closed"),
-        ("messages that wait for one member", size(limits.RELAYED_BYTES_MAX), "further ones are dropped, and counted"),
+        (
+            "published messages that wait to be sent to one member of the cluster",
+            size(limits.RELAYED_BYTES_MAX),
+            "further messages are dropped, and counted",
+        ),
         ("all subscriptions", size(limits.SUBSCRIPTION_BYTES_MAX), "an error"),
         ("watched keys of a connection", f"{limits.WATCHED_MAX:,}", "an error"),
-        ("a pipeline", f"{size(limits.READ_BYTES)} are read at a time", "the rest waits in the network"),
+        (
+            "a pipeline",
+            f"{size(limits.READ_BYTES)} are read at a time",
+            "the node reads more once those commands have run",
+        ),
         (
             "unread replies of a connection",
             size(limits.UNREAD_BYTES_MAX),
-            f"its commands wait, and it is closed if it reads nothing for {limits.STALL_SECONDS:g} s",
+            "the client's commands wait, and the connection is closed if the client reads nothing for "
+            f"{limits.STALL_SECONDS:g} s",
         ),
-        ("requests and replies of all connections", size(limits.BUFFERED_BYTES_MAX), "the largest is closed"),
+        (
+            "requests and replies of all connections",
+            size(limits.BUFFERED_BYTES_MAX),
+            "the connection that uses the most memory is closed",
+        ),
         (
             "connections",
-            f"{limits.CONNECTIONS_MAX:,}, or a third of the open files",
-            "one that has not authenticated is closed, or else the new one",
+            f"{limits.CONNECTIONS_MAX:,}, or a third of the open file limit if that is less",
+            "a connection that has not authenticated is closed. If there is none, the new connection is closed",
         ),
         ("a TLS handshake", f"{limits.HANDSHAKE_SECONDS:g} s", "the connection is closed"),
     ]
-    yield "| what | limit | beyond it |\n|---|---|---|"
+    yield "| what | limit | what happens above the limit |\n|---|---|---|"
     yield from (f"| {' | '.join(row)} |" for row in rows)

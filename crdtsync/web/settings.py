@@ -27,11 +27,16 @@ class WebSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     http_app: str = ""  # folder of an application's static files, served without login at /app/; empty: none
     login_keys: str = ""  # https URL or file of the identity provider's JSON Web Key Set; empty: no end users
     login_issuer: str = ""  # the `iss` claim that end users' tokens must have
-    login_audience: tuple[str, ...] = ()  # their `aud` claim, or without one their `client_id`, must have one of these
-    login_roles: tuple[str, ...] = ("roles",)  # claims whose values select the roles named "login:VALUE"
-    user_rate_max: float = 50.0  # HTTP requests a second for each end user, who may save up those of ten seconds
-    user_streams_max: int = 16  # open HTTP streams for each end user, and as many other requests in progress
-    limit_all_users: bool = False  # apply user_rate_max and user_streams_max to the cluster's own users too
+    login_audience: tuple[str, ...] = ()  # accepted audiences; an end user's token must have one of them in its `aud`
+    # claim, or in `client_id` if it has no `aud`
+    login_roles: tuple[str, ...] = ("roles",)  # claims that give an end user roles; the value VALUE in such a claim
+    # gives the role named "login:VALUE"
+    user_rate_max: float = 50.0  # HTTP requests that each end user may make per second; a burst may use ten seconds'
+    # worth of requests at once
+    user_streams_max: int = 16  # HTTP streams that each end user may have open; the same limit applies separately to
+    # the user's other requests in progress
+    limit_all_users: bool = False  # apply user_rate_max and user_streams_max not only to end users, but also to the
+    # users of the cluster's access control
 
     def validate(self) -> WebSettings:
         """Return self, or raise a ConfigError that names the invalid setting and its allowed values."""

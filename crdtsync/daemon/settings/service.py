@@ -22,18 +22,22 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, k
     """Settings of the process. They have the same sources and naming rules as the node's settings."""
 
     # -- process
-    directory: str = ""  # data directory; the DIR argument
-    serve: str = SERVE  # address for clients, host:port or unix:PATH; empty, as on an edge node, disables it
+    directory: str = ""  # data directory, which is the argument DIR of `crdtsync start`
+    serve: str = SERVE  # address for clients, as host:port or unix:PATH; if it is empty, which is the default on an
+    # edge node, the node does not listen for clients
     admin: str = ""  # address for admin commands, host:port or unix:PATH; empty means unix:DIR/admin.sock
     http: str = ""  # host:port for the console, the JSON API, metrics and health checks, usually port 7420; empty: none
-    http_cert: str = ""  # PEM certificate for HTTPS; empty means tls_cert, or plain HTTP without that
+    http_cert: str = ""  # PEM certificate for HTTPS; if it is empty, the node uses tls_cert, or plain HTTP if that is
+    # empty too
     http_key: str = ""  # PEM key of http_cert
     metrics: str = ""  # host:port for metrics and health checks alone, in plain HTTP; empty: none
     redis: str = ""  # host:port for Redis clients, usually port 6379; empty: none
-    redis_buckets: tuple[str, ...] = ()  # buckets of the Redis databases 0, 1 ...; by default "default", "redis-1" ...
+    redis_buckets: tuple[str, ...] = ()  # names of the buckets that hold the Redis databases 0, 1 and so on; by default
+    # they are "default", "redis-1" and so on
     log_format: str = "text"  # text, or json for one object per line
     log_level: str = "info"  # minimum log level: debug, info, warning or error
-    workers: int = 1  # processes that divide the hub's partitions among them, the node's own included
+    workers: int = 1  # number of processes that share the hub's partitions on this machine, including the node's own
+    # process
     partitions: str = ""  # the hub's partitions that this machine holds, such as "0-3,8", or "none"; empty: all
 
     stop_timeout: float = 25.0  # seconds allowed for a graceful shutdown; then the process exits, without data loss

@@ -37,7 +37,11 @@ from crdtsync.hub.spec import Flow
 
 Format = Literal["json", "cloudevents", "debezium"]
 FormatOption = Annotated[
-    Format, about('Outbound: `"json"`, `"cloudevents"`, or `"debezium"` for changes. See [Messages](../messages.md).')
+    Format,
+    about(
+        'Outbound: the [format of the messages](../messages.md). It is `"json"`, `"cloudevents"`, or '
+        '`"debezium"` for a flow with `deliver = "changes"`.'
+    ),
 ]
 
 ID = "crdtsync-id"

@@ -48,19 +48,36 @@ class Failed(Unavailable):
 class SQS(Connector, CanStream, CanWrite):
     class Settings(Table, kw_only=True):
         region: Annotated[str, about("The AWS region.", default="as for the AWS CLI")] = ""
-        endpoint_url: Annotated[str, about("A VPC endpoint or a compatible service.", default="AWS")] = ""
+        endpoint_url: Annotated[
+            str, about("The URL of a VPC endpoint, or of a service that is compatible with SQS.", default="AWS")
+        ] = ""
         profile: Annotated[str, about("A profile of the AWS configuration.", default="as for the AWS CLI")] = ""
         access_key_id: Annotated[
-            str, about("The access key.", default="as for the AWS CLI: environment, profile or role")
+            str, about("The id of the access key.", default="as for the AWS CLI: environment, profile or role")
         ] = ""
         secret_access_key: Annotated[str, about("The secret of the access key.", default="as for the AWS CLI")] = ""
-        session_token: Annotated[str, about("For temporary credentials.", default="as for the AWS CLI")] = ""
-        ca_file: Annotated[str, about("Verifies the endpoint.", default="botocore's authorities")] = ""
-        insecure: Annotated[bool, about("Allows an `http://` endpoint beyond loopback.")] = False
+        session_token: Annotated[
+            str, about("The session token, if the credentials are temporary.", default="as for the AWS CLI")
+        ] = ""
+        ca_file: Annotated[
+            str,
+            about(
+                "A file with the certificate authorities that verify the endpoint's certificate.",
+                default="botocore's authorities",
+            ),
+        ] = ""
+        insecure: Annotated[bool, about("Allows an `http://` endpoint that is not a loopback address.")] = False
         wait_seconds: Annotated[
-            int, Meta(ge=1, le=20), about("The length of a long poll, from 1 to 20. A message ends it at once.")
+            int,
+            Meta(ge=1, le=20),
+            about(
+                "How many seconds a long poll waits for messages, from 1 to 20. The poll returns as soon as a message "
+                "arrives."
+            ),
         ] = 20
-        timeout: Annotated[Seconds, about("The limit for each request, in addition to the long poll.")] = Seconds(30)
+        timeout: Annotated[
+            Seconds, about("The time limit for each request. A long poll may take `wait_seconds` longer.")
+        ] = Seconds(30)
 
         def __post_init__(self) -> None:
             if self.endpoint_url:
@@ -72,8 +89,8 @@ class SQS(Connector, CanStream, CanWrite):
         format: Annotated[
             messages.Format,
             about(
-                'Outbound: `"json"`, `"cloudevents"`, or `"debezium"` for changes. See [Messages](../messages.md). '
-                "Headers are message attributes."
+                'Outbound: the [format of the messages](../messages.md). It is `"json"`, `"cloudevents"`, or '
+                '`"debezium"` for a flow with `deliver = "changes"`. Headers are sent as message attributes.'
             ),
         ] = "json"
 

@@ -69,7 +69,12 @@ def publish(session: Session, request: Request) -> bytes:
     return integer(shared.broker.count_receivers(kind, request[1]))
 
 
-@CHANNELS.session("PUBSUB", -2, in_multi=InMulti.REFUSED, difference="It covers every member that answers.")
+@CHANNELS.session(
+    "PUBSUB",
+    -2,
+    in_multi=InMulti.REFUSED,
+    difference="The reply covers all members of the cluster that answer, and not only this node.",
+)
 def pubsub(session: Session, request: Request) -> None:
     question, encode = _inquiry(session, request)
     session.wait()

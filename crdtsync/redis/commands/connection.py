@@ -59,7 +59,9 @@ def select(session: Session, request: Request) -> bytes:
 
 @CONNECTION.session(
     "AUTH", -2, in_multi=InMulti.REFUSED, needs_user=False,
-    difference="The password is a token. While access control is off, any is accepted.",
+    difference=(
+        "The password is an access token. While access control is off, any password is accepted."
+    ),
 )  # fmt: skip
 def auth(session: Session, request: Request) -> bytes:
     if len(request) > 3:
@@ -116,7 +118,7 @@ def reset(session: Session, request: Request) -> bytes:
     return b"+RESET\r\n"
 
 
-@CONNECTION.session("CLIENT", -2, difference="Only `ID`, `INFO`, `GETNAME`, `SETNAME` and `SETINFO`.")
+@CONNECTION.session("CLIENT", -2, difference="Only `ID`, `INFO`, `GETNAME`, `SETNAME` and `SETINFO` are supported.")
 def client(session: Session, request: Request) -> bytes:
     action = request[1].upper()
     if action not in CLIENT_LENGTHS:
@@ -151,7 +153,9 @@ def time_(session: Session, request: Request) -> bytes:
     return array(bulk(b"%d" % part) for part in divmod(time.time_ns() // 1000, 1_000_000))
 
 
-@CONNECTION.session("CONFIG", -2, difference="Only `GET`, of a few values that clients ask for.")
+@CONNECTION.session(
+    "CONFIG", -2, difference="Only `GET` is supported, and it knows only a few settings that client libraries ask for."
+)
 def config(session: Session, request: Request) -> bytes:
     if request[1].upper() != b"GET":
         raise unknown_subcommand(request, "GET; its settings are those of `crdtsync start`")
@@ -196,7 +200,12 @@ def _key_counts(session: Session) -> Generator[Step, Any, dict[str, object]]:
 
 
 @CONNECTION.stepwise(
-    "INFO", -1, difference="It has a few fields. Its counts of many keys lag, and need a call for each 200,000 rows."
+    "INFO",
+    -1,
+    difference=(
+        "The reply has only a few of Redis's fields. In a large database, the key counts can be out of date, "
+        "because each `INFO` continues the count by at most 200,000 stored rows."
+    ),
 )
 def info(session: Session, request: Request) -> Steps:
     shared = session.shared

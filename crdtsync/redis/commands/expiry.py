@@ -34,7 +34,9 @@ def _conditions(arguments: list[bytes]) -> set[bytes]:
 
 
 @EXPIRY.writer(
-    "EXPIRE PEXPIRE EXPIREAT PEXPIREAT", -3, difference="A deadline may lie 6,000 years ahead, also in `SET`."
+    "EXPIRE PEXPIRE EXPIREAT PEXPIREAT",
+    -3,
+    difference="The expiry time may be at most 6,000 years in the future. The same limit applies in `SET`.",
 )
 def expire(space: Transaction, request: Request) -> bytes:
     conditions = _conditions(request[3:])

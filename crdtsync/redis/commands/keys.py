@@ -29,9 +29,11 @@ from crdtsync.rows.txn import rows_below
 
 KEYS = Group("Keys")
 STEP_KEYS = 500  # that a listing looks at while it holds the store's lock
-READS_ALL_KEYS = "It reads every key."
-IN_STEPS = "Outside `MULTI` it is not atomic: other clients go on meanwhile."
-REMOVED_IN_STEPS = "Outside `MULTI` and scripts, thousands of members are removed in several batches."
+READS_ALL_KEYS = "The command reads every key, so it takes longer in a larger database."
+IN_STEPS = "Outside `MULTI`, it is not atomic: other clients' commands run while it is in progress."
+REMOVED_IN_STEPS = (
+    "Outside `MULTI` and scripts, removing thousands of members is not atomic, because it takes several batches."
+)
 
 
 @KEYS.reader("EXISTS TOUCH", -2, ALL_KEYS)
@@ -101,14 +103,17 @@ def _flush(session: Session, request: Request, databases: list[Database]) -> Ste
     return OK
 
 
-@KEYS.stepwise("FLUSHDB", -1, difference=f"It is refused in a hub's bucket. {IN_STEPS}")
+@KEYS.stepwise("FLUSHDB", -1, difference=f"It is refused in a database that holds a hub's records. {IN_STEPS}")
 def flushdb(session: Session, request: Request) -> Steps:
     return _flush(session, request, [session.database])
 
 
 @KEYS.stepwise(
     "FLUSHALL", -1, in_multi=InMulti.REFUSED,
-    difference="It is `FLUSHDB` in each database that this node has, and is refused if one of them has a hub.",
+    difference=(
+        "It runs `FLUSHDB` in each database that this node holds. It is refused if a hub keeps its records in "
+        "any of them."
+    ),
 )  # fmt: skip
 def flushall(session: Session, request: Request) -> Steps:
     written = session.shared.node.buckets()
@@ -120,7 +125,10 @@ def flushall(session: Session, request: Request) -> Steps:
 
 @KEYS.writer(
     "RENAME RENAMENX", 3, slice(1, 3), reads=KEY,
-    difference="It copies and deletes, so a concurrent write on another node stays under the old name.",
+    difference=(
+        "It copies the key and deletes the original. So a concurrent write on another node stays under the old "
+        "name."
+    ),
 )  # fmt: skip
 def rename(space: Transaction, request: Request) -> bytes:
     if not space.exists(space.key(request[1])):
@@ -189,7 +197,10 @@ def _list(session: Session, pattern: bytes, take: Callable[[list[bytes]], None])
 
 @KEYS.stepwise(
     "SCAN", -2,
-    difference="In this and the other scans, a cursor that the node does not know starts the scan again.",
+    difference=(
+        "If the node does not know the cursor, the scan starts again from the beginning. The same holds for "
+        "`HSCAN`, `SSCAN` and `ZSCAN`."
+    ),
 )  # fmt: skip
 def scan(session: Session, request: Request) -> Steps:
     cursor, options = to_cursor(request[1]), to_scan_options(request[2:], of_keys=True)

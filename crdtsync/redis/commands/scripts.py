@@ -64,7 +64,11 @@ def eval_(space: Keyspace, request: Request) -> bytes:
         space.has_read_much |= time.monotonic() - started > TURN_SECONDS
 
 
-@SCRIPTS.session("SCRIPT", -2, difference="Only `LOAD`, `EXISTS` and `FLUSH`, which apply to this node.")
+@SCRIPTS.session(
+    "SCRIPT",
+    -2,
+    difference="Only `LOAD`, `EXISTS` and `FLUSH` are supported. They apply only to the node that receives them.",
+)
 def script(session: Session, request: Request) -> bytes:
     shared, action = session.shared, request[1].upper()
     interpreter = _interpreter(shared, b"SCRIPT")

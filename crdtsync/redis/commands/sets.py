@@ -24,7 +24,7 @@ from crdtsync.rows import values
 from crdtsync.rows.keys import ROW_KEY_MAX, place_of
 
 SETS = Group("Sets")
-SAME_MEMBER = "Two nodes can return the same member."
+SAME_MEMBER = "If it runs on two nodes concurrently, both can return the same member."
 SOURCES = slice(2, None)
 
 

@@ -83,7 +83,14 @@ def _key_if_incremented(request: Request) -> list[bytes]:
     return request[KEY] if b"INCR" in takewhile(ADD_OPTIONS.__contains__, map(bytes.upper, request[2:])) else []
 
 
-@SORTED_SETS.writer("ZADD", -4, reads=_key_if_incremented, difference="Its reply and `XX` go by this node only.")
+@SORTED_SETS.writer(
+    "ZADD",
+    -4,
+    reads=_key_if_incremented,
+    difference=(
+        "The node computes the reply and checks `XX` from its own data, which may lack recent writes on other nodes."
+    ),
+)
 @SORTED_SETS.writer("ZINCRBY", 4, reads=KEY)
 def zadd(space: Transaction, request: Request) -> bytes:
     options, pairs = _add_options(request)

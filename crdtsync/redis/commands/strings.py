@@ -26,10 +26,11 @@ UNITS = (b"EX", b"PX", b"EXAT", b"PXAT")
 # Of the options in one group, a command may have only one.
 SET_OPTIONS = ((b"NX", b"XX"), (b"GET",), (*UNITS, b"KEEPTTL"))
 GETEX_OPTIONS = ((*UNITS, b"PERSIST"),)
-ONE_NODE = "The condition holds on this node only."
-REWRITES = "It writes the whole value, so of concurrent ones the later wins."
+ONE_NODE = "The node checks the condition only against its own data, so two nodes can both set the value."
+REWRITES = "The command writes the whole value. So if two nodes run it concurrently, only the later result stays."
 CELL_LIMIT = (
-    "A node's increments of one value may total 2^63 - 1, and so may its decrements, even across a `SET` or `DEL`."
+    "The increments that one node makes to one value may total at most 2^63 - 1, and the same holds for its "
+    "decrements. A `SET` or `DEL` does not reset these totals."
 )
 
 
@@ -135,7 +136,12 @@ def _key_if_returned(request: Request) -> list[bytes]:
     return request[KEY] if b"GET" in map(bytes.upper, request[3:]) else []
 
 
-@STRINGS.writer("SET", -3, reads=_key_if_returned, difference="`NX` and `XX` hold on this node only.")
+@STRINGS.writer(
+    "SET",
+    -3,
+    reads=_key_if_returned,
+    difference="The node checks `NX` and `XX` only against its own data, so `NX` can succeed on two nodes.",
+)
 def set_(space: Transaction, request: Request) -> bytes:
     if len(request) == 3 and request[1] not in space.tested:
         _store(space, space.key_to_write(request[1]), request[2])
@@ -194,7 +200,7 @@ def getset(space: Transaction, request: Request) -> bytes:
     return old
 
 
-@STRINGS.writer("GETDEL", 2, reads=KEY, difference="Two nodes can both return the value.")
+@STRINGS.writer("GETDEL", 2, reads=KEY, difference="If it runs on two nodes concurrently, both can return the value.")
 def getdel(space: Transaction, request: Request) -> bytes:
     head = space.key(request[1])
     data = _text(space, head)

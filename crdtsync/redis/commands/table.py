@@ -22,7 +22,9 @@ SHARD_CHANNELS = {"SPUBLISH": (1, 1, 1), "SSUBSCRIBE": (1, -1, 1), "SUNSUBSCRIBE
 EMPTY_PARTS = 4  # ACL categories, tips, key specifications and subcommands
 
 
-@CONNECTION.session("COMMAND", -1, difference="Only by itself, or with `COUNT`, `INFO` or `LIST`.")
+@CONNECTION.session(
+    "COMMAND", -1, difference="It is supported without a subcommand, and with `COUNT`, `INFO` or `LIST`."
+)
 def command(session: Session, request: Request) -> bytes:
     action = request[1].upper() if len(request) > 1 else b"INFO"
     if action == b"COUNT":

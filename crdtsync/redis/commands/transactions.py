@@ -39,7 +39,10 @@ def discard(session: Session, request: Request) -> bytes:
 
 @TRANSACTIONS.session(
     "WATCH", -2, reads=ALL_KEYS, in_multi=InMulti.RUNS,
-    difference="It sees the changes that have reached this node. Adding a member that is there counts as one.",
+    difference=(
+        "It notices a write on another node only once that write has reached this node. Adding a member that "
+        "already exists counts as a change."
+    ),
 )  # fmt: skip
 def watch(session: Session, request: Request) -> bytes:
     if session.queue is not None:
@@ -68,7 +71,10 @@ def unwatch(session: Session, request: Request) -> bytes:
 
 @TRANSACTIONS.session(
     "EXEC", 1, in_multi=InMulti.RUNS,
-    difference="An error that Redis does not have, such as a limit or a field's type, discards all the commands.",
+    difference=(
+        "If a command fails with an error that Redis does not have, the whole transaction is discarded. "
+        "Examples are an exceeded limit, and a value that does not fit a field's type."
+    ),
 )  # fmt: skip
 def exec_(session: Session, request: Request) -> bytes:
     queue, session.queue = session.queue, None

@@ -33,14 +33,31 @@ class Debezium(Connector, SharesStream, CanStream, CanReceive):
 
     class Settings(ClientSettings, kw_only=True):
         webhook_secret: Annotated[
-            str | list[str], about("HTTP: the sink's Standard Webhooks secret. A list allows rotation.")
+            str | list[str],
+            about(
+                "For the HTTP sink: the secret with which it signs requests (Standard Webhooks). To rotate the "
+                "secret, list both the old and the new one."
+            ),
         ] = ""
-        webhook_token: Annotated[str | list[str], about("HTTP: a bearer token, for a proxy that adds one.")] = ""
-        topics: Annotated[list[str], about("Kafka: the topics to read.")] = []
-        outbox_table: Annotated[str, about("A table whose inserted rows are outbox events.")] = ""
-        unavailable_value_placeholder: Annotated[str, about("As in the settings of Debezium's PostgreSQL source.")] = (
-            "__debezium_unavailable_value"
-        )
+        webhook_token: Annotated[
+            str | list[str],
+            about(
+                "For the HTTP sink: a bearer token that the hub accepts. Use it if a proxy adds such a token to the "
+                "requests."
+            ),
+        ] = ""
+        topics: Annotated[list[str], about("For Kafka: the topics to read.")] = []
+        outbox_table: Annotated[
+            str,
+            about("The name of an outbox table. The hub reads each row that is inserted into it as an outbox event."),
+        ] = ""
+        unavailable_value_placeholder: Annotated[
+            str,
+            about(
+                "The text that Debezium sends in place of a large column that has not changed. It must match "
+                "`unavailable.value.placeholder` in Debezium's PostgreSQL source."
+            ),
+        ] = "__debezium_unavailable_value"
 
         def __post_init__(self) -> None:
             super().__post_init__()
@@ -66,7 +83,9 @@ class Debezium(Connector, SharesStream, CanStream, CanReceive):
         primary_key: Annotated[
             list[str],
             about(
-                "HTTP: the table's primary key columns, if `key` is another column.", default="the Kafka message key"
+                "For the HTTP sink: the columns of the table's primary key. Set this if the flow's `key` is not the "
+                "primary key.",
+                default="the Kafka message key",
             ),
         ] = []
 

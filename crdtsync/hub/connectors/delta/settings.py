@@ -12,20 +12,40 @@ from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Flow, Table
 
 S3_URL = re.compile(r"s3://[\w.-]+(/[\w.=/-]*)?", re.ASCII)
-REGION = "The bucket's region, or any name for a folder. The [`regions`](../hub/consent.md) of entities go by it."
+REGION = (
+    "The region of the S3 bucket. For a local folder, you can give any name. If an entity is restricted to certain "
+    "[`regions`](../hub/consent.md), the hub compares them with this value."
+)
 
 
 class DeltaSettings(Table, kw_only=True):
-    path: Annotated[str, about("A folder, relative to the hub file, or `s3://bucket/prefix`. The tables are in it.")]
-    endpoint_url: Annotated[str, about("Another server than AWS. `http://` only on loopback.")] = ""
+    path: Annotated[
+        str, about("Where the tables are kept: a folder, relative to the hub file, or `s3://bucket/prefix`.")
+    ]
+    endpoint_url: Annotated[
+        str,
+        about(
+            "The URL of an S3-compatible server to use instead of AWS. It may be `http://` only for a loopback address."
+        ),
+    ] = ""
     region: Annotated[str, about(REGION, default="on S3 `AWS_REGION`, or us-east-1")] = ""
-    access_key_id: Annotated[str, about("Required with `endpoint_url`.", default="the machine's AWS role")] = ""
+    access_key_id: Annotated[
+        str,
+        about(
+            "The id of the access key for S3. It is required if you set `endpoint_url`.",
+            default="the machine's AWS role",
+        ),
+    ] = ""
     secret_access_key: Annotated[str, about("The secret of the access key.")] = ""
-    session_token: Annotated[str, about("For temporary credentials.")] = ""
-    insecure: Annotated[bool, about("Allows an `http://` endpoint beyond loopback.")] = False
-    timeout: Annotated[Seconds, about("The limit for each request to S3.")] = Seconds(60)
+    session_token: Annotated[str, about("The session token, if the credentials are temporary.")] = ""
+    insecure: Annotated[bool, about("Allows an `http://` endpoint that is not a loopback address.")] = False
+    timeout: Annotated[Seconds, about("The time limit for each request to S3.")] = Seconds(60)
     keep_old_files: Annotated[
-        Seconds, about("How long replaced files stay, for running queries and time travel. Rounded up to hours.")
+        Seconds,
+        about(
+            "How long the hub keeps data files that it has replaced, so that running queries and time travel can "
+            "still read them. It is rounded up to whole hours."
+        ),
     ] = Seconds(3600)
 
     def __post_init__(self) -> None:
@@ -48,7 +68,10 @@ class DeltaSettings(Table, kw_only=True):
 class DeltaOptions(Table, kw_only=True):
     mode: Annotated[
         Literal["current", "history"],
-        about('`"current"` keeps one row for each record, and `"history"` one for [each version](#history).'),
+        about(
+            'With `"current"`, the table has one row for each record. With `"history"`, it has a row for [each '
+            "version](#history) of a record."
+        ),
     ] = "current"
     columns: Annotated[
         dict[str, str], about('The [types](#types) of new columns, such as `{ price = "decimal(12,4)" }`.')

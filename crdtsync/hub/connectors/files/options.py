@@ -21,15 +21,18 @@ class Settings(Table, kw_only=True):
 
     path: Annotated[
         str,
-        about("A folder, relative to the hub file. If several nodes can run the system, all must mount the same one."),
+        about(
+            "The folder with the files, relative to the hub file. If several nodes can run this system, all of "
+            "them must mount the same folder."
+        ),
     ]
     settle: Annotated[Seconds, about("How long a file must be unchanged before it is read.")] = Seconds(2)
     marker: Annotated[
         str,
         Meta(pattern=r"^[\w.-]*$"),
         about(
-            'A suffix such as `".done"`. Then `a.csv` is read once `a.csv.done` exists and is not older, '
-            "and `settle` does not apply."
+            'The suffix of a second file that marks a file as complete. With `".done"`, the hub reads `a.csv` '
+            "once `a.csv.done` exists and is not older than `a.csv`. `settle` then does not apply."
         ),
     ] = ""
 
@@ -40,47 +43,71 @@ class Options(Table, kw_only=True):
     later_keys = ("encrypt_to", "identity_file")
 
     encoding: Annotated[
-        str, about('Inbound: such as `"windows-1251"`. A byte order mark overrides it.', default="detected")
+        str,
+        about(
+            'Inbound: the text encoding, such as `"windows-1251"`. A byte order mark in the file overrides it.',
+            default="detected",
+        ),
     ] = ""
-    delimiter: Annotated[str, about("Inbound: one character.", default="detected")] = ""
-    sheet: Annotated[str, about("Inbound: the sheet of a workbook.", default="the one with the key column")] = ""
+    delimiter: Annotated[str, about("Inbound: the character that separates the columns.", default="detected")] = ""
+    sheet: Annotated[
+        str, about("Inbound: which sheet of a workbook to read.", default="the one with the key column")
+    ] = ""
     decimal_mark: Annotated[
         Literal["", ".", ","],
         about(
-            'Inbound: `","` reads `1.234,50`, and `"."` reads `1,234.50`, in columns that map to numeric fields.',
+            'Inbound: the decimal mark in columns that map to numeric fields. Use `","` for numbers like '
+            '`1.234,50`, and `"."` for numbers like `1,234.50`.',
             default="detected",
         ),
     ] = ""
     date_order: Annotated[
         Literal["", "dmy", "mdy"],
         about(
-            'Inbound: `"dmy"` or `"mdy"`, for `01/02/2026` in columns that map to date and datetime fields.',
+            'Inbound: whether a date like `01/02/2026` begins with the day (`"dmy"`) or the month (`"mdy"`). It '
+            "applies to columns that map to date and datetime fields.",
             default="detected",
         ),
     ] = ""
     duplicates: Annotated[
         Literal["error", "first", "last"],
         about(
-            'Inbound: for rows of one file with the same key. `"error"` uses the first and quarantines the '
-            'others. `"first"` and `"last"` use that row and skip the others.'
+            'Inbound: what to do if several rows of one file have the same key. With `"error"`, the hub uses the '
+            'first row and sets the others aside as dead letters. With `"first"` or `"last"`, it uses that row '
+            "and skips the others."
         ),
     ] = "error"
     deleted_column: Annotated[
-        str, about("Inbound: a column in which `true`, `1`, `yes` or `x` deletes the record.")
+        str,
+        about(
+            "Inbound: a column that marks deletions. A row with `true`, `1`, `yes` or `x` in this column deletes "
+            "its record."
+        ),
     ] = ""
 
     mode: Annotated[
-        Literal["incremental", "full"], about('Outbound: `"incremental"` or `"full"`. See [Writing](#writing).')
+        Literal["incremental", "full"],
+        about(
+            'Outbound: `"incremental"` adds a file for each batch of changes, and `"full"` replaces a single '
+            "file. See [Writing](#writing)."
+        ),
     ] = "incremental"
     columns: Annotated[dict[str, str], about('Outbound: column types, such as `{ price = "decimal(18,2)" }`.')] = {}
     parts_max: Annotated[
         int,
         Meta(ge=4),
-        about("Outbound: at this many parts of under a million rows, the older half of them is merged into one."),
+        about(
+            'Outbound: limits the number of small files in `"incremental"` mode. When this many files have under '
+            "a million rows each, the hub merges the older half of them into one file."
+        ),
     ] = 1000
 
     encrypt_to: Annotated[
-        str | list[str], about("Outbound: one or more public keys. See [Encrypted files](#encrypted-files).")
+        str | list[str],
+        about(
+            "Outbound: one or more public keys with which to encrypt the files. See [Encrypted "
+            "files](#encrypted-files)."
+        ),
     ] = ""
     identity_file: Annotated[
         str, about("A file with the secret key for encrypted files, relative to the hub file.")

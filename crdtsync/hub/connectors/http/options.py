@@ -43,82 +43,128 @@ class Calls(NamedTuple):
 class HttpOptions(Table, kw_only=True):
     later_keys = ("complete", "list", "query", "has_more", "since_value", "api_time_zone", "counter_field", *REST_KEYS)
 
-    path: Annotated[str, about("Appended to `url`, and may have a query. It turns on polling for an inbound flow.")] = (
-        ""
-    )
+    path: Annotated[
+        str,
+        about(
+            "The path that the hub appends to `url`. It may include a query. If an inbound flow has a `path`, the "
+            "hub polls it."
+        ),
+    ] = ""
     format: Annotated[
         Literal["json", "cloudevents", "cloudevents-binary", "debezium", "rest"],
         about(
-            '`"rest"` for a [REST resource](#rest-resources). Otherwise, of what is sent: `"json"`, `"cloudevents"` '
-            '(structured), `"cloudevents-binary"`, or `"debezium"` for changes.'
+            'Use `"rest"` for a [REST resource](#rest-resources). The other values choose the format of the '
+            'webhooks that the hub sends: `"json"`, `"cloudevents"` (structured mode), `"cloudevents-binary"`, or '
+            '`"debezium"` for a flow with `deliver = "changes"`.'
         ),
     ] = "json"
     updated_field: Annotated[
         str,
         about(
-            "The record's time of change: ISO 8601, or seconds or milliseconds since 1970. It orders "
-            "webhooks and polls alike."
+            "The field with the time of a record's last change, in ISO 8601 or as seconds or milliseconds since "
+            "1970. The hub orders changes by this time, whether they come from webhooks or from polls."
         ),
     ] = ""
     api_time_zone: Annotated[
-        str, about("Of an `updated_field` without a zone, and of a pattern in `since_format`.", default="UTC")
+        str,
+        about(
+            "The API's time zone. The hub uses it to read an `updated_field` that has no zone, and to write a "
+            "time when `since_format` is a pattern.",
+            default="UTC",
+        ),
     ] = ""
     deleted_when: Annotated[
         str, about("A condition that marks a record as deleted, such as `\"status == 'archived'\"`.")
     ] = ""
     list: Annotated[str, about("Polling: the [call](#calls) that lists the records.", default="`GET` on `path`")] = ""
-    query: Annotated[str, about('Polling and REST: parameters of every request, such as `"fields=id,name"`.')] = ""
+    query: Annotated[
+        str, about('Polling and REST: query parameters that the hub adds to every request, such as `"fields=id,name"`.')
+    ] = ""
     records: Annotated[
         str,
         about(
-            'Polling: the array of records in a response, such as `"data.items"`.',
-            default="the response, or its `data`, `results`, `items`, `records`, `value` or resource's name",
+            'Polling: where a response has its array of records, such as `"data.items"`.',
+            default="the response itself, or its field `data`, `results`, `items`, `records` or `value`, or the "
+            "field named after the resource",
         ),
     ] = "@"
     since_param: Annotated[
-        str, about("Polling: the query parameter that selects changed records. Without it, each poll reads everything.")
+        str,
+        about(
+            "Polling: the query parameter that asks for the records that have changed since a given time. Without "
+            "it, each poll reads all records."
+        ),
     ] = ""
     counter_field: Annotated[
-        str, about("Polling: a record's [number of change](#counters), if `since_param` takes that instead of a time.")
+        str,
+        about(
+            "Polling: the field with the [sequence number of a record's last change](#counters). Set it if "
+            "`since_param` takes such a number instead of a time."
+        ),
     ] = ""
     since_format: Annotated[
         str,
         about(
-            'The form of that time: `"iso"`, `"seconds"`, `"milliseconds"`, or a pattern like `"%Y-%m-%d %H:%M:%S"`.'
+            'Polling: the format of the time in `since_param`. It is `"iso"`, `"seconds"`, `"milliseconds"`, or a '
+            'pattern like `"%Y-%m-%d %H:%M:%S"`.'
         ),
     ] = "iso"
     since_value: Annotated[
-        str, about("The parameter's value around that time, such as `'updated>=\"{since}\"'`.", default="the time")
+        str,
+        about(
+            "Polling: a template for the value of `since_param`, in which `{since}` stands for the time, such as "
+            "`'updated>=\"{since}\"'`.",
+            default="the time alone",
+        ),
     ] = ""
-    overlap: Annotated[Seconds, about("How far each poll reaches back, for late commits and clock differences.")] = (
-        Seconds(60)
-    )
+    overlap: Annotated[
+        Seconds,
+        about(
+            "Polling: each poll starts this long before the latest change that the hub has seen, in order to "
+            "catch late commits and allow for clock differences."
+        ),
+    ] = Seconds(60)
     paging: Annotated[
         Literal["link", "cursor", "page", "offset", "none"],
         about('How to get the [next page](#paging): `"link"`, `"cursor"`, `"page"`, `"offset"` or `"none"`.'),
     ] = "link"
     next: Annotated[
         str,
-        about('The field of a response with the next URL or cursor, or a header, as in `"header:X-Cursor"`.'),
+        about(
+            "The field of a response that holds the URL or cursor of the next page. To name a header instead, "
+            'write `"header:X-Cursor"`.'
+        ),
     ] = ""
     has_more: Annotated[
         str, about("The field of a response that is false on the last page.", default="`has_more` or the like")
     ] = ""
     page_param: Annotated[
-        str, about("The query parameter for the cursor, page number or offset.", default="as `paging`")
+        str, about("The query parameter for the cursor, page number or offset.", default="the value of `paging`")
     ] = ""
     complete: Annotated[
         bool | None,
         about("Polling: whether `path` lists every record. See [Absent records](#absent-records).", default="unknown"),
     ] = None
     id_field: Annotated[str, about("REST: the field with the API's own id of a record.")] = "id"
-    accepts_ids: Annotated[bool, about("REST: the API takes the hub's key as the id of a new record.")] = False
+    accepts_ids: Annotated[
+        bool,
+        about(
+            "REST: set it to true if the API lets the hub choose the id of a new record. The hub then sends the "
+            "record's key as the id."
+        ),
+    ] = False
     read: Annotated[
-        str | Literal[False], about("REST: the call that reads one record, or `false`.", default="`GET path/{id}`")
+        str | Literal[False],
+        about(
+            "REST: the call that reads one record, or `false` if the API has no such call.", default="`GET path/{id}`"
+        ),
     ] = ""
     find: Annotated[
         str | Literal[False],
-        about("REST: the call that looks a record up by its key, or `false`.", default="`GET path?FIELD={key}`"),
+        about(
+            "REST: the call that looks a record up by its key, or `false` if the API has no such call.",
+            default="`GET path?FIELD={key}`",
+        ),
     ] = ""
     create: Annotated[str, about("REST: the call that creates a record.", default="`POST path`")] = ""
     update: Annotated[str, about("REST: the call that changes a record.", default="`PATCH path/{id}`")] = ""
@@ -129,30 +175,71 @@ class HttpOptions(Table, kw_only=True):
     ] = None
     record: Annotated[
         str,
-        about("REST: the record in a response about one.", default="the response, or its only object with an id"),
+        about(
+            "REST: where the record is in a response that returns a single record.",
+            default="the response itself, or the only object in it that has an id",
+        ),
     ] = ""
-    wrap: Annotated[str, about('REST: the field of a request in which the record goes, such as `"customer"`.')] = ""
-    decimals: Annotated[Literal["text", "number"], about('REST: sends decimals as `"text"` or `"number"`.')] = "text"
+    wrap: Annotated[
+        str,
+        about(
+            'REST: set it if the API expects the record inside a field of the request\'s body, such as `"customer"`.'
+        ),
+    ] = ""
+    decimals: Annotated[
+        Literal["text", "number"],
+        about('REST: whether the hub sends decimals as JSON strings (`"text"`) or as JSON numbers (`"number"`).'),
+    ] = "text"
     unique: Annotated[
-        str, about("REST: with [generated ids](#ids), a field by which the hub can look up what it has created.")
+        str,
+        about(
+            "REST: a field with unique values, for an API that [generates the ids](#ids). The hub uses it to look "
+            "up a record that it has created."
+        ),
     ] = ""
     shares_records: Annotated[
-        bool, about("REST: `false` says that at the [first start](#existing-records), the hub has none of its records.")
+        bool,
+        about(
+            "REST: set it to `false` if the API and the hub have no records in common at the [first "
+            "start](#existing-records)."
+        ),
     ] = True
     idempotency_header: Annotated[
-        str, about('REST: the header by which the API recognises a repeated creation, such as `"Idempotency-Key"`.')
+        str,
+        about(
+            "REST: the header by which the API recognises that a request to create a record is a retry, such as "
+            '`"Idempotency-Key"`.'
+        ),
     ] = ""
     webhook_id: Annotated[
-        str, about("REST: the id, or list of ids, in a [webhook](#webhooks-as-hints).", default="`data.id` or `id`")
+        str,
+        about(
+            "REST: the field of a [webhook](#webhooks-as-hints) that holds the id of the changed record, or a "
+            "list of such ids.",
+            default="`data.id` or `id`",
+        ),
     ] = ""
     created_field: Annotated[
-        str, about("REST: a record's time of creation, for an API that [uses ids again](#ids-that-are-used-again).")
+        str,
+        about(
+            "REST: the field with a record's time of creation. Set it if the API [gives the ids of deleted "
+            "records to new ones](#ids-that-are-used-again)."
+        ),
     ] = ""
     write_map: Annotated[
         dict[str, str] | None,
-        about('REST: fields that are [written in another form](#writes), such as `{ milestone = "milestone.id" }`.'),
+        about(
+            "REST: expressions for the fields that the API [expects in another form than it shows them](#writes), "
+            'such as `{ milestone = "milestone.id" }`.'
+        ),
     ] = None
-    if_match: Annotated[bool, about("REST: updates and deletions send the record's [ETag](#etags).")] = True
+    if_match: Annotated[
+        bool,
+        about(
+            "REST: whether the hub sends the record's [ETag](#etags) as `If-Match` when it updates or deletes the "
+            "record."
+        ),
+    ] = True
 
     @property
     def is_rest(self) -> bool:

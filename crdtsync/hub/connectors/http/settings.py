@@ -16,22 +16,46 @@ from crdtsync.hub.kit.units import Seconds
 
 class HttpSettings(AccessSettings, kw_only=True):
     webhook_secret: Annotated[
-        str | list[str], about("Accept requests with a Standard Webhooks signature. A list allows rotation.")
+        str | list[str],
+        about(
+            "The hub accepts requests that are signed with this secret (Standard Webhooks). To rotate the secret, "
+            "list both the old and the new one."
+        ),
     ] = ""
     webhook_token: Annotated[
-        str | list[str], about("Accept requests with `Authorization: Bearer TOKEN`. A list allows rotation.")
+        str | list[str],
+        about(
+            "The hub accepts requests that have this token in `Authorization: Bearer TOKEN`. To rotate the token, "
+            "list both the old and the new one."
+        ),
     ] = ""
-    url: Annotated[str, about("Where the hub sends and polls: `https://`, or `http://` on loopback.")] = ""
-    signing_secret: Annotated[str, about("Sign the requests that carry records, as Standard Webhooks.")] = ""
-    token: Annotated[str, about("Sent as `Authorization: Bearer TOKEN`, or to Dapr as `dapr-api-token`.")] = ""
+    url: Annotated[
+        str, about("The URL that the hub sends to and polls. It may be `http://` only for a loopback address.")
+    ] = ""
+    signing_secret: Annotated[
+        str, about("The secret with which the hub signs its requests that carry records (Standard Webhooks).")
+    ] = ""
+    token: Annotated[
+        str, about("A token that the hub sends as `Authorization: Bearer TOKEN`, or to Dapr as `dapr-api-token`.")
+    ] = ""
     headers: Annotated[dict[str, str], about('More request headers, such as `{ X-Api-Key = "${KEY}" }`.')] = {}
-    ca_file: Annotated[str, about("Verifies the server.", default="the system's authorities")] = ""
-    insecure: Annotated[bool, about("Allows `http://` beyond loopback.")] = False
-    timeout: Annotated[Seconds, about("The limit for a response that is silent, or slower than 1 kB a second.")] = (
-        Seconds(20)
-    )
+    ca_file: Annotated[
+        str,
+        about(
+            "A file with the certificate authorities that verify the server's certificate.",
+            default="the operating system's authorities",
+        ),
+    ] = ""
+    insecure: Annotated[bool, about("Allows an `http://` URL that is not a loopback address.")] = False
+    timeout: Annotated[
+        Seconds,
+        about(
+            "A request fails if the server sends nothing for this long, or if its response takes this long and "
+            "arrives at less than 1 kB a second."
+        ),
+    ] = Seconds(20)
     dapr_pubsub: Annotated[str, about("The name of a Dapr pub/sub component.")] = ""
-    dapr_bulk: Annotated[bool, about("Ask Dapr for bulk deliveries.")] = False
+    dapr_bulk: Annotated[bool, about("Asks Dapr to deliver messages in bulk.")] = False
 
     def __post_init__(self) -> None:
         Gate(self.webhook_secret, self.webhook_token)

@@ -42,9 +42,13 @@ class Kafka(Connector, SharesStream, CanStream, CanWrite):
     class Options(Table, kw_only=True):
         format: messages.FormatOption = "json"
         value_schema: Annotated[
-            str, about('Outbound: write Avro, with the schema in this file or with the subject\'s `"latest"`.')
+            str,
+            about(
+                'Outbound: makes the hub write values in Avro. Give the path of a schema file, or `"latest"` for the '
+                "latest schema in the registry. See [Avro](#avro)."
+            ),
         ] = ""
-        key_schema: Annotated[str, about("Outbound: the same for the messages' keys.")] = ""
+        key_schema: Annotated[str, about("Outbound: like `value_schema`, but for the keys of the messages.")] = ""
 
         later_keys: ClassVar[tuple[str, ...]] = ("value_schema", "key_schema")
 

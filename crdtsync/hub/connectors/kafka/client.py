@@ -32,33 +32,69 @@ MANUAL_CONSUMER = {
 
 class ClientSettings(Table, kw_only=True):
     bootstrap_servers: Annotated[str, about("The brokers as `host:port`, separated by commas.")] = ""
-    tls: Annotated[bool, about("Connect with TLS. Required beyond loopback.")] = False
-    ca_file: Annotated[str, about("Verifies the brokers.", default="the system's authorities")] = ""
-    cert_file: Annotated[str, about("A client certificate, for the brokers and the registry.")] = ""
+    tls: Annotated[
+        bool, about("Connects with TLS. Brokers that are not on a loopback address need it, unless you set `insecure`.")
+    ] = False
+    ca_file: Annotated[
+        str,
+        about(
+            "A file with the certificate authorities that verify the brokers' certificates.",
+            default="the operating system's authorities",
+        ),
+    ] = ""
+    cert_file: Annotated[
+        str, about("The file with a client certificate, which the hub presents to the brokers and the schema registry.")
+    ] = ""
     key_file: Annotated[str, about("The private key of `cert_file`.")] = ""
     sasl_mechanism: Annotated[
-        Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"], about('Or `"SCRAM-SHA-256"` or `"SCRAM-SHA-512"`.')
+        Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"],
+        about('The SASL mechanism: `"PLAIN"`, `"SCRAM-SHA-256"` or `"SCRAM-SHA-512"`.'),
     ] = "PLAIN"
-    username: Annotated[str, about("Turns SASL on, together with `password`.")] = ""
+    username: Annotated[str, about("The SASL user name. Setting it and `password` turns SASL on.")] = ""
     password: Annotated[str, about("The SASL password.")] = ""
-    insecure: Annotated[bool, about("Allows plaintext beyond loopback.")] = False
-    group: Annotated[str, about("The `group.id`. Without `join_group` it matters only for ACLs.")] = DEFAULT_GROUP
-    join_group: Annotated[bool, about("Share the topics' partitions among workers, or among hubs.")] = False
+    insecure: Annotated[bool, about("Allows unencrypted connections to addresses other than loopback.")] = False
+    group: Annotated[
+        str, about("The consumer's `group.id`. Unless you set `join_group`, it matters only for Kafka's ACLs.")
+    ] = DEFAULT_GROUP
+    join_group: Annotated[
+        bool,
+        about(
+            "Joins the [consumer group](#consumer-groups), so that the worker processes of one hub, or several "
+            "hubs, share the topics' partitions."
+        ),
+    ] = False
     start: Annotated[
-        Literal["earliest", "latest"], about('`"latest"` skips what a topic holds when the hub first reads it.')
+        Literal["earliest", "latest"],
+        about(
+            'Where the hub starts when it reads a topic for the first time. `"earliest"` reads the messages that '
+            'are already there, and `"latest"` skips them.'
+        ),
     ] = "earliest"
     refresh: Annotated[Seconds, about("How often to look for new partitions, which are read from their beginning.")] = (
         Seconds(30)
     )
-    timeout: Annotated[Seconds, about("The limit for metadata and for the acknowledgements of a batch.")] = Seconds(30)
+    timeout: Annotated[
+        Seconds, about("How long the hub waits for the brokers to send metadata, or to acknowledge a batch.")
+    ] = Seconds(30)
     properties: Annotated[
         dict[str, str | int | bool], about('More librdkafka properties, such as `{ "compression.type" = "zstd" }`.')
     ] = {}
-    registry_url: Annotated[str, about("A schema registry with Confluent's API, for Avro.")] = ""
-    registry_username: Annotated[str, about("With `registry_password`: basic authentication, or an API key.")] = ""
+    registry_url: Annotated[str, about("The URL of a schema registry that has Confluent's API. Avro needs it.")] = ""
+    registry_username: Annotated[
+        str,
+        about("The user name for basic authentication at the registry, or an API key. Set `registry_password` too."),
+    ] = ""
     registry_password: Annotated[str, about("The registry's password, or the API key's secret.")] = ""
-    registry_token: Annotated[str, about("A bearer token, in place of those two.")] = ""
-    registry_ca_file: Annotated[str, about("Verifies the registry.", default="the system's authorities")] = ""
+    registry_token: Annotated[
+        str, about("A bearer token for the registry, instead of `registry_username` and `registry_password`.")
+    ] = ""
+    registry_ca_file: Annotated[
+        str,
+        about(
+            "A file with the certificate authorities that verify the registry's certificate.",
+            default="the operating system's authorities",
+        ),
+    ] = ""
 
     def __post_init__(self) -> None:
         servers = [server.strip() for server in self.bootstrap_servers.split(",") if server.strip()]

@@ -91,22 +91,34 @@ class Settings(Table, kw_only=True):
     url: Annotated[
         str,
         about(
-            "`mysql://user@host:3306/database`, or `mariadb://`. It takes the parameters `ssl-mode`, `ssl-ca`, "
-            "`ssl-cert`, `ssl-key` and `socket`. Connect to the primary, without a proxy that shares sessions."
+            "`mysql://user@host:3306/database`, or the same with `mariadb://`. The URL may have the parameters "
+            "`ssl-mode`, `ssl-ca`, `ssl-cert`, `ssl-key` and `socket`. Connect to the primary, and not through a "
+            "proxy that shares sessions between clients."
         ),
     ]
-    password: Annotated[str, about("Replaces the one in `url`.")] = ""
+    password: Annotated[str, about("The password. It overrides a password in `url`.")] = ""
     mark: Annotated[
         str,
         about(
-            "Marks the hub's own writes in the log. Two hubs that write to one database need different marks.",
+            "The label by which the hub recognises its own writes in the binary log. Two hubs that write to one "
+            "database need different labels.",
             default="the system's name",
         ),
     ] = ""
-    timeout: Annotated[Seconds, about("The limit for a statement, a wait for a lock, and a silent line.")] = Seconds(30)
+    timeout: Annotated[
+        Seconds,
+        about(
+            "How long a statement may run, how long the hub waits for a lock, and how long a connection may go "
+            "without an answer from the server."
+        ),
+    ] = Seconds(30)
     connections: Connections = CONNECTIONS
     insecure: Annotated[
-        bool, about("Allows a host beyond loopback without `ssl-mode` `REQUIRED`, `VERIFY_CA` or `VERIFY_IDENTITY`.")
+        bool,
+        about(
+            "Allows a connection that may be unencrypted to a host other than loopback. Otherwise such a host "
+            "needs an `ssl-mode` of `REQUIRED`, `VERIFY_CA` or `VERIFY_IDENTITY`."
+        ),
     ] = False
 
     def __post_init__(self) -> None:

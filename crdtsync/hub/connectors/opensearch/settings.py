@@ -19,19 +19,36 @@ INDEX_ADVICE = 'must be the name of one index or alias, in lower case, without s
 
 
 class OpenSearchSettings(Table, kw_only=True):
-    url: Annotated[str, about("One node or a load balancer, with an optional path. `http://` only on loopback.")]
+    url: Annotated[
+        str,
+        about(
+            "The URL of one node of the search cluster, or of a load balancer. It may have a path, and may be "
+            "`http://` only for a loopback address."
+        ),
+    ]
     user: Annotated[str, about("The user for basic authentication.")] = ""
     password: Annotated[str, about("The password of `user`.")] = ""
     api_key: Annotated[str, about("The `encoded` value of an Elasticsearch API key.")] = ""
-    ca_file: Annotated[str, about("The authority of the server's certificate.", default="public authorities")] = ""
-    insecure: Annotated[bool, about("Allows `http://` beyond loopback.")] = False
-    timeout: Annotated[Seconds, about("The limit for each request.")] = Seconds(30)
+    ca_file: Annotated[
+        str,
+        about(
+            "A file with the certificate authorities that verify the server's certificate.",
+            default="public authorities",
+        ),
+    ] = ""
+    insecure: Annotated[bool, about("Allows an `http://` URL that is not a loopback address.")] = False
+    timeout: Annotated[Seconds, about("The time limit for each request.")] = Seconds(30)
     request_bytes_max: Annotated[
-        int, msgspec.Meta(ge=1024), about("Larger batches are split, and a larger document is rejected.")
+        int,
+        msgspec.Meta(ge=1024),
+        about(
+            "The maximum size of a request. The hub splits a larger batch, and rejects a single document that is "
+            "larger."
+        ),
     ] = 5 << 20
-    tombstone_index: Annotated[str, about("The hidden index of deleted keys. See [Deletions](#deletions).")] = (
-        "crdtsync-tombstones"
-    )
+    tombstone_index: Annotated[
+        str, about("The hidden index in which the hub keeps the keys of deleted records. See [Deletions](#deletions).")
+    ] = "crdtsync-tombstones"
 
     def __post_init__(self) -> None:
         check_url("url", self.url, insecure=self.insecure)

@@ -22,9 +22,14 @@ __all__ = ["Options", "Settings"]
 
 class Settings(Table, kw_only=True):
     dsn: Annotated[
-        str, about("A libpq URL or `key=value` string. Connect to the primary, without a transaction pooler.")
+        str,
+        about(
+            "A libpq URL or `key=value` string. Connect to the primary, and not through a pooler in transaction mode."
+        ),
     ]
-    password: Annotated[str, about("Replaces the one in `dsn`. `PGPASSWORD` and `~/.pgpass` work too.")] = ""
+    password: Annotated[
+        str, about("The password. It overrides a password in `dsn`. `PGPASSWORD` and `~/.pgpass` work too.")
+    ] = ""
     slot: Annotated[
         str,
         about(
@@ -36,15 +41,28 @@ class Settings(Table, kw_only=True):
     set_replica_identity: Annotated[
         bool, about("Lets the hub set the `REPLICA IDENTITY` that it needs to read a table without a primary key.")
     ] = False
-    timeout: Annotated[Seconds, about("The limit for a statement, a wait for a lock, and a silent line.")] = Seconds(30)
+    timeout: Annotated[
+        Seconds,
+        about(
+            "How long a statement may run, how long the hub waits for a lock, and how long a connection may go "
+            "without an answer from the server."
+        ),
+    ] = Seconds(30)
     lsn_offset: Annotated[
         int,
         Meta(ge=0),
-        about("The least that versions add to log positions. The hub raises that by itself after a restore."),
+        about(
+            "You do not normally need this. The hub orders changes by their log position (LSN) plus an offset, "
+            "and raises that offset by itself after a restore. This setting is a minimum for the offset."
+        ),
     ] = 0
     connections: Connections = CONNECTIONS
     insecure: Annotated[
-        bool, about("Allows a host beyond loopback without `sslmode` `require`, `verify-ca` or `verify-full`.")
+        bool,
+        about(
+            "Allows a connection that may be unencrypted to a host other than loopback. Otherwise such a host "
+            "needs an `sslmode` of `require`, `verify-ca` or `verify-full`."
+        ),
     ] = False
 
     def __post_init__(self) -> None:

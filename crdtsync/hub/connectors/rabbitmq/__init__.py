@@ -33,26 +33,36 @@ class RabbitMQ(Connector, CanStream, CanWrite):
         url: Annotated[
             str,
             about(
-                "`amqps://user:password@host/vhost`, or `amqp://` on loopback. `?heartbeat=30` overrides the "
-                "broker's interval."
+                "The broker, as `amqps://user:password@host/vhost`. For a loopback address, `amqp://` is allowed too. "
+                "Append `?heartbeat=30`, for example, to override the broker's heartbeat interval."
             ),
         ]
         username: Annotated[
-            str, about("The user's name. It needs no percent-encoding.", default="the URL's, else `guest`")
+            str, about("The user's name. It needs no percent-encoding.", default="the name in `url`, or else `guest`")
         ] = ""
         password: Annotated[
-            str, about("The user's password. It needs no percent-encoding.", default="the URL's, else `guest`")
+            str,
+            about(
+                "The user's password. It needs no percent-encoding.", default="the password in `url`, or else `guest`"
+            ),
         ] = ""
         ca_file: Annotated[
-            str, about("For `amqps://`. The host name is always verified.", default="the system's authorities")
+            str,
+            about(
+                "A file with the certificate authorities that verify the broker's certificate for `amqps://`. The "
+                "host name is always verified.",
+                default="the operating system's authorities",
+            ),
         ] = ""
-        cert_file: Annotated[str, about("A client certificate.")] = ""
+        cert_file: Annotated[str, about("The file with a client certificate.")] = ""
         key_file: Annotated[str, about("The private key of `cert_file`.")] = ""
-        insecure: Annotated[bool, about("Allows `amqp://` beyond loopback.")] = False
-        prefetch: Annotated[int, Meta(ge=1, le=65_535), about("The most unacknowledged messages for each queue.")] = (
-            1000
-        )
-        timeout: Annotated[Seconds, about("The limit for each reply and confirm.")] = Seconds(30)
+        insecure: Annotated[bool, about("Allows an `amqp://` URL that is not a loopback address.")] = False
+        prefetch: Annotated[
+            int, Meta(ge=1, le=65_535), about("How many unacknowledged messages the hub may hold from each queue.")
+        ] = 1000
+        timeout: Annotated[
+            Seconds, about("How long the hub waits for each reply or publisher confirm from the broker.")
+        ] = Seconds(30)
 
         def __post_init__(self) -> None:
             parts = urlsplit(self.url)

@@ -14,16 +14,33 @@ from crdtsync.support.portable import local_sockets
 
 
 class RedisSettings(Table, kw_only=True):
-    url: Annotated[str, about("`rediss://user:password@host:6379/0`, `redis://` on loopback, or `unix:///path`.")]
-    password: Annotated[str, about("Used if the URL has none. It needs no percent-encoding.")] = ""
+    url: Annotated[
+        str,
+        about(
+            "The server, as `rediss://user:password@host:6379/0` or `unix:///path`. For a loopback address, "
+            "`redis://` is allowed too."
+        ),
+    ]
+    password: Annotated[str, about("The password, which is used if `url` has none. It needs no percent-encoding.")] = ""
     ca_file: Annotated[
-        str, about("For `rediss://`. The host name is always verified.", default="the system's authorities")
+        str,
+        about(
+            "A file with the certificate authorities that verify the server's certificate for `rediss://`. The "
+            "host name is always verified.",
+            default="the operating system's authorities",
+        ),
     ] = ""
-    insecure: Annotated[bool, about("Allows `redis://` beyond loopback.")] = False
-    timeout: Annotated[Seconds, about("The limit for connecting and for each reply; at least a second.")] = Seconds(10)
+    insecure: Annotated[bool, about("Allows a `redis://` URL that is not a loopback address.")] = False
+    timeout: Annotated[Seconds, about("The time limit for connecting and for each reply. It is at least a second.")] = (
+        Seconds(10)
+    )
     group: Annotated[str, about("The consumer group of inbound flows.", default="`crdtsync-<system>`")] = ""
     claim_after: Annotated[
-        Seconds, about("The idle time after which the hub takes over other consumers' pending entries.")
+        Seconds,
+        about(
+            "If another consumer of the group leaves a stream entry unacknowledged for this long, the hub takes "
+            "the entry over."
+        ),
     ] = Seconds(60)
 
     def __post_init__(self) -> None:
@@ -43,16 +60,33 @@ class RedisSettings(Table, kw_only=True):
 class RedisOptions(Table, kw_only=True):
     mode: Annotated[
         Literal["invalidate", "write-through", "stream"],
-        about('`"invalidate"`, `"write-through"` or `"stream"`.', default='`"invalidate"`; inbound `"stream"`'),
+        about(
+            '`"invalidate"` removes the cache\'s key when a record changes, and `"write-through"` stores the new '
+            'value under that key. `"stream"` reads or writes a Redis stream.',
+            default='`"invalidate"`, or `"stream"` for an inbound flow',
+        ),
     ] = "invalidate"
-    store_as: Annotated[Literal["json", "hash"], about('Write-through: a JSON string, or a `"hash"`.')] = "json"
-    ttl: Annotated[Seconds, about("Write-through: each write sets this expiry.", default="none")] = Seconds(0)
-    format: Annotated[Format, about('Outbound stream: `"json"`, `"cloudevents"`, or `"debezium"` for changes.')] = (
-        "json"
-    )
-    body_field: Annotated[str, about("Stream: the field that holds the message.")] = "body"
-    max_length: Annotated[Count, about("Outbound stream: Redis trims it to about this many entries.")] = 100_000
+    store_as: Annotated[
+        Literal["json", "hash"],
+        about('Write-through: whether a record is stored as a JSON string (`"json"`) or as a Redis hash (`"hash"`).'),
+    ] = "json"
+    ttl: Annotated[
+        Seconds,
+        about("Write-through: the time to live, which the hub sets each time that it writes a key.", default="none"),
+    ] = Seconds(0)
+    format: Annotated[
+        Format,
+        about(
+            'Outbound stream: the format of the messages. It is `"json"`, `"cloudevents"`, or `"debezium"` for a '
+            'flow with `deliver = "changes"`.'
+        ),
+    ] = "json"
+    body_field: Annotated[str, about("Stream: the field of an entry that holds the message.")] = "body"
+    max_length: Annotated[Count, about("Outbound stream: Redis trims the stream to about this many entries.")] = 100_000
     start: Annotated[
         Literal["earliest", "latest"],
-        about('Inbound stream: `"latest"` skips the entries from before the first start.'),
+        about(
+            'Inbound stream: where the hub begins at its first start. `"earliest"` reads the entries that are '
+            'already there, and `"latest"` skips them.'
+        ),
     ] = "earliest"

@@ -16,45 +16,68 @@ API_VERSION_MIN = "2026-01"  # the first with changeFromQuantity and @idempotent
 
 class Settings(Table, kw_only=True):
     shop: Annotated[str, about("The shop's `myshopify.com` name. Webhooks from other shops are refused with 403.")] = ""
-    url: Annotated[str, about("The API's address, for a proxy or the stand-in.", default="`https://` + `shop`")] = ""
+    url: Annotated[
+        str,
+        about(
+            "The API's address. Set it to use a proxy, or a local imitation of Shopify.", default="`https://` + `shop`"
+        ),
+    ] = ""
     access_token: Annotated[
-        str, about("A permanent token, instead of `client_id`. Shopify's admin has issued none since January 2026.")
+        str,
+        about(
+            "A permanent access token, which you can use instead of `client_id`. Since January 2026, Shopify's "
+            "admin no longer issues such tokens."
+        ),
     ] = ""
     client_id: Annotated[
-        str, about("The id of an app of your own organisation. Its 24-hour token is renewed automatically.")
+        str,
+        about(
+            "The client id of an app that belongs to your own organisation. The hub uses it to get a token that "
+            "lasts 24 hours, and renews the token automatically."
+        ),
     ] = ""
     client_secret: Annotated[str, about("The secret of that app.")] = ""
     webhook_secret: Annotated[
         str | list[str],
         about(
-            "One secret, or a list during a rotation. Webhooks created on the admin's Notifications page "
-            "have their own, shown there.",
+            "The secret with which Shopify signs webhooks. To rotate the secret, list both the old and the new "
+            "one. Webhooks that you create on the Notifications page of Shopify's admin use a separate secret, "
+            "which that page shows.",
             default="`client_secret`",
         ),
     ] = ""
     location: Annotated[
         int | str,
         about(
-            "The id of the location whose stock is read and written. Without it, `stock` is the sum of all "
-            "locations, and can be written only if the shop has one."
+            "The id of the location whose stock the hub reads and writes. Without it, `stock` is the sum over all "
+            "locations, and the hub can write it only if the shop has a single location."
         ),
     ] = ""
-    api_version: Annotated[str, about("2026-01 or later. The hub warns when Shopify answers with another version.")] = (
-        API_VERSION
-    )
+    api_version: Annotated[
+        str,
+        about(
+            "The version of the Admin API, which must be 2026-01 or later. The hub warns when Shopify answers "
+            "with another version."
+        ),
+    ] = API_VERSION
     overlap: Annotated[
         Seconds,
         about(
-            "How long Shopify may take to show a change. Each poll reaches back this far, and the hub waits this long "
-            "before it corrects a level that it cannot explain, or repeats a shipment that may still be on its way."
+            "How long Shopify may take to show a change in its API. Each poll reaches back by this time. The hub "
+            "also waits this long before it corrects a stock level that it cannot explain, and before it repeats "
+            "a request for a shipment that Shopify may still be processing."
         ),
     ] = Seconds(60)
     without_sku: Annotated[
-        Literal["quarantine", "skip"], about('A variant without a SKU becomes a dead letter. `"skip"` ignores it.')
+        Literal["quarantine", "skip"],
+        about(
+            'What to do with a variant that has no SKU. `"quarantine"` sets it aside as a dead letter, and '
+            '`"skip"` ignores it.'
+        ),
     ] = "quarantine"
-    timeout: Annotated[Seconds, about("The limit for each request.")] = Seconds(30)
-    ca_file: Annotated[str, about("The certificates of a private authority.")] = ""
-    insecure: Annotated[bool, about("Allows plain HTTP beyond loopback.")] = False
+    timeout: Annotated[Seconds, about("The time limit for each request.")] = Seconds(30)
+    ca_file: Annotated[str, about("A file with the certificates of a private certificate authority.")] = ""
+    insecure: Annotated[bool, about("Allows plain HTTP to an address other than loopback.")] = False
 
     def __post_init__(self) -> None:
         if self.shop:
@@ -99,24 +122,33 @@ class Options(Table, kw_only=True):
     bulk: Annotated[
         bool | None,
         about(
-            "Scan products with a bulk operation. If that fails, the scan reads page by page.",
-            default="from 10,000 variants",
+            "Whether the hub uses one of Shopify's bulk operations to read all products. If the operation fails, "
+            "the hub reads them page by page.",
+            default="true for 10,000 variants or more",
         ),
     ] = None
     catalogue: Annotated[
         bool, about("Map the entity's fields to the [catalogue](../../guide/hub-catalogue.md) by their names.")
     ] = False
     variation_status: Annotated[
-        bool, about("For the catalogue: a variation has a `status`, which says whether the online store offers it.")
+        bool,
+        about(
+            "For the catalogue: gives each variation a field `status`, which says whether the online store offers "
+            "that variation."
+        ),
     ] = False
     notify_customer: Annotated[
         bool | None,
         about(
-            "Shopify emails the customer about a shipment, with its tracking number, or about a cancellation.",
-            default="`false`, and `check` warns for shipments",
+            "Whether Shopify emails the customer about a shipment or a cancellation. The email for a shipment has "
+            "its tracking number.",
+            default="`false`; for shipments, `hub check` warns until you set it",
         ),
     ] = None
-    restock: Annotated[bool, about("A cancellation puts the order's units back into stock.")] = True
+    restock: Annotated[bool, about("Whether a cancellation puts the order's units back into stock.")] = True
     refund: Annotated[
-        bool, about("A cancellation refunds the payment, or voids it if it is only authorized. This moves money.")
+        bool,
+        about(
+            "Whether a cancellation refunds the payment, or voids a payment that is only authorized. This moves money."
+        ),
     ] = False

@@ -24,7 +24,10 @@ CONNECTIONS = 4  # the stream's, one for each of two duties, and one for a task 
 Connections = Annotated[
     int,
     Meta(ge=CONNECTIONS, le=256),
-    about("The most connections of each process of the hub, with that of the stream."),
+    about(
+        "How many connections each process of the hub may open to this database, including the connection "
+        "that reads the stream of changes."
+    ),
 ]
 SILENCE_MIN = 2.0  # s.  With a shorter `timeout`, the server would take a busy hub for a silent one
 WAIT_MIN = 60.0  # s for a free session

@@ -14,21 +14,41 @@ from crdtsync.hub.spec import Flow, Table
 class Options(Table, kw_only=True):
     mode: Annotated[
         Literal["table", "outbox", "history"],
-        about('`"outbox"` for an inbound flow, or `"history"` for an outbound one.'),
+        about(
+            '`"table"` reads or writes an ordinary table. An inbound flow can use `"outbox"` to read a '
+            'transactional outbox, and an outbound flow can use `"history"` to write a history table.'
+        ),
     ] = "table"
-    id_column: Annotated[str, about("Outbox: the event id, for deduplication.")] = "id"
-    type_column: Annotated[str, about("Outbox: the event type. The column is optional.")] = "type"
-    correlation_column: Annotated[str, about("Outbox: the correlation id. The column is optional.")] = "correlation_id"
+    id_column: Annotated[
+        str, about("Outbox: the column with the event's id, by which the hub recognises duplicates.")
+    ] = "id"
+    type_column: Annotated[
+        str, about("Outbox: the column with the event's type. The table need not have this column.")
+    ] = "type"
+    correlation_column: Annotated[
+        str, about("Outbox: the column with the correlation id. The table need not have this column.")
+    ] = "correlation_id"
     order_column: Annotated[
-        str, about("Outbox: the order in which a backfill replays the rows.", default="the primary key")
+        str,
+        about(
+            "Outbox: the column by which the hub sorts the rows when it replays those that are already in the "
+            "table (a backfill).",
+            default="the primary key",
+        ),
     ] = ""
     delete_types: Annotated[list[str], about("Outbox: the event types that delete the record.")] = []
-    valid_from_column: Annotated[str, about("History: the start of a row's period. The hub maintains it.")] = (
-        "valid_from"
+    valid_from_column: Annotated[
+        str, about("History: the column with the time from which a row is valid. The hub maintains it.")
+    ] = "valid_from"
+    valid_to_column: Annotated[
+        str, about("History: the column with the time until which a row is valid. The hub maintains it.")
+    ] = "valid_to"
+    current_column: Annotated[
+        str, about("History: the column that is true in a record's current row. The hub maintains it.")
+    ] = "current"
+    version_column: Annotated[str, about("History: the column with the record's version. The hub maintains it.")] = (
+        "version"
     )
-    valid_to_column: Annotated[str, about("History: the end of a row's period. The hub maintains it.")] = "valid_to"
-    current_column: Annotated[str, about("History: true in a record's current row. The hub maintains it.")] = "current"
-    version_column: Annotated[str, about("History: the record's version. The hub maintains it.")] = "version"
 
     @property
     def history_columns(self) -> list[str]:

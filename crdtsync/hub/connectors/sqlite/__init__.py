@@ -83,10 +83,14 @@ MANY_FLOWS = 16  # from so many on, scans share their connections
 
 class Settings(Table, kw_only=True):
     path: Annotated[
-        str, about("The database file, relative to the hub file. Only `table_like` and `create_table` create it.")
+        str,
+        about(
+            "The database file, relative to the hub file. The hub creates a missing file only if a flow has "
+            "`table_like` or `create_table`."
+        ),
     ]
     timeout: Annotated[Seconds, about("How long to wait for another writer's lock.")] = Seconds(10)
-    check_interval: Annotated[Seconds, about("How often to look whether the file has changed.")] = Seconds(0.01)
+    check_interval: Annotated[Seconds, about("How often the hub checks whether the file has changed.")] = Seconds(0.01)
 
     def __post_init__(self) -> None:
         if not self.path or self.path == ":memory:":

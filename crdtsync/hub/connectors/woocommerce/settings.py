@@ -15,8 +15,8 @@ class Settings(Table, kw_only=True):
     key: Annotated[
         str,
         about(
-            "The consumer key. With its secret, it is sent by Basic authentication over HTTPS, and signs "
-            "requests with OAuth 1.0a over HTTP."
+            "The consumer key of the REST API. Over HTTPS, the hub sends the key and its secret by Basic "
+            "authentication. Over HTTP, it uses them to sign requests with OAuth 1.0a."
         ),
     ] = ""
     key_secret: Annotated[str, about("The consumer secret.")] = ""
@@ -24,22 +24,30 @@ class Settings(Table, kw_only=True):
     query_auth: Annotated[
         bool,
         about(
-            "Send the key in the query, for web servers that drop the Authorization header. It then appears "
-            "in their access logs."
+            "Sends the key in the URL's query, for web servers that drop the Authorization header. The key then "
+            "appears in the server's access log."
         ),
     ] = False
     overlap: Annotated[
         Seconds,
         about(
-            "How far a poll reaches back before the previous one, for changes that were saved slowly. A stock "
-            "level that no order explains waits this long."
+            "How far each poll overlaps the previous one, in order to catch changes that the shop was slow to "
+            "save. The hub also waits this long before it acts on a stock level that no order explains."
         ),
     ] = Seconds(30)
     sweep_interval: Annotated[
-        Seconds, about("How often a poll also reads all customers, and the variations of products that did not change.")
+        Seconds,
+        about(
+            "How often a poll also reads all customers, and the variations of those products that have not "
+            "changed themselves."
+        ),
     ] = Seconds(900)
     reactivate_webhooks: Annotated[
-        bool, about("Activate this system's webhooks when the shop has disabled them. Paused ones stay paused.")
+        bool,
+        about(
+            "Whether the hub reactivates this system's webhooks when the shop has disabled them. Webhooks that "
+            "are paused stay paused."
+        ),
     ] = True
     passive_gateways: Annotated[
         tuple[str, ...],
@@ -50,11 +58,14 @@ class Settings(Table, kw_only=True):
     ] = ("bacs", "cheque", "cod", "paypal")
     without_sku: Annotated[
         Literal["quarantine", "skip"],
-        about('A product or variation without a SKU of its own becomes a dead letter. `"skip"` ignores it.'),
+        about(
+            'What to do with a product or variation that has no SKU of its own. `"quarantine"` sets it aside as a '
+            'dead letter, and `"skip"` ignores it.'
+        ),
     ] = "quarantine"
-    timeout: Annotated[Seconds, about("The limit for each request.")] = Seconds(60)
-    ca_file: Annotated[str, about("The certificates of a private authority.")] = ""
-    insecure: Annotated[bool, about("Allows plain HTTP beyond loopback.")] = False
+    timeout: Annotated[Seconds, about("The time limit for each request.")] = Seconds(60)
+    ca_file: Annotated[str, about("A file with the certificates of a private certificate authority.")] = ""
+    insecure: Annotated[bool, about("Allows plain HTTP to an address other than loopback.")] = False
 
     def __post_init__(self) -> None:
         if self.url:
@@ -77,38 +88,69 @@ class Options(Table, kw_only=True):
     former_defaults = {"notify_customer": False}
 
     catalogue: Annotated[
-        bool, about("For `products`: the default map has the fields of [the catalogue](../../guide/hub-catalogue.md).")
+        bool,
+        about(
+            "For `products`: makes the flow's default `map` cover the fields of [the "
+            "catalogue](../../guide/hub-catalogue.md)."
+        ),
     ] = False
     variation_details: Annotated[
-        bool, about("For the catalogue: a variation has a `status` and a `description` of its own.")
+        bool, about("For the catalogue: gives each variation a `status` and a `description` of its own.")
     ] = False
     manage_stock: Annotated[
         bool,
         about(
-            "Turn on stock management for a product when its stock is written. Products that the hub "
-            "creates with a level always have it."
+            "Turns on a product's stock management when the hub writes its stock. If the hub creates a product "
+            "with a stock level, it always turns stock management on."
         ),
     ] = False
     variation_names: Annotated[
-        bool, about("Make a dead letter when a variation is given a name, which the shop ignores.")
+        bool,
+        about(
+            "WooCommerce names a variation after its product and options, and ignores any other name. If this is "
+            "true, the hub reports such an ignored name as a dead letter."
+        ),
     ] = True
-    history: Annotated[Seconds, about("With `movements`: how far back a backfill reads orders.")] = Seconds(86_400)
+    history: Annotated[
+        Seconds,
+        about(
+            "For a flow with `movements`: how far back the hub goes when it reads the shop's existing orders (a "
+            "backfill)."
+        ),
+    ] = Seconds(86_400)
     notify_customer: Annotated[
         bool | None,
         about(
-            "For `shipments` and `cancellations`: email the customer, with a shipment's tracking number. Unset, it "
-            "is false, and `hub check` points that out for shipments."
+            "For `shipments` and `cancellations`: whether the customer gets an email. The email for a shipment "
+            "has its tracking number. If you do not set this option, no email is sent, and `hub check` points "
+            "that out for shipments."
         ),
     ] = None
-    complete: Annotated[bool, about("For `shipments`: set an order to Completed with its last shipment.")] = True
+    complete: Annotated[
+        bool,
+        about("For `shipments`: whether the hub sets an order to Completed when it writes the order's last shipment."),
+    ] = True
     capture: Annotated[
         bool,
-        about("For `shipments`: also complete an order that is on hold, or whose gateway may then take the money."),
+        about(
+            "For `shipments`: lets the hub complete an order even if the order is on hold, or if completing it "
+            "may make the payment gateway take the money."
+        ),
     ] = False
     refund: Annotated[
-        bool, about("For `cancellations`: refund a paid order through its gateway, and let a gateway void a payment.")
+        bool,
+        about(
+            "For `cancellations`: lets the hub refund a paid order through its payment gateway, and cancel an "
+            "order even if the gateway may then void the payment."
+        ),
     ] = False
-    restock: Annotated[bool, about("For `cancellations`. It must be true, since the shop always restocks.")] = True
+    restock: Annotated[
+        bool,
+        about(
+            "For `cancellations`: whether the order's units go back into stock. It must be true, because "
+            "WooCommerce always restocks them."
+        ),
+    ] = True
 
     def __post_init__(self) -> None:
         if not self.restock:

@@ -55,21 +55,35 @@ class OAuth(Table, kw_only=True):
 class AccessSettings(Table, kw_only=True):
     """The base of `HttpSettings`, which has `token`, `headers` and `insecure`."""
 
-    user: Annotated[str, about("For basic authentication, or for a login.")] = ""
-    password: Annotated[str, about("Likewise.")] = ""
+    user: Annotated[
+        str, about("The user name for basic authentication, or for logging in with `login` or `oauth`.")
+    ] = ""
+    password: Annotated[str, about("The password of `user`.")] = ""
     login: Annotated[
-        str, about("The call that [exchanges these two for a token](http-login.md#login-by-password).")
+        str, about("The request that [exchanges `user` and `password` for a token](http-login.md#login-by-password).")
     ] = ""
     login_field: Annotated[
-        str, about("The token in its response.", default="`token`, `access_token` or the like, also in `data`")
+        str,
+        about(
+            "The field that holds the token in the response to `login`.",
+            default="`token`, `access_token` or the like, also in `data`",
+        ),
     ] = ""
-    login_header: Annotated[str, about("How the token is sent.")] = BEARER
+    login_header: Annotated[str, about("The header in which the hub sends the token that it got from `login`.")] = (
+        BEARER
+    )
     query_keys: Annotated[
-        dict[str, str], about('Secret query parameters of every request, such as `{ api_key = "${KEY}" }`.')
+        dict[str, str],
+        about('Secret query parameters that the hub adds to every request, such as `{ api_key = "${KEY}" }`.'),
     ] = {}
-    oauth: Annotated[OAuth | None, about("A table for [OAuth 2](http-login.md#oauth-2).")] = None
+    oauth: Annotated[OAuth | None, about("A TOML table with the settings for [OAuth 2](http-login.md#oauth-2).")] = None
     requests_per_minute: Annotated[
-        float, Meta(ge=0), about("The [budget](http-login.md#request-budget) of all flows.", default="no limit")
+        float,
+        Meta(ge=0),
+        about(
+            "A [limit on the rate of requests](http-login.md#request-budget), for all flows of this system together.",
+            default="no limit",
+        ),
     ] = 0
 
     def check_access(self, headers: dict[str, str], *, insecure: bool) -> None:
