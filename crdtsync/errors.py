@@ -104,7 +104,7 @@ class FieldTypeError(Misuse, TypeError):
 
 
 class CounterOverflow(Misuse, OverflowError):
-    """An increment, or the counter cell it is added to, would exceed 2^63 - 1."""
+    """An increment, or the counter cell (one writer's subtotal) that it is added to, would exceed 2^63 - 1."""
 
     hint = "Spread the sum over several counters. A reset frees room only once it is replicated and garbage-collected."
 
@@ -127,15 +127,15 @@ class BatchTooLarge(Misuse):
 
 
 class BatchMisuse(Misuse):
-    """A batch spans two buckets, is used after it ended, or reuses the request id of different operations."""
+    """A batch spans two buckets, is used after it ended, or has a request id that was used for other operations."""
 
 
 class ConsumerMisuse(Misuse):
-    """A consumer is opened with a different prefix or an invalid option, or commits another consumer's batch."""
+    """A consumer is reopened with a different prefix, has an invalid option, or commits another consumer's batch."""
 
 
 class QueryError(Misuse, ValueError):
-    """A query is not valid SQL, names something that does not exist, or does not fit its parameters."""
+    """A query is not valid SQL, names something that does not exist, or is given the wrong parameters."""
 
     hint = "See docs/guide/queries.md."
 
@@ -329,7 +329,10 @@ class JoinError(EnvironmentFault):
 
 
 class InvitationRefused(EnvironmentFault):
-    """A site's invitation is used, expired or altered, or the server at its address is not the office."""
+    """A site cannot join a hub, for example because its invitation has been used, has expired or was altered.
+
+    It is also raised if the server at the invitation's address is not the office (the central site).
+    """
 
     hint = "Get a new one at the office, with `crdtsync hub invite`."
     changed = ""
@@ -362,14 +365,14 @@ class IndexFailed(EnvironmentFault):
 
 
 class Unreachable(EnvironmentFault):
-    """None of the client's nodes responds or serves data, or a member that is called does not respond."""
+    """A client finds no node that responds and serves data, or a member gets no response from another member."""
 
     hint = "Check that a node with serve= is running at that address and is reachable from here."
     exit_code = 3
 
 
 class DeadlineExceeded(EnvironmentFault, TimeoutError):
-    """A call to a node timed out. It was a read, or a write that no node can have applied."""
+    """A call to a node timed out. The call was either a read, or a write that certainly was not applied."""
 
     hint = "Try again, or raise timeout."
     exit_code = 3
@@ -378,8 +381,9 @@ class DeadlineExceeded(EnvironmentFault, TimeoutError):
 class OutcomeUnknown(EnvironmentFault):
     """A write was sent to a node but no response arrived, so it may or may not have been applied.
 
-    Only that node knows the outcome; `address` and `node` identify it. Sending it the same operations in a batch with
-    this `bucket` and `request_id` applies them exactly once, whatever happened to the first attempt.
+    Only that node knows the outcome; `address` and `node` identify it. To retry, send the same operations to that node,
+    in a batch with the error's `bucket` and `request_id`. They are then applied exactly once, whatever happened to the
+    first attempt.
     """
 
     changed = "The write was applied once or not at all."
@@ -393,7 +397,7 @@ class OutcomeUnknown(EnvironmentFault):
 
 
 class CallFailed(EnvironmentFault):
-    """The handler of a call between members raised an exception."""
+    """One member called another, and the code that handles the call there raised an exception."""
 
     hint = "The log of the member that was called has the details."
     changed = "The handler may have done part of its work."
@@ -411,19 +415,23 @@ class Unauthenticated(Denied):
 
 
 class AccessWithdrawn(Denied):
-    """An end user is blocked, has no role, or may not read all that a listing, feed or query asks for."""
+    """An end user is blocked, has no role, or asks for a listing, feed or query with data that they may not read."""
 
     hint = "Discard the local copy of this data. An administrator can change the rules with `crdtsync access`."
 
 
 class RefusedRole(Denied):
-    """A client's certificate was used for the Admin service, or an edge node's for anything but replication."""
+    """A certificate was used for something that its kind does not allow.
+
+    A client's certificate cannot be used for the Admin service, and an edge node's certificate can be used only for
+    replication.
+    """
 
     hint = "Use a certificate from `crdtsync tls client NAME --operator`, or the node's Unix socket on its own machine."
 
 
 class Revoked(Denied):
-    """The certificate is that of a node which was removed from the cluster."""
+    """The certificate belongs to a node that was removed from the cluster."""
 
     hint = "To join again, the node needs a new certificate. A site gets one with `crdtsync hub invite`."
 
@@ -444,7 +452,10 @@ class Insufficient(EnvironmentFault):
 
 
 class RightsElsewhere(Insufficient):
-    """A bounded counter holds the amount, but other nodes hold the rights to it and have not handed them over yet."""
+    """A bounded counter is large enough for the request, but this node's share of it (its rights) is too small.
+
+    The other nodes have not handed over enough of their shares yet.
+    """
 
     hint = "The node has asked for more rights. Try again, or wait longer with timeout=; `rights` shows who has them."
 
@@ -468,13 +479,16 @@ class UnsupportedByMember(EnvironmentFault):
 
 
 class TokenLost(EnvironmentFault):
-    """A token covers writes that their node lost before they were replicated."""
+    """A token includes writes that no longer exist, because their node lost them before they were replicated."""
 
     hint = "Read the current state and continue from a new token."
 
 
 class TokenTooOld(EnvironmentFault):
-    """A token is behind the GC horizon, or covers lost writes, so the changes since then can no longer be listed."""
+    """The changes since a token can no longer be listed.
+
+    Either later deletions have been garbage-collected, or the token includes writes that were lost.
+    """
 
     hint = "Take a new token, read the current state with items(), then watch from that token."
 
@@ -514,7 +528,7 @@ class ProviderUnavailable(Unavailable):
 
 
 class OtherInstance(EnvironmentFault):
-    """A call was addressed to another node, or another incarnation of this node, than the one that received it."""
+    """A call was meant for a different node, or for this node before it restarted."""
 
     hint = "Identify the node (Describe), wait until it has your writes (WaitFor), then call again."
     exit_code = 3
@@ -528,7 +542,7 @@ class BackupDamaged(EnvironmentFault):
 
 
 class CannotDecrypt(EnvironmentFault):
-    """A file is encrypted with age, and no identity was given, none fits, or the file is cut short or changed."""
+    """A file that was encrypted with the tool `age` is truncated or altered, or no matching secret key was given."""
 
     hint = "Pass the file that has its secret key with --identity, or in Python as `identity`."
     exit_code = 5
@@ -547,7 +561,7 @@ class QuorumMissing(EnvironmentFault):
 
 
 class StartingOver(EnvironmentFault):
-    """The node is joining, catching up after a start, or doing a full resync, as after an eviction."""
+    """The node is joining, catching up after a start, or doing a full resync (for example after an eviction)."""
 
     hint = "Wait until status()['state'] is 'member' again; unsent writes are in the rescue file."
 
@@ -566,13 +580,13 @@ class BucketNotHeld(EnvironmentFault):
 
 
 class BucketLoading(BucketNotHeld):
-    """This node is to hold the bucket, but has not finished its first copy of it."""
+    """The bucket has been assigned to this node, but the node has not finished copying it."""
 
     hint = "Try again when the copy is complete; sync_now() waits for it."
 
 
 class BucketReadOnly(Denied):
-    """An edge node writes to a bucket that the role of its certificate may only read."""
+    """An edge node writes to a bucket, but the role in its certificate only allows it to read that bucket."""
 
     hint = "Add the bucket to the role's `write` patterns in edge_roles on the servers."
 
@@ -586,7 +600,7 @@ class Offline(EnvironmentFault):
 
 
 class ActorsExhausted(EnvironmentFault):
-    """So many node incarnations have written to a bucket that its version vector has no room for another."""
+    """A bucket's version vector is full. It has an entry for each run of a node that has written to the bucket."""
 
     hint = (
         "Nodes that have written to it since they started can still write. Raise actors_per_part_max on every member, "
@@ -595,7 +609,7 @@ class ActorsExhausted(EnvironmentFault):
 
 
 class ClockExhausted(EnvironmentFault, OverflowError):
-    """A register has the maximum timestamp, or the local clock is beyond it."""
+    """A write cannot get a timestamp, because the register's timestamp or the local clock has reached the maximum."""
 
     hint = "A node with a wrong clock wrote it: fix that clock, and use another key or field."
 

@@ -71,12 +71,13 @@ PAGE_OF_COMMAND = {f"crdtsync {name}": page for page, names in EXPLAINED.items()
 CLI_INTRO = f"""\
 # Command line
 
-`crdtsync --help` lists the daily commands, and `crdtsync --help-all` all of them. `crdtsync COMMAND --help` explains
-one in full. [Settings](settings.md) and [exit codes](errors.md#exit-codes) have their own pages.
+`crdtsync --help` lists the commands for daily use, and `crdtsync --help-all` lists all commands.
+`crdtsync COMMAND --help` explains a command in full. [Settings](settings.md) and [exit codes](errors.md#exit-codes)
+have their own pages, and the [glossary](glossary.md) explains the terms that this page uses.
 
 **Choosing a node.** Data commands (`get`, `set`, `watch` ...) connect to {SERVE} unless `--node` names another
-node. Admin commands (`status`, `join`, `stop`, `backup create` ...) need one node's directory or its `--admin` address,
-where data commands work too. The `--serve` address refuses admin commands.
+node. For admin commands (`status`, `join`, `stop`, `backup create` ...), `--node` has to be a node's data directory or
+its `--admin` address. Data commands work with those too. A node's `--serve` address accepts only data commands.
 
 **Output.** Data goes to standard output and everything else to standard error. Values are in their
 [JSON form](data-format.md), and control characters are escaped. Colours are off with `NO_COLOR` or without a terminal.
@@ -130,16 +131,19 @@ ERRORS_INTRO = """\
 # Errors and exit codes
 
 All errors are in `crdtsync.errors` and derive from `CrdtsyncError`, through one of the four families below. A node
-logs and counts every error that it raises. [Troubleshooting](../guide/troubleshooting.md) has remedies.
-A name in brackets is a further base class.
+logs and counts every error that it raises. [Troubleshooting](../guide/troubleshooting.md) has remedies, and the
+[glossary](glossary.md#the-store) explains terms such as bucket, token and row table. In the tables of errors, a name in
+parentheses is another class from which the error derives.
+
+Every error has these attributes:
 
 | attribute | meaning |
 |---|---|
 | `message` | what failed |
 | `changed` | what had already happened; usually "Nothing was changed." |
 | `hint` | what to do next |
-| `counter` | its name in `status()["counters"]`: the class name in snake_case |
-| `exit_code` | the exit code of a command that fails with it |
+| `counter` | the name under which `status()["counters"]` counts the error, which is its class name in snake_case |
+| `exit_code` | the exit code of a command that fails with this error |
 """
 
 # ---- commands
@@ -172,8 +176,8 @@ def shared_options(root: click.Context, contexts: list[click.Context]) -> Iterat
     silent = [each for each in runnable if "output" not in {option.name for option in each.command.params}]
     yield f"Every command takes the options for connecting to a node, except {command_names(local)}.\n"
     tabular = [each for each in runnable if each not in silent and offers_csv(each.command)]
-    yield f"Every command takes this `--output`, except {command_names(silent)}."
-    yield f"It can also be `csv` for {command_names(tabular)}.\n"
+    yield f"Every command takes `--output` as described above, except {command_names(silent)}."
+    yield f"The commands {command_names(tabular)} also accept `--output csv`.\n"
 
 
 def offers_csv(command: click.Command) -> bool:
@@ -248,7 +252,7 @@ def command_section(context: click.Context, common: list[Row], anchor: str) -> I
     if any(isinstance(each, SettingOption) for each in command.params):
         others.append("a flag for every [setting](settings.md)")
     if others:
-        yield f"It takes {listing(others)}.\n"
+        yield f"The command {'also takes' if described else 'takes'} {listing(others)}.\n"
 
 
 def description(context: click.Context) -> list[str]:
@@ -432,11 +436,12 @@ CAUSES_INTRO = """\
 # Problems and warnings
 
 This page lists every kind of problem and warning that [`hub status`](operations.md#health) reports. With `-o json`,
-the status has each one under `alerts`, where its `condition` is one of the names below. The *delay* is how long it has
-to last before the hub sends an [alert](../../guide/hub-alerts.md) about it. The status shows it at once.
+the status lists them under `alerts`, and the field `condition` has one of the names below. The status shows a problem
+or warning at once. The *delay* is how long the condition has to last before the hub also sends an
+[alert](../../guide/hub-alerts.md). The [glossary](../glossary.md#the-hub) explains terms such as flow, site and saga.
 """
 LEVEL_INTROS = {
-    "problem": "## Problems\n\nA problem means that some data does not move. The hub is then not healthy.\n",
+    "problem": "## Problems\n\nA problem means that some data is not being synced. The hub is then not healthy.\n",
     "warning": "## Warnings\n\nA warning means that something needs your attention. The hub is then degraded.\n",
 }
 ADVISED_COMMAND = re.compile(r"(crdtsync (?:hub|status)\b.*)$")

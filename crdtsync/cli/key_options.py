@@ -19,12 +19,12 @@ def _identities(ctx: click.Context, param: click.Parameter, files: tuple[Path, .
 
 encrypt_to_option = click.option(
     "--encrypt-to", "recipients", multiple=True, metavar="KEY", callback=_recipients,
-    help="Encrypt the file to this public key of age or SSH. Repeatable.",
+    help="Encrypt the file to this age or SSH public key. Repeatable.",
 )  # fmt: skip
 # Click does not check that it exists, since its message would quote a secret key that is given by mistake.
 identity_option = click.option(
     "--identity", "keys", multiple=True, type=click.Path(path_type=Path), metavar="FILE", callback=_identities,
-    help="Decrypt with the secret key in this file of age-keygen or SSH. Repeatable.",
+    help="Decrypt with the secret key in this file, which is an age or SSH key file. Repeatable.",
 )  # fmt: skip
 
 

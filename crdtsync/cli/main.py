@@ -116,7 +116,7 @@ EXIT_CODES = {
     4: "access denied by the node, TLS or the file system",
     5: "invalid data: a key, value, token or file",
     130: "interrupted by ^C",
-    143: "terminated by SIGTERM (129 for SIGHUP); `start` exits with 0 on both",
+    143: "terminated by SIGTERM. After SIGHUP the code is 129. `crdtsync start` exits with 0 after either signal.",
 }
 FAILURE, UNREACHABLE, DENIED, INTERRUPTED = 1, 3, 4, 130
 TERMINATION_SIGNALS = tuple(each for each in signal.Signals if each.name in ("SIGTERM", "SIGHUP"))

@@ -16,13 +16,17 @@ TEXT_MAX = 65_536  # characters that are read from a file
 def site_options(function: Function) -> Function:
     """Add --invite and --database.  Each also has a file and a variable, since `ps` shows flags."""
     for flag, text in (
-        ("--force", "Join even with a database whose rows have nothing in common with the office's."),
+        ("--force", "Join even if the site's database has no rows in common with the office's database."),
         ("--yes", "Let a site's first start change or delete rows of its database without asking."),
     ):
         function = click.option(flag, is_flag=True, help=text)(function)
     for name, metavar, text in (
         ("database", "URL", "The site's database: postgresql://, mysql://, mariadb:// or sqlite:///."),
-        ("invite", "TOKEN", "Join an office as a site, with the token of `crdtsync hub invite`."),
+        (
+            "invite",
+            "TOKEN",
+            "Join a hub as a site, with the token that `crdtsync hub invite` printed at the central site (the office).",
+        ),
     ):
         from_file = click.option(
             f"--{name}-file", type=FilePath(exists=True), metavar="FILE", help=f"Read the {metavar} from this file."

@@ -159,7 +159,7 @@ def list_users(remote: Remote) -> None:
 @click.argument("roles", nargs=-1, required=True, metavar="ROLE...")
 @operator_options
 def revoke_roles(remote: Remote, name: str, roles: tuple[str, ...]) -> None:
-    """Take roles from a user."""
+    """Revoke roles from a user."""
     _change(remote, f"{name} no longer has {', '.join(roles)}.", revoke={"user": name, "roles": roles})
 
 
@@ -237,7 +237,7 @@ def list_roles(remote: Remote) -> None:
 @click.argument("name", metavar="ROLE")
 @operator_options
 def remove_role(remote: Remote, name: str) -> None:
-    """Remove a role, and take it from its users."""
+    """Remove a role, and revoke it from all users who have it."""
     _change(remote, f"The role {name} was removed.", remove_role=name)
 
 
@@ -279,7 +279,10 @@ def list_tokens(remote: Remote) -> None:
 @click.argument("token_id", metavar="ID")
 @operator_options
 def revoke_token(remote: Remote, token_id: str) -> None:
-    """Revoke a token by its id, the part between its two underscores. Its open streams and sessions end."""
+    """Revoke a token, and end its open streams and sessions.
+
+    ID is the part of the token between its two underscores.
+    """
     from crdtsync.access.registry import TOKEN
 
     _change(remote, "The token was revoked.", revoke_token=TOKEN.sub(r"\1", token_id.strip()))

@@ -37,8 +37,15 @@ def command() -> None:
 @command.command("tail")
 @click.option("--limit", type=Integer(1, 10_000), default=50, metavar="N", help="Number of entries.  [default: 50]")
 @click.option("--user", default="", metavar="NAME", help="Only this user's entries.")
-@click.option("--action", default="", metavar="PREFIX", help="Only actions that start with this, such as hub.")
-@click.option("--target", default="", metavar="TEXT", help="Only targets that contain this, such as a conflict's id.")
+@click.option(
+    "--action", default="", metavar="PREFIX", help="Only actions whose name starts with this prefix, such as `hub`."
+)
+@click.option(
+    "--target",
+    default="",
+    metavar="TEXT",
+    help="Only entries whose target contains this text, such as a conflict's id.",
+)
 @click.option("--outcome", type=click.Choice(("ok", "denied", "failed", "requested")), help="Only this outcome.")
 @since_option
 @operator_options
@@ -63,7 +70,8 @@ def _shown(entry: dict[str, Any]) -> dict[str, Any]:
 @command.command("verify")
 @click.option(
     "--anchors", type=FilePath(exists=True), metavar="FILE",
-    help="The output of an earlier `audit verify --output json`. The log must still contain what it had then.",
+    help="The output of an earlier `audit verify --output json`. The check fails if entries that the log had then are "
+    "gone.",
 )  # fmt: skip
 @operator_options
 def verify(remote: Remote, anchors: Path | None) -> int:

@@ -260,7 +260,9 @@ def verify(files: tuple[Path, ...], keys: Keys, output: str) -> int:
 @click.option("--new-cluster", is_flag=True, help="Start a new cluster instead of rejoining the original one.")
 @click.option("--name", default="", metavar="NAME", help="Node name.  [default: generated]")
 @click.option("--force", is_flag=True, help="Replace the store in DIR, which must not be in use.")
-@click.option("--without-workers", is_flag=True, help="Leave out the partitions that the node's workers held.")
+@click.option(
+    "--without-workers", is_flag=True, help="Do not restore the hub partitions that the node's worker processes held."
+)
 @identity_option
 @output_option
 def restore(

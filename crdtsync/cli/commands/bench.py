@@ -70,9 +70,17 @@ def list_workloads(output: str) -> int:
 
 @command.command("run")
 @click.argument("workloads", nargs=-1, metavar="[WORKLOAD]...")
-@click.option("--size", type=SIZE, help="Workload size.  [default: suite; default for named workloads]")
+@click.option(
+    "--size", type=SIZE, help="Workload size.  [default: `suite`, or the size `default` if you name workloads]"
+)
 @click.option("--quick", is_flag=True, help="Same as --size quick: takes seconds, and gives only a rough result.")
-@click.option("--time", "seconds", type=Duration(min=0), metavar="S", help="Start no sample after S seconds.")
+@click.option(
+    "--time",
+    "seconds",
+    type=Duration(min=0),
+    metavar="S",
+    help="Do not start another sample once S seconds have passed.",
+)
 @click.option(
     "--repetitions", type=click.IntRange(min=1), metavar="N", help="Samples per system.  [default: set by the workload]"
 )
@@ -128,14 +136,18 @@ def run_workloads(
 
 
 @command.command("cluster")
-@click.option("--nodes", metavar="N", help="Nodes to start, or a range such as 1-5 for a plot.  [default: 3]")
+@click.option(
+    "--nodes",
+    metavar="N",
+    help="How many nodes to start. A range such as 1-5 measures each size, and plots the results.  [default: 3]",
+)
 @click.option("--type", "kinds", multiple=True, type=CLUSTER_TYPE, help="Data type. Repeatable.  [default: all four]")
 @click.option("--keys", type=Integer(min=1), metavar="N", help="Keys that all nodes write to.  [default: 10000]")
 @click.option(
     "--skew",
     type=click.FloatRange(0, 10),
     metavar="X",
-    help="Zipfian exponent of the keys: 0 is uniform, and YCSB has 0.99.  [default: 0]",
+    help="Zipfian exponent of the key distribution. 0 is uniform, and the YCSB benchmark uses 0.99.  [default: 0]",
 )
 @click.option(
     "--writes", type=Integer(min=1), metavar="N", help="Writes of each node.  [default: 200000; 10000 with --node]"
@@ -158,11 +170,12 @@ def measure_cluster(
 ) -> int:  # fmt: skip
     """Measure a cluster in which every node writes, until all have converged.
 
-    It starts node processes, and Loro documents for comparison. It prints the converged writes per second, the bytes
-    on the wire and the delay until a write is visible, checks every value, and writes a report with plots.
+    It starts node processes, and runs the same workload on the CRDT library Loro for comparison. It prints the
+    converged writes per second, the bytes on the wire and the delay until a write is visible, checks every value, and
+    writes a report with plots.
 
-    With --node, once for each node, it measures a running cluster instead, and ignores CRDTSYNC_NODE. It writes only
-    to a bucket of its own, which it empties afterwards, also after ^C.
+    To measure a running cluster instead, pass --node once for each of its nodes. CRDTSYNC_NODE is ignored. The command
+    writes only to a bucket of its own, which it empties afterwards, even after ^C.
 
     Exit status 5 if a value is wrong, and 1 if a system produces no result.
     """
@@ -276,7 +289,7 @@ def compare_results(before: Path, after: Path, output: str) -> int:
     help="Also write the table of targets between the markers in this Markdown file. Repeatable.",
 )
 def write_report(results: Path, out: Path | None, documents: tuple[Path, ...]) -> int:
-    """Print the table of targets, and write report.md and report.html with plots.
+    """Print the table of performance targets, and write report.md and report.html with plots.
 
     It uses the latest result of each workload.
     """

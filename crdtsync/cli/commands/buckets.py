@@ -35,7 +35,7 @@ def command() -> None:
 @command.command("show")
 @operator_options
 def show(remote: Remote) -> None:
-    """Show the buckets of each member, and the holders of each pattern."""
+    """Show the buckets that each member holds, and the members that hold each bucket pattern."""
     from crdtsync.cli.placement_report import overview
 
     with remote.operator() as operator:

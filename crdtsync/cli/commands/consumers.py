@@ -38,8 +38,8 @@ def list_(remote: Remote, bucket: str | None) -> None:
 def delete(remote: Remote, name: str, bucket: str) -> None:
     """Delete a consumer's cursor on all members.
 
-    The next program that opens NAME starts as a new consumer. Stop a running one first: its next commit would store
-    the cursor again.
+    The next program that opens NAME starts as a new consumer. Stop any program that is running as this consumer first,
+    because its next commit would store the cursor again.
     """
     with remote.client() as client:
         known = any(info.name == name for info in client.consumers(bucket=bucket))

@@ -26,8 +26,9 @@ def command(
 
     N defaults to 1. Concurrent changes on other nodes are all counted.
 
-    If a bounded counter holds less than N, it is left unchanged and the exit status is 1. The same happens if other
-    nodes hold the rights to the amount and do not transfer them within two seconds, or within --wait.
+    If a bounded counter holds less than N, it is left unchanged and the exit status is 1. Each node may spend only its
+    own share of a bounded counter. So the command also fails if this node's share is too small, and the other nodes do
+    not transfer enough of theirs within two seconds, or within --wait.
     """
     if wait is not None and kind != "boundedcounter":
         raise click.UsageError("--wait needs --type boundedcounter.")

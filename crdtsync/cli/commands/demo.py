@@ -67,7 +67,7 @@ def store() -> int:
     metavar="N",
     help=f"Replay only lines of the N most often sold products.  [default: {SHOP_PRODUCTS}]",
 )
-@click.option("--full", is_flag=True, help="Replay all 1.45 million lines, of all products.")
+@click.option("--full", is_flag=True, help="Replay all 1.45 million line items, of all products.")
 @click.option("--postgres", metavar="DSN", help="Keep the ERP's tables in this PostgreSQL database instead of SQLite.")
 @click.option(
     "--keep",
@@ -75,7 +75,11 @@ def store() -> int:
     metavar="DIR",
     help="Keep the hub file, the log and the data in DIR, which must be new or empty.",
 )
-@click.option("--stay", is_flag=True, help="Then go on selling until ^C, with the console and a stock-taking page.")
+@click.option(
+    "--stay",
+    is_flag=True,
+    help="After the replay, keep simulating sales until ^C, and serve the console and a page for stock-takes.",
+)
 def shop(
     lines: int | None, products: int | None, full: bool, postgres: str | None, keep: Path | None, stay: bool
 ) -> int:

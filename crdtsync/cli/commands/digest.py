@@ -18,8 +18,9 @@ if TYPE_CHECKING:
 def command(remote: Remote) -> int:
     """Print a hash of each node's data, to check that replicas have converged.
 
-    Repeat --node to compare several nodes. Exit status 1 if their digests differ. Where members hold different
-    buckets, each bucket is listed, and compared only between its holders. A directory includes its workers.
+    Repeat --node to compare several nodes. Exit status 1 if their digests differ. Where members hold different buckets,
+    each bucket is listed, and compared only between its holders. If --node is a directory, the hash includes the data
+    of that node's workers.
     """
     from crdtsync.client.objects import is_partial
 

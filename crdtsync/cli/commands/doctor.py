@@ -34,8 +34,10 @@ COLOURS = {OK: "green", WARNING: "yellow", ERROR: "red"}
               metavar="SECONDS", help="Timeout for each request.  [env: CRDTSYNC_TIMEOUT; default: 15]")  # fmt: skip
 @click.option("--token-file", type=FilePath(exists=True), envvar="CRDTSYNC_TOKEN_FILE", metavar="FILE",
               help="File with an access token.  [env: CRDTSYNC_TOKEN_FILE, or CRDTSYNC_TOKEN]")  # fmt: skip
-@click.option("--hub", "hub_file", type=click.Path(path_type=Path), metavar="FILE",
-              help="Also check this hub file, and the etcd or Kubernetes that keeps its leases.")  # fmt: skip
+@click.option(
+    "--hub", "hub_file", type=click.Path(path_type=Path), metavar="FILE",
+    help="Also check this hub file, and the etcd or Kubernetes cluster that the hub uses for failover.",
+)  # fmt: skip
 @click.option("--strict", is_flag=True, help="Exit with status 1 on warnings, too.")
 @output_option
 def command(

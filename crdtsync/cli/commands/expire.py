@@ -11,7 +11,7 @@ from crdtsync.cli.options import SECONDS, Remote, field_option, write_options
 @click.command("expire")
 @click.argument("key")
 @click.argument("seconds", type=SECONDS, required=False)
-@click.option("--never", is_flag=True, help="Remove the deadline instead.")
+@click.option("--never", is_flag=True, help="Remove the expiry time, so that the key never expires.")
 @field_option
 @write_options
 def command(

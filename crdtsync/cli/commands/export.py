@@ -42,7 +42,7 @@ class FileFormat(click.Choice):  # type: ignore[type-arg]  # older releases of c
 @click.option("--to", type=click.Path(dir_okay=False, allow_dash=True, path_type=Path), default="-", metavar="FILE",
               help="Output file. It must not exist yet.  [default: standard output]")  # fmt: skip
 @click.option("--format", "--output", "-o", "form", type=FileFormat(),
-              help="File format.  [default: that of FILE's extension, otherwise ndjson]")  # fmt: skip
+              help="File format.  [default: taken from FILE's extension, otherwise ndjson]")  # fmt: skip
 @click.option("--key-column", metavar="NAME",
               help="Write each map as one row: column NAME is the key, the other columns are fields.")  # fmt: skip
 @click.option("--key-prefix", metavar="TEXT", default="", help="Remove this prefix from the keys in --key-column.")

@@ -78,15 +78,29 @@ def parse_delimiter(ctx: click.Context, param: click.Parameter, text: str) -> st
               "pncounter, gcounter, flag, orset or gset. Repeatable.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="With --key-column, parse cells that are valid JSON.")
 @click.option("--duplicates", type=click.Choice(("error", "first", "last", "merge")), default="error",
-              help="For rows with the same key: stop, use one of them, or apply all in order.")  # fmt: skip
+              help="What to do if rows have the same key: stop with an error, use the first, use the last, or merge "
+              "them all in order.")  # fmt: skip
 @click.option("--skip-keyless", is_flag=True, help="Skip rows whose --key-column is empty.")
 @click.option("--encoding", default="", metavar="NAME", callback=parse_encoding,
               help="Text encoding.  [default: UTF-8, UTF-16, UTF-32 or windows-1252, detected]")  # fmt: skip
 @click.option("--delimiter", default="", metavar="CHARACTER", callback=parse_delimiter,
               help="What separates the cells of CSV.  [default: detected]")  # fmt: skip
-@click.option("--sheet", default="", metavar="NAME", help="The sheet of a workbook.  [default: the one that fits]")
-@click.option("--decimal-mark", type=click.Choice((".", ",")), help="Settles numbers such as 1,200.")
-@click.option("--date-order", type=click.Choice(("dmy", "mdy")), help="Settles dates such as 01/02/2026.")
+@click.option(
+    "--sheet",
+    default="",
+    metavar="NAME",
+    help="The workbook's sheet to import.  [default: the sheet with the required columns]",
+)
+@click.option(
+    "--decimal-mark",
+    type=click.Choice((".", ",")),
+    help="The decimal mark, which decides how to read an ambiguous number such as 1,200.",
+)
+@click.option(
+    "--date-order",
+    type=click.Choice(("dmy", "mdy")),
+    help="The order of day and month, which decides how to read an ambiguous date such as 01/02/2026.",
+)
 @click.option("--resume", type=FilePath(), metavar="POSITION",
               help="Save progress in this file, and resume from it if it exists.")  # fmt: skip
 @click.option("--growing/--finished", default=None,

@@ -16,8 +16,8 @@ def command(remote: Remote) -> None:
 
     This is one node's view of the member list. STATE is joining, member, left, evicted, or expired (the node never
     finished joining). EPOCH increases each time a node rejoins. CONNECTION is up, suspect (its heartbeats are late) or
-    down. A member that is down stays a member until it is evicted. An edge node lists its servers, and links only to
-    those that it needs.
+    down. A member that is down stays a member until it is evicted. An edge node lists its servers, and connects only to
+    the servers that it needs.
     """
     with remote.operator() as operator:
         members, status = operator.members(), operator.status()

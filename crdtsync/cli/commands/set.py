@@ -20,7 +20,9 @@ REGISTERS = ("lwwregister", "mvregister", "rankedregister", "maxregister", "minr
               help=f"One of {', '.join(REGISTERS)}.  [default: lwwregister]")  # fmt: skip
 @click.option("--mv", is_flag=True, help="Use an MV-Register, which keeps all concurrent writes.")
 @click.option("--rank", metavar="RANK", help="For a rankedregister: the value with the greatest rank wins.")
-@click.option("--at", type=Instant(), help="For an fwwregister: write time; the earliest wins.  [default: now]")
+@click.option(
+    "--at", type=Instant(), help="For an fwwregister: the time of the write. The earliest write wins.  [default: now]"
+)
 @ttl_option
 @json_option
 @field_option

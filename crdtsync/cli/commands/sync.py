@@ -29,8 +29,8 @@ NAMES_SHOWN = 3
 @config_option
 @click.option(
     "--timeout", type=Duration(0, 1e9, min_open=True), metavar="SECONDS",
-    help="Time limit of the exchange. A new node's first copy continues while it makes progress.  "
-    "[default: none, but give up after --join-timeout without progress]",
+    help="Time limit of the exchange. A new node's first copy continues while it makes progress.  [default: no limit, "
+    "but it gives up if it makes no progress for --join-timeout]",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="The same as --output json.")
 @output_option
@@ -39,8 +39,9 @@ def command(
 ) -> int:
     """Exchange the changes of the stopped node in DIR with its cluster, and exit.
 
-    An edge node's directory remembers its servers, buckets and TLS files, and settings that you give replace those. To
-    create one, pass --role edge and --join. A member needs the settings that `crdtsync start` has.
+    An edge node's directory remembers its servers, buckets and TLS files. Settings that you pass replace the remembered
+    ones. To create an edge node, pass --role edge and --join. For a member, pass the same settings as for `crdtsync
+    start`.
 
     Exit status 0 if everything was exchanged, 1 if some buckets could not be, 3 if no server was reachable or the time
     ran out, and 4 if the servers deny the node. Unsent changes always stay in DIR.

@@ -121,7 +121,12 @@ def client(
 
 @command.command("edge")
 @click.argument("name", metavar="NAME")
-@click.option("--role", required=True, metavar="ROLE", help="Its role, a key of the servers' edge_roles setting.")
+@click.option(
+    "--role",
+    required=True,
+    metavar="ROLE",
+    help="The edge node's role, which is one of the names in the servers' edge_roles setting.",
+)
 @ca_option
 @ca_key_option
 @days_option(LEAF_DAYS)
@@ -143,13 +148,16 @@ def edge(
 @click.argument("file", type=FILE, metavar="FILE")
 @ca_option
 @ca_key_option
-@click.option("--days", type=DAYS, metavar="N", help="Validity in days from now.  [default: that of a new one]")
+@click.option(
+    "--days", type=DAYS, metavar="N", help="Validity in days from now.  [default: the same as for a new certificate]"
+)
 @output_option
 def renew(file: Path, ca: Path, ca_key: Path | None, days: float | None, output: str) -> None:
     """Extend the certificate in FILE, which may be the CA's own.
 
-    It keeps its key, names and rights, so only FILE changes, and everything that a renewed CA has signed stays valid.
-    A running node loads the file by itself. A revoked certificate stays revoked.
+    The certificate keeps its key, names and permissions, so only FILE changes. If you renew the CA's certificate,
+    everything that the CA has signed stays valid. A running node loads the file by itself. A revoked certificate stays
+    revoked.
     """
     from crdtsync.security.renewal import renew_file
 

@@ -17,8 +17,8 @@ from crdtsync.cli.options import Remote, after_option, bucket_option, field_opti
 def command(remote: Remote, key: str, field: tuple[str, ...], bucket: str, after: str | None) -> int:
     """Print the seconds until a key expires.
 
-    Prints "never", or null in JSON, if it has no deadline. A field expires no later than its map. Exit status 1 if
-    the key does not exist.
+    Prints "never", or null in JSON, if the key has no expiry time. A field expires no later than its map. Exit status 1
+    if the key does not exist.
     """
     from crdtsync.client.raw_writes import place_of
 

@@ -28,8 +28,9 @@ COUNT_MAX = 10_000
 def command(remote: Remote, count: int | None, wait: float) -> None:
     """Show the workers of a running node, or change their number to COUNT.
 
-    Workers are the processes that divide a hub's partitions among them; the node itself is the first. A change returns
-    when the partitions have moved, and lasts until the node is started with another --workers than before.
+    Workers are the processes that share the work on a hub's partitions. The node's own process counts as the first
+    worker. With COUNT, the command returns once the partitions have moved. The new number also applies after a restart,
+    unless you start the node with a different --workers value than before.
     """
     with remote.operator() as operator:
         status = operator.status()

@@ -45,7 +45,10 @@ class Since(Instant):
 
 
 since_option: Decorator = click.option(
-    "--since", type=Since(), metavar="WHEN", help="Only from this time on: 30m, 2h, 7d, or 2026-01-31T09:30:00Z."
+    "--since",
+    type=Since(),
+    metavar="WHEN",
+    help="Only from this time on. Give an age such as 30m, 2h or 7d, or a time such as 2026-01-31T09:30:00Z.",
 )
 limit_option: Decorator = click.option(
     "--limit",
@@ -58,7 +61,7 @@ list_output_option: Decorator = click.option(
     help="A table, one JSON document, one JSON line per row, or CSV.  [env: CRDTSYNC_OUTPUT; default: table]",
 )  # fmt: skip
 partition_option: Decorator = click.option(
-    "--partition", type=int, metavar="N", help="The partition, for the entities that have partitions."
+    "--partition", type=int, metavar="N", help="The partition to work on, if the entities are partitioned."
 )
 yes_option: Decorator = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 

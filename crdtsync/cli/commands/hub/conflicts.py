@@ -51,7 +51,7 @@ def conflicts() -> None:
 @filter_option("status", "Which conflicts to list.  [default: open]", ("open", "merged", "resolved", "lapsed", "all"))
 @filter_option("entity")
 @filter_option("key")
-@filter_option("system", "Only conflicts in which this system has a side.")
+@filter_option("system", "Only conflicts in which this system is one of the sides.")
 @since_option
 @limit_option
 @with_hub
@@ -59,8 +59,10 @@ def conflicts() -> None:
 def list_(store: State, output: str, status: str | None, limit: int | None, **filters: Any) -> None:
     """List the open conflicts, by priority and then by deadline.
 
-    A policy has decided the merged ones, a person the resolved ones, and a later change the lapsed ones.
-    Without --partition, it includes the partitions' open conflicts about whole flows.
+    With --status, you can list closed conflicts too. A conflict is `merged` if a merge policy has decided it,
+    `resolved` if a person has decided it, and `lapsed` if a later change has made a decision unnecessary.
+
+    Without --partition, the list also includes each partition's open conflicts that concern a whole flow.
     """
     from crdtsync.hub.operations.views import conflicts_of_hub, incident
 
@@ -97,7 +99,11 @@ def _state_of(store: State, partition: int | None) -> State:
 @with_whole_hub
 @output_option
 def show(store: State, output: str, id: str, partition: int | None) -> None:
-    """Show a conflict: each system's value, or the rows that wait and what each answer would do."""
+    """Show the details of a conflict.
+
+    For a conflict about a field, it shows each system's value. For a conflict about a whole flow, it shows the rows
+    that are held back, and what each answer would do.
+    """
     from crdtsync.hub.operations.views import find_conflict
 
     row = find_conflict(_state_of(store, partition), id)
@@ -156,14 +162,39 @@ def _flow_conflict_lines(row: Row) -> Iterator[str]:
 @conflicts.command("resolve")
 @click.argument("id")
 @click.option("--side", metavar="SYSTEM", help="Take this system's value.")
-@click.option("--value", metavar="VALUE", help="Take this value. For a ledger it is a count.")
-@json_option
-@click.option("--always", is_flag=True, help="Give this answer in later cases too, if `show` offers that.")
-@click.option("--all", "for_all", is_flag=True, help="Choose this side in all such conflicts about this counter.")
-@click.option("--reason", required=True, metavar="TEXT", help="Why; it goes into the conflict log.")
-@click.option("--by", metavar="NAME", help="Who decided.  [default: your user name]")
 @click.option(
-    "--hub", "file", type=FilePath(), metavar="FILE", help="The hub file, whose key encrypts a personal value."
+    "--value",
+    metavar="VALUE",
+    help="Take this value. For a ledger (a stock level), the value is recorded as a stock-take.",
+)
+@json_option
+@click.option(
+    "--always",
+    is_flag=True,
+    help="Give the same answer automatically in later cases. `hub conflicts show` says whether the conflict allows "
+    "this.",
+)
+@click.option(
+    "--all",
+    "for_all",
+    is_flag=True,
+    help="For a conflict about a counter column: choose the same side in all conflicts of this kind about that column.",
+)
+@click.option(
+    "--reason",
+    required=True,
+    metavar="TEXT",
+    help="The reason for your decision, which is recorded in the conflict log.",
+)
+@click.option(
+    "--by", metavar="NAME", help="The name to record as the author of the decision.  [default: your user name]"
+)
+@click.option(
+    "--hub",
+    "file",
+    type=FilePath(),
+    metavar="FILE",
+    help="The hub file. It is needed if --value is personal data, because it has the encryption key.",
 )
 @patience_option(10)
 @partition_option
@@ -173,10 +204,11 @@ def resolve(
     store: State, output: str, id: str, side: str | None, value: str | None, as_json: bool, reason: str, by: str | None,
     file: Path | None, wait: float, always: bool, for_all: bool, partition: int | None,
 ) -> int:  # fmt: skip
-    """Settle a conflict with one side's value, or with another value.
+    """Resolve a conflict by choosing one system's value, or by giving a value of your own.
 
-    The value then goes to every system. A conflict about a whole flow, such as one about many deletions, takes only a
-    side; `show` says what each does. The exit code is 3 if the hub has not applied the decision in time.
+    The value then goes to every system. A conflict about a whole flow, such as one about many deletions, can be
+    resolved only with --side. `hub conflicts show` says what each side does. The exit code is 3 if the hub has not
+    applied the decision in time.
     """
     from crdtsync.hub.kit import jsontext
     from crdtsync.hub.operations import actions
@@ -216,7 +248,7 @@ def _resolve_all(store: State, output: str, id: str, **answer: Any) -> int:
 @with_whole_hub
 @list_output_option
 def list_remembered(store: State, output: str) -> None:
-    """List the answers that were given with --always. Each holds for one flow and one kind of event."""
+    """List the answers that were given with --always. Each applies to one flow and one kind of event."""
     from crdtsync.hub.operations.remembered import remembered_answers
 
     rows = remembered_answers(store)
@@ -238,7 +270,10 @@ def list_remembered(store: State, output: str) -> None:
 @with_whole_hub
 @output_option
 def withdraw(store: State, output: str, flow: str, kind: str) -> None:
-    """Withdraw an answer that was given with --always, so that the hub asks again. Without KIND, all of the flow's."""
+    """Withdraw an answer that was given with --always, so that the hub asks again.
+
+    Without KIND, it withdraws all remembered answers for the flow.
+    """
     from crdtsync.hub.operations import remembered
 
     kinds = list(dict.fromkeys(row["kind"] for row in remembered.withdraw(store, flow, kind)))

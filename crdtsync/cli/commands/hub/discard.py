@@ -20,9 +20,10 @@ if TYPE_CHECKING:
 @with_whole_hub
 @output_option
 def discard(store: State, output: str, names: tuple[str, ...], wait: float, yes: bool) -> int:
-    """Drop tables in which copies keep data from before migrations. Without a name, list them.
+    """List or drop the tables in which the hub has saved a target's old data during migrations.
 
-    The exit code is 1 if a table is not dropped yet.
+    Without arguments, it lists those tables. If you name tables or systems, it drops the tables. The exit code is 1 if
+    a table has not been dropped yet.
     """
     from crdtsync.hub.operations import old_data
 

@@ -43,7 +43,7 @@ def filter_options(function: Function) -> Function:
 
 
 def selection_options(function: Function) -> Function:
-    everything = click.option("--all", "everything", is_flag=True, help="All dead letters.")
+    everything = click.option("--all", "everything", is_flag=True, help="Select all dead letters.")
     return click.argument("ids", nargs=-1, metavar="[ID]...")(everything(filter_options(function)))
 
 
@@ -66,7 +66,7 @@ def dlq() -> None:
 @with_hub
 @list_output_option
 def list_(store: State, output: str, limit: int | None, **filters: Any) -> None:
-    """List quarantined events and failed deliveries, oldest first."""
+    """List the dead letters, such as events that the hub could not apply and writes that failed, oldest first."""
     empty = "There are no such dead letters." if given(filters) else "There are no dead letters."
     print_view(store, output, "dead_letters", limit, filters, empty)
 
@@ -91,8 +91,9 @@ def show(store: State, output: str, id: str) -> None:
 def replay(store: State, output: str, ids: tuple[str, ...], everything: bool, wait: float, **filters: Any) -> int:
     """Try dead letters again, and report what became of each.
 
-    An event goes through its flow again. A delivery sends the record as it is now. What fails again is a dead letter
-    again, and the exit code is 1; it is 3 if some are still queued.
+    For an event, the hub processes the event again. For a failed write (a delivery), it sends the record's current
+    values. Anything that fails again becomes a dead letter again. The exit code is 1 if that happens, and 3 if some
+    retries are still queued.
     """
     from crdtsync.hub.operations import letters
 

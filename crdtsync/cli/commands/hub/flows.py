@@ -52,20 +52,27 @@ def _repeated_while_waiting(attempt: Function) -> Function:
 
 
 @click.command("status")
-@click.option("--strict", is_flag=True, help="Exit with 1 also if the hub is degraded, or a copy is not ready.")
+@click.option(
+    "--strict", is_flag=True, help="Also exit with 1 if the hub is degraded, or a copy of a database is not ready yet."
+)
 @click.option(
     "--wait", type=Duration(min=0), is_flag=False, flag_value="24h", metavar="[SECONDS]",
-    help="Wait until all copies are ready, and exit with 1 if they are not by then.  [without a value: 24h]",
+    help="Wait up to this long until all copies are ready, and exit with 1 if they are not.  [without a value: 24h]",
 )  # fmt: skip
-@click.option("--all", "show_all", is_flag=True, help="List every node and flow. A pipe always gets these tables.")
+@click.option(
+    "--all",
+    "show_all",
+    is_flag=True,
+    help="List every node and flow. This is the default when the output goes to a pipe.",
+)
 @_repeated_while_waiting
 @functools.partial(with_whole_hub, only_reads=True)
 @output_option
 def status(store: State, output: str, strict: bool, show_all: bool, waits: bool, may_repeat: bool) -> int:
     """Show a line for each system, and what needs attention.
 
-    The hub is degraded while it has a warning: data moves, but something may be wrong or late, or needs a person.
-    The exit code is 1 if no hub is running, a system has no node, or a flow is failing.
+    The hub is degraded while it has a warning: data moves, but something may be wrong or late, or needs a person. The
+    exit code is 1 if no hub is running, no node syncs one of the systems, or a flow is failing.
     """
     from crdtsync.hub.operations.status import status as status_of
 
@@ -80,13 +87,18 @@ def status(store: State, output: str, strict: bool, show_all: bool, waits: bool,
 
 @click.command("backfill")
 @name_argument
-@click.option("--direction", type=click.Choice(("in", "out")), help="Only read, or only deliver.  [default: both]")
+@click.option(
+    "--direction",
+    type=click.Choice(("in", "out")),
+    help="`in` only reads records from the system, and `out` only writes them to it.  [default: both]",
+)
 @click.option("--detach", is_flag=True, help="Return at once. `crdtsync hub status` shows the progress.")
 @with_whole_hub
 def backfill(store: State, output: str, name: str, direction: str | None, detach: bool) -> None:
     """Read all records of a flow again, or deliver them all again.
 
-    The hub does the work, beside streaming, and resumes it after a restart.  ^C only stops following it.
+    The running hub does the backfill while it keeps syncing new changes, and resumes the backfill after a restart. ^C
+    stops only the display of progress, and the backfill continues.
     """
     from crdtsync.hub.operations import actions
 
@@ -138,9 +150,9 @@ def _obstacle(store: State, flow: str, direction: str) -> str:
 def pause(store: State, output: str, name: str) -> None:
     """Pause a flow, or all flows of a system.
 
-    Outbound changes wait in the store. Webhooks wait in the inbox until it is full, and other events in their source
-    for as long as it keeps them. The pause outlasts restarts. Pausing one inbound flow stops reading for all flows of
-    its system.
+    Changes for the system wait in the hub's store. Webhooks wait in the hub's inbox, as long as the inbox has room.
+    Other incoming changes wait in the source system, for as long as that system keeps them. A flow stays paused after a
+    restart. Pausing one inbound flow stops reading for all flows of its system.
     """
     from crdtsync.hub.operations import actions
 

@@ -46,12 +46,16 @@ PLAN_COLUMNS = ("record", "action", "field", "now", "after_the_undo")
 
 def selection_options(function: Function) -> Function:
     options = (
-        filter_option("system", "Only changes by this system. Writes through the API are by `store`."),
+        filter_option(
+            "system", "Only changes made by this system. Use `store` for writes made through crdtsync's API."
+        ),
         since_option,
-        click.option("--until", type=Since(), metavar="WHEN", help="Only up to this time, in the form of --since."),
+        click.option(
+            "--until", type=Since(), metavar="WHEN", help="Only up to this time. It takes the same forms as --since."
+        ),
         filter_option("entity"),
         click.option("--field", "fields", multiple=True, metavar="FIELD", help="Only this field. It can be repeated."),
-        filter_option("transaction", "Only this transaction of a database."),
+        filter_option("transaction", "Only the changes of this database transaction."),
         filter_option("correlation", "Only changes with this correlation id."),
     )
     for option in reversed(options):
@@ -82,9 +86,9 @@ def _short(value: Any) -> str:
 def history(store: State, output: str, limit: int | None, **filters: Any) -> None:
     """List the changes of a record with their old and new values, newest first.
 
-    KEY is ENTITY:KEY, such as product:A-1, or a key that only one entity has. Without it, the changes of all records
-    are listed. So are the rows that the hub has overwritten or removed on its own initiative, under the id by which it
-    keeps them. `hub undo` takes the ids, and the same filters.
+    KEY is ENTITY:KEY, such as product:A-1, or a key that only one entity has. Without KEY, the changes of all records
+    are listed. The list also has the rows that the hub has overwritten or removed on its own initiative, each with the
+    id under which the hub has saved it. `hub undo` accepts the ids in this list, and the same filters.
     """
     from crdtsync.hub.operations.history import history as read_history
 
@@ -132,9 +136,17 @@ def _history_lines(changes: Iterable[Row]) -> Iterator[Row]:
 @selection_options
 @filter_option("key", "Only this record: ENTITY:KEY, or a key that only one entity has.")
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
-@click.option("--reason", default="", metavar="TEXT", help="Why; the history shows it.")
-@click.option("--by", metavar="NAME", help="Who decided.  [default: your user name]")
-@click.option("--limit", type=Integer(min=0), default=20, metavar="N", help="Lines to show; 0 for all.  [default: 20]")
+@click.option("--reason", default="", metavar="TEXT", help="The reason for the undo, which is shown in the history.")
+@click.option(
+    "--by", metavar="NAME", help="The name to record as the author of the decision.  [default: your user name]"
+)
+@click.option(
+    "--limit",
+    type=Integer(min=0),
+    default=20,
+    metavar="N",
+    help="How many lines of the plan to show; 0 for all.  [default: 20]",
+)
 @yes_option
 @patience_option(300)
 @with_hub
@@ -150,12 +162,13 @@ def undo(
     wait: float,
     **filters: Any,
 ) -> int:
-    """Revert one change, or all that a system did: --system erp --since 2h.
+    """Revert one change, or all changes that match some filters, such as `--system erp --since 2h`.
 
-    ID is from `hub history`, or an earlier undo. It shows its plan and asks. Fields get their old values in every
-    system, movements are reversed, deleted records are restored and created ones deleted. Rows that the hub has
-    deleted or overwritten are put back whole, with their cascades. Whatever was edited since is left alone. The exit
-    code is 3 if the hub has not finished in time.
+    ID is the id of a change in `hub history`, or of an earlier undo. The command shows its plan, and asks you to
+    confirm it. Fields get their old values in every system, stock movements are reversed, deleted records are restored,
+    and created records are deleted. Rows that the hub has deleted or overwritten are put back whole, together with the
+    rows that foreign keys deleted or changed along with them. Whatever was edited since is left alone. The exit code is
+    3 if the hub has not finished in time.
     """
     from crdtsync.hub.operations import undo as operations
 

@@ -42,9 +42,19 @@ def at_the_office(function: Function) -> Function:
 
 @click.command("invite")
 @click.argument("name", metavar="NAME")
-@click.option("--where", metavar="CONDITION", help='Its database holds only these rows, such as "branch_id = 7".')
-@click.option("--from", "source", metavar="SYSTEM", help="The database whose tables it gets, if the hub has several.")
-@click.option("--address", metavar="HOST:PORT", help="Where the site reaches this node.  [default: its `advertise`]")
+@click.option(
+    "--where",
+    metavar="CONDITION",
+    help='Give the site only the rows that match this condition, such as "branch_id = 7".',
+)
+@click.option(
+    "--from", "source", metavar="SYSTEM", help="The database whose tables the site gets, if the hub has several."
+)
+@click.option(
+    "--address",
+    metavar="HOST:PORT",
+    help="The address at which the site reaches this node.  [default: the node's `advertise` setting]",
+)
 @click.option(
     "--expires", type=Duration(min=1, max=30 * DAY), default=DAY, metavar="DURATION",
     help="How long the token is valid.  [default: 24h]",
@@ -55,10 +65,11 @@ def at_the_office(function: Function) -> Function:
 def invite(
     store: State, output: str, name: str, where: str | None, source: str | None, address: str | None, expires: float
 ) -> None:
-    """Print a token with which the site NAME joins this hub, once.
+    """Print a single-use token with which the site NAME can join this hub.
 
-    Run it on the office's machine, with --node DIR. The node needs TLS, and its authority's ca.key beside its tls_ca.
-    The site then runs `crdtsync start DIR --invite TOKEN --database URL`. Its node is trusted, and holds all records.
+    Run it on the office's machine, with --node DIR. The node needs TLS, and the CA's ca.key has to be in the same
+    directory as the node's tls_ca file. The site then runs `crdtsync start DIR --invite TOKEN --database URL`. The
+    site's node is trusted, and holds all records.
 
     A new invitation replaces an earlier one for NAME. For a site that has joined, --where applies at once. A site that
     has lost its directory uses the new token with a new directory and the same database.

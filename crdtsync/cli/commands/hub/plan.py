@@ -24,16 +24,21 @@ INCOMPLETE, WAITS = 1, 3  # exit codes
 
 @click.command("plan")
 @click.argument("file", type=FilePath(), metavar="FILE")
-@click.option("--first-start", is_flag=True, help="Plan a start in an empty directory, and ask no node.")
+@click.option(
+    "--first-start",
+    is_flag=True,
+    help="Plan a first start, with an empty data directory, instead of using the state of an existing node.",
+)
 @connection_options
 @output_option
 def plan(remote: Remote, file: Path, first_start: bool) -> int:
-    """Show what a start with a hub file would create, change and delete, and which emails it would cause.
+    """Show what starting the hub with FILE would create, change and delete, and which emails that would trigger.
 
     It reads every system, and changes nothing. It starts from the state of the hub at --node, which can also be the
     directory of a stopped node. Without --node, it plans a first start unless a hub runs at the default address.
 
-    The exit code is 1 if a system could not be read, and otherwise 3 if something would wait for a person.
+    The exit code is 1 if a system could not be read. The exit code is 3 if all were read, but some changes would wait
+    for a person's decision.
     """
     from crdtsync.hub.runtime.plan import plan as plan_of
 

@@ -90,7 +90,11 @@ def _edit(row: Row) -> Row:
 @click.argument("file", type=FilePath(), metavar="FILE")
 @click.argument("names", nargs=-1, metavar="[SYSTEM [OTHER]]")
 @filter_option("entity")
-@click.option("--fix", is_flag=True, help="Have the hub take in what it has missed, and deliver what a system lacks.")
+@click.option(
+    "--fix",
+    is_flag=True,
+    help="Have the hub apply the changes that it has missed, and write the records that a system lacks.",
+)
 @click.option(
     "--max-deletes", type=Integer(min=0), default=100, metavar="N",
     help="With --fix: if a flow has missed more deletions than this, apply none of them.  [default: 100]",
@@ -115,11 +119,12 @@ def reconcile(
     limit: int,
     partition: int | None,
 ) -> int:
-    """Compare systems with the store, or two systems with each other.
+    """Compare systems with the hub's records, or two systems with each other.
 
-    It reads every record of SYSTEM, which can also be a flow, or of all systems that can list theirs. A derived entity
-    is compared with its query. It reports missing, extra and differing records. The exit code is 1 if the comparison
-    is incomplete, or if there are differences that verification counts too and --fix has not queued a repair for.
+    It reads every record of SYSTEM, and reports missing, extra and differing records. SYSTEM can also be a flow.
+    Without SYSTEM, it reads all systems that can list their records. A derived entity is compared with its query. The
+    exit code is 1 if the comparison is incomplete, or if it finds differences for which --fix has not queued a repair.
+    The exit code ignores the differences that verification ignores, such as a target's own rows.
     """
     from crdtsync.hub.operations.description import find
     from crdtsync.hub.operations.reconcile import Reconciler
@@ -185,17 +190,19 @@ def _print_erasures(output: str, rows: list[Row]) -> None:
 @click.command("forget")
 @click.argument("entity")
 @click.argument("keys", metavar="KEY...", nargs=-1, required=True)
-@click.option("--unknown", is_flag=True, help="Erase the key in the targets even if the hub has never had it.")
+@click.option(
+    "--unknown", is_flag=True, help="Erase the key in the targets even if the hub has never had a record with that key."
+)
 @yes_option
 @patience_option(30)
 @with_whole_hub
 @output_option
 def forget(store: State, output: str, entity: str, keys: tuple[str, ...], unknown: bool, yes: bool, wait: float) -> int:
-    """Erase a person in the store, the views and every target.
+    """Erase a person's data from the hub's store, from its views (`hub view`) and from every target system.
 
-    It cannot be undone, and later events for the key are ignored. The exit code is 1 if a target refuses, and 3 if
-    one is still pending. Run it again to see how far the erasure has come. The records that refer to the person stay.
-    The command names them, and says how to erase them.
+    It cannot be undone, and later events for the key are ignored. The exit code is 1 if a target refuses the erasure,
+    and 3 if the erasure is still pending in a target. Run it again to see how far the erasure has come. The records
+    that refer to the person stay. The command names them, and says how to erase them.
     """
     from crdtsync.hub.operations import NotFound, actions
     from crdtsync.hub.operations.description import describe

@@ -36,10 +36,11 @@ SENTENCES = {
 def reload(store: State, output: str, wait: float) -> int:
     """Have the running hub read its file again, and show what has changed.
 
-    Each node reads the file that it was started with. One whose file has an error goes on as it was.
+    Each node reads the file that it was started with. If that file has an error, the node keeps its previous
+    configuration.
 
-    The exit code is 1 if a hub has refused its file or cannot reload, and 3 if one is silent or has not finished in
-    time.
+    The exit code is 1 if a node has refused its file or cannot reload, and 3 if a node does not respond or has not
+    finished in time.
     """
     from crdtsync.hub.operations.reload import UNFINISHED
     from crdtsync.hub.operations.reload import reload as reload_all

@@ -29,12 +29,27 @@ if TYPE_CHECKING:
 
 @click.command("remove")
 @click.argument("file", type=FilePath(), metavar="[FILE]", required=False)
-@click.option("--site", metavar="NAME", help="Only this site, with its node and its certificates.")
-@click.option("--table", "tables", multiple=True, metavar="NAME", help="Only this table or entity. Can be repeated.")
-@click.option("--system", "systems", multiple=True, metavar="NAME", help="Only this system. Can be repeated.")
-@click.option("--unused", is_flag=True, help="Only what has left the file, as `hub status` names it.")
-@click.option("--url", "urls", multiple=True, metavar="URL", help="The URL of a site's or a former system's database.")
-@click.option("--force", is_flag=True, help="Give up what cannot be delivered or reached, or a lost state.")
+@click.option("--site", metavar="NAME", help="Remove only this site, with its node and its certificates.")
+@click.option("--table", "tables", multiple=True, metavar="NAME", help="Remove only this table or entity. Repeatable.")
+@click.option("--system", "systems", multiple=True, metavar="NAME", help="Remove only this system. Repeatable.")
+@click.option(
+    "--unused",
+    is_flag=True,
+    help="Only clean up the objects that the hub file no longer needs. `hub status` reports them.",
+)
+@click.option(
+    "--url",
+    "urls",
+    multiple=True,
+    metavar="URL",
+    help="The URL of a database that is not in the hub file, because it belongs to a site or to a former system.",
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Go on even if changes cannot be delivered, a system cannot be reached, or the hub's data directory is lost. "
+    "Undelivered changes are abandoned.",
+)
 @click.option(
     "--wait", type=Duration(min=0), default=30.0, metavar="SECONDS",
     help="How long a flow may make no progress before its changes count as undeliverable.  [default: 30]",
@@ -42,10 +57,11 @@ if TYPE_CHECKING:
 @yes_option
 @connection_options
 def remove(remote: Remote, file: Path | None, site: str | None, wait: float, yes: bool, **asked: Any) -> int:
-    """Take the whole hub, a site, a system or a table out of the sync. The rows stay.
+    """Stop syncing a table, a system or a site, or remove the whole hub. Your rows stay in the databases.
 
-    It shows its plan and asks. Then it delivers what is pending, and undoes what the hub has put into the systems. A
-    table or a system is also taken out of FILE. If it is interrupted, run it again.
+    The command shows its plan, and asks you to confirm it. Then it delivers the pending changes, and undoes what the
+    hub has set up in the systems. A table or a system is also taken out of FILE. If the command is interrupted, run it
+    again.
 
     The hub may be running or stopped. Without --node, it looks for the hub's directory beside FILE and in the working
     directory, and then at the default address.

@@ -17,14 +17,19 @@ if TYPE_CHECKING:
 @click.command("saga")
 @click.argument("action", type=click.Choice(["retry", "skip", "compensate"]))
 @click.argument("runs", nargs=-1, required=True, metavar="SAGA:KEY...")
-@click.option("--new-key", is_flag=True, help="Retry with a new idempotency key. The call can take effect again.")
+@click.option(
+    "--new-key",
+    is_flag=True,
+    help="Retry with a new idempotency key. The service may then carry out the call a second time.",
+)
 @patience_option(30)
 @with_whole_hub
 @output_option
 def saga(store: State, output: str, action: Action, runs: tuple[str, ...], new_key: bool, wait: float) -> int:
-    """Retry or skip the call at which a saga is stuck, or compensate the saga.
+    """Retry or skip the call at which a saga is stuck, or undo the saga's earlier calls (compensate).
 
-    The exit code is 1 if a saga has moved on meanwhile, and 3 if a decision is still queued.
+    The exit code is 1 if a saga has moved on in the meantime, so that your decision no longer applies. The exit code is
+    3 if the hub has not applied a decision yet.
     """
     from crdtsync.hub.operations.sagas import decide
 

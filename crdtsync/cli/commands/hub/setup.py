@@ -33,24 +33,38 @@ OFFICE_OPTIONS = (
 
 node_option = click.option(
     "--node", type=click.Path(exists=True, file_okay=False, path_type=Path), metavar="DIR",
-    help="The hub's directory, which knows the renames that it has followed.  [default: one beside FILE or here]",
+    help="The hub's data directory, from which the command learns which tables and columns have been renamed.  "
+    "[default: a data directory beside FILE or in the working directory]",
 )  # fmt: skip
 
 
 @click.command("init")
 @click.argument("file", type=FilePath(), default="hub.toml", metavar="[FILE]")
-@click.option("--from", "source", metavar="URL", help="The database whose tables to take, or a shop.")
-@click.option("--to", "targets", metavar="URL", multiple=True, help="A database that gets them. Repeat it for more.")
-@click.option("--two-way", is_flag=True, help="Changes in any of the databases reach all others.")
-@click.option("--one-way", is_flag=True, help="The databases of --to only get a copy. The default for a new one.")
-@click.option("--tables", metavar="NAMES", multiple=True, help="These tables or patterns, such as `a,b,sales.*`.")
+@click.option(
+    "--from", "source", metavar="URL", help="The source: a database whose tables you want to sync, or a shop."
+)
+@click.option(
+    "--to", "targets", metavar="URL", multiple=True, help="A database that receives the source's tables. Repeatable."
+)
+@click.option(
+    "--two-way", is_flag=True, help="Sync in both directions, so that a change in any database reaches all the others."
+)
+@click.option(
+    "--one-way",
+    is_flag=True,
+    help="Only copy to the databases in --to, and take no changes from them. This is the default for a database that "
+    "you add.",
+)
+@click.option(
+    "--tables", metavar="NAMES", multiple=True, help="The tables to sync, as names or patterns, such as `a,b,sales.*`."
+)
 @click.option(
     "--counters", metavar="COLUMNS", multiple=True,
-    help="Numbers whose changes in all databases add up, such as `stock.quantity,*.balance`.",
+    help="Numeric columns in which the changes from all databases are added up, such as `stock.quantity,*.balance`.",
 )  # fmt: skip
 @click.option("--insecure", is_flag=True, help="Allow connections without TLS to other machines.")
-@click.option("--add", is_flag=True, help="Fail unless FILE exists, so that it is edited.")
-@click.option("--force", is_flag=True, help="Replace FILE if it exists, and list what that discards.")
+@click.option("--add", is_flag=True, help="Only edit an existing FILE, and fail if there is none.")
+@click.option("--force", is_flag=True, help="Replace FILE if it exists, and list what is lost from the old file.")
 @node_option
 def init(
     file: Path,
@@ -65,7 +79,7 @@ def init(
     force: bool,
     node: Path | None,
 ) -> None:
-    """Write or edit a hub file: for a shop, for whole databases, or a starter that needs no server.
+    """Write or edit a hub file that syncs whole databases or a shop, or write an example that needs no server.
 
     FILE is hub.toml by default. With --from and --to, it connects the tables of a database's default schema with other
     databases, which are not changed yet. A URL is postgresql://user@host/database, mysql://user@host/database or
@@ -78,10 +92,11 @@ def init(
     for its products, stock, customers, orders and shipments in the database.
 
     If FILE exists, it is edited, and keeps your changes: --to adds a database, --tables adds tables, --counters adds
-    counters, and --two-way or --one-way turns the databases of --to, or all of them. The name of a system in FILE can
-    stand for its URL.
+    counters, and --two-way or --one-way changes the direction for the databases in --to, or for all databases if there
+    is no --to. The name of a system in FILE can stand for its URL.
 
-    Without options, it is a commented example. The two SQLite databases that it keeps in step are created beside it.
+    Without options, the command writes a commented example, and creates the two SQLite databases that the example syncs
+    beside the file.
     """
     from crdtsync.hub.schema.setup.request import Request
 
@@ -191,13 +206,19 @@ def _line(finding: dict[str, Any]) -> str:
 @click.argument("file", type=FilePath(), metavar="FILE")
 @click.option("--offline", is_flag=True, help="Check only the file, and connect to no system.")
 @click.option("--notify", is_flag=True, help="Send a test message to each receiver of [[hub.notify]].")
-@click.option("--print", "spell_out", is_flag=True, help="Only print the entities and flows that [shop] stands for.")
+@click.option(
+    "--print",
+    "spell_out",
+    is_flag=True,
+    help="Only print the entities and flows that the file's [shop] section expands to.",
+)
 @node_option
 @output_option
 def check(file: Path, offline: bool, notify: bool, spell_out: bool, node: Path | None, output: str) -> int:
     """Check a hub file, and each system's connection and permissions.
 
-    Each finding names the line that it is about. Nothing is changed. The exit code is 1 if there is an error.
+    Each finding names the line of the file that it is about. Nothing is changed. The exit code is 1 if there is an
+    error.
     """
     from crdtsync.hub.operations.check import check as findings_of
     from crdtsync.hub.schema.new_tables.findings import check_new_tables

@@ -22,10 +22,10 @@ if TYPE_CHECKING:
 @with_whole_hub
 @output_option
 def verify(store: State, output: str, name: str, wait: float) -> int:
-    """Have the hub verify and repair flows and derived entities now, without waiting for their turn.
+    """Have the hub verify and repair flows and derived entities now, instead of at their next regular verification.
 
-    The exit code is 1 if a flow is left with drift, an error or a decision for a person, and 3 if the hub has not
-    finished in time. It goes on nevertheless.
+    The exit code is 1 if a flow still has differences afterwards, has an error, or needs a person's decision. The exit
+    code is 3 if the hub has not finished in time. In that case, the verification continues in the hub.
     """
     from crdtsync.hub.operations.verify import verify as verify_now
 

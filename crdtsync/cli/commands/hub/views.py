@@ -76,10 +76,10 @@ def events(store: State, output: str, limit: int | None, **filters: Any) -> None
 @with_hub
 @list_output_option
 def view(store: State, output: str, name: str, limit: int | None, **filters: Any) -> None:
-    """List one of the five views as a table, JSON or CSV.
+    """List the hub's events, sync states, conflicts, dead letters or metrics, as a table, JSON or CSV.
 
-    VIEW is source_events, sync_state, conflict_log, dead_letters or sync_metrics. A table has the main columns; the
-    other forms have all.
+    VIEW is source_events, sync_state, conflict_log, dead_letters or sync_metrics. A table shows only the main columns.
+    JSON and CSV have all of them.
     """
     from crdtsync.hub.operations.views import VIEWS
 
@@ -91,15 +91,17 @@ def view(store: State, output: str, name: str, limit: int | None, **filters: Any
 
 @click.command("report")
 @click.option(
-    "--day", type=click.DateTime(["%Y-%m-%d"]), metavar="DATE", help="The day to sum up, in UTC.  [default: today]"
+    "--day", type=click.DateTime(["%Y-%m-%d"]), metavar="DATE", help="The day to summarise, in UTC.  [default: today]"
 )
-@click.option("--days", type=Integer(1, 3660), default=7, metavar="N", help="The length of the trend.  [default: 7]")
+@click.option(
+    "--days", type=Integer(1, 3660), default=7, metavar="N", help="How many days the trend covers.  [default: 7]"
+)
 @with_hub
 @list_output_option
 def report(store: State, output: str, day: datetime | None, days: int) -> None:
-    """Sum up a day by flow, and show the trend of the days before it.
+    """Summarise one day's activity for each flow, and show the trend over the days before it.
 
-    CSV has the trend alone.
+    The CSV output contains only the trend.
     """
     from crdtsync.hub.operations.report import report as report_of
 

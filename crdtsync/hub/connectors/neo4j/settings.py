@@ -16,18 +16,34 @@ SCHEMES = [protocol + security for protocol in ("neo4j", "bolt") for security in
 
 class Neo4jSettings(Table, kw_only=True):
     url: Annotated[
-        str, Meta(description="`neo4j+s://host` or `bolt+s://host`. `neo4j://` and `bolt://` only on loopback.")
+        str,
+        Meta(
+            description="The server's URL, as `neo4j+s://host` or `bolt+s://host`. The unencrypted `neo4j://` and "
+            "`bolt://` are allowed only for a loopback address, unless you set `insecure`."
+        ),
     ]
-    user: Annotated[str, Meta(description="The user's name.")] = "neo4j"
-    password: Annotated[str, Meta(description="Without one, the hub does not authenticate.")] = ""
+    user: Annotated[str, Meta(description="The user name with which the hub logs in.")] = "neo4j"
+    password: Annotated[
+        str, Meta(description="The user's password. If it is not set, the hub connects without authentication.")
+    ] = ""
     database: Annotated[str, Meta(description="The database to write to.")] = "neo4j"
     ca_file: Annotated[
-        str, Meta(description="The authority of the server's certificate.", extra={"default": "the system's"})
+        str,
+        Meta(
+            description="A file with the certificate of the CA that has signed the server's certificate.",
+            extra={"default": "the operating system's CAs"},
+        ),
     ] = ""
     insecure: Annotated[
-        bool, Meta(description="Allows plaintext, or the unverified TLS of `+ssc`, beyond loopback.")
+        bool,
+        Meta(
+            description="Allows a connection to a host other than loopback that is unencrypted, or that does not "
+            "verify the server's certificate (the `+ssc` schemes)."
+        ),
     ] = False
-    timeout: Annotated[Seconds, Meta(description="The limit for each transaction, with connecting.")] = Seconds(30)
+    timeout: Annotated[
+        Seconds, Meta(description="How long each transaction may take, including the time to connect.")
+    ] = Seconds(30)
 
     def __post_init__(self) -> None:
         parts = urlsplit(self.url)
@@ -48,14 +64,18 @@ class Neo4jOptions(Table, kw_only=True):
     relationships: Annotated[
         dict[str, str],
         Meta(
-            description='The type of each reference\'s relationship, such as `{ customer_id = "PLACED_BY" }`. '
-            '`""` makes none.',
+            description="The type of the relationship that the hub creates for each reference (foreign key), such as "
+            '`{ customer_id = "PLACED_BY" }`. With `""` as the type, it creates no relationship.',
             extra={"default": "`CUSTOMER` for `customer_id`"},
         ),
     ] = {}
     between: Annotated[
         list[str],
-        Meta(description="Two references. Each record is then a relationship from the first's node to the second's."),
+        Meta(
+            description="The names of two references. If you set this, the hub writes each record as a relationship "
+            "instead of a node. The relationship leads from the node that the first reference points to, "
+            "to the node that the second points to."
+        ),
     ] = []
 
 

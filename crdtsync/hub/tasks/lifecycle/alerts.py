@@ -94,7 +94,7 @@ def _warning(name: str, delay: float, title: str, **parts: Any) -> Kind:
 
 
 START_NODE = "Start the node, or repair its link to the others. See: crdtsync status"
-DECIDE = "Decide it. See: crdtsync hub conflicts list"
+DECIDE = "Resolve the conflict. See: crdtsync hub conflicts list"
 OWN_ADVICE = f"Follow the advice in the warning. {SEE_STATUS}"
 
 # -- data does not move
@@ -107,13 +107,15 @@ FAILING = _problem(
 )  # fmt: skip
 IDENTITY = _problem(
     "identity", 0, "another system answers at its address",
-    meaning="A system's address now leads to a different system than before. The hub neither reads nor writes it.",
+    meaning="A system's address now leads to a different system than before. The hub neither reads from that system "
+    "nor writes to it.",
     remedy=DECIDE,
     stops_system=True,
 )  # fmt: skip
 NOT_RUN = _problem(
     "not_run", MINUTE, "no node does some of the work",
-    meaning="No hub is running, or no node runs one of the systems, a partition or the merging.",
+    meaning="No hub is running, or a part of its work has no node. That part can be a system, a partition, or the "
+    "merging of edits.",
     remedy=START_NODE,
     stops_system=True, group="nodes",
 )  # fmt: skip
@@ -124,8 +126,8 @@ TOO_OLD = _problem(
 )  # fmt: skip
 REMOVED = _problem(
     "removed", MINUTE, "the hub has been removed",
-    meaning="`crdtsync hub remove` has taken out the hub, or the site of this node.",
-    remedy="Stop it.",
+    meaning="`crdtsync hub remove` has removed the whole hub, or the site to which this node belongs.",
+    remedy="Stop the hub on this node.",
 )  # fmt: skip
 
 # -- a person has to act
@@ -138,57 +140,60 @@ QUESTION = _warning(
 DEAD_LETTERS = _warning(
     "dead_letters", 5 * MINUTE, "dead letters wait",
     meaning="A system has refused a write, or the hub could not process a change.",
-    effect="These changes have not arrived, while other records keep syncing.",
-    remedy="Remove the cause, and replay or drop the letters that remain. See: crdtsync hub dlq list",
+    effect="These changes have not arrived. Other records keep syncing.",
+    remedy="Remove the cause, and replay or drop the remaining dead letters. See: crdtsync hub dlq list",
     group="letters",
 )  # fmt: skip
 RESTORE = _warning(
     "restore", 0, "the hub's state is from an earlier copy",
-    meaning="The hub's state has been restored from an earlier copy, so it reads its sources again.",
-    effect="Changes in the sources are kept meanwhile.",
-    remedy="Keep those systems reachable, and answer any question that follows. See: crdtsync hub conflicts list",
+    meaning="The hub's state has been restored from an earlier copy, so the hub reads its sources again.",
+    effect="Changes that are made in the sources meanwhile are kept.",
+    remedy="Keep the sources reachable, and resolve any conflict that the hub opens. See: crdtsync hub conflicts list",
 )  # fmt: skip
 WEBHOOKS = _warning(
     "webhooks", MINUTE, "its webhooks fail",
     meaning="The hub has refused three webhooks in a row, or WooCommerce cannot deliver its webhooks.",
-    effect="Its changes arrive only with the polls, if it has any.",
-    remedy="Check their address and their secret, in the sender and in the hub file.",
+    effect="Changes from this system now arrive only if the hub also polls it.",
+    remedy="Check the webhooks' address and secret, both in the sending system and in the hub file.",
 )  # fmt: skip
 REPORTS = _warning(
     "reports", MINUTE, "a flow has reports",
     meaning="The hub has stored a record that looks wrong, such as an order that does not add up.",
-    remedy="Read and drop them. See: crdtsync hub dlq list --kind report",
+    remedy="Read the reports, and then drop them. See: crdtsync hub dlq list --kind report",
     quotes=True,
 )  # fmt: skip
 MISSED_CHANGES = _warning(
     "missed_changes", MINUTE, "a flow does not deliver every change",
-    meaning="A flow that should deliver every change has lost some, or may join several into one.",
+    meaning="A flow that should deliver every change has lost some changes, or may combine several changes into one.",
     remedy=OWN_ADVICE,
     quotes=True,
 )  # fmt: skip
 DRIFT = _warning(
     "drift", 15 * MINUTE, "records differ",
-    meaning="A verification has found records that differ from the hub's, and has not repaired them.",
+    meaning="A verification has found rows in a system that differ from the hub's records, and has not repaired them.",
     effect="They stay different until somebody corrects them.",
     remedy="List them with: crdtsync hub reconcile FILE",
     quotes=True,
 )  # fmt: skip
 SETUP = _warning(
     "setup", 5 * MINUTE, "its setup needs attention",
-    meaning="A trigger, a column or a table needs a setting or a right, or the hub has left objects in a system.",
+    meaning="A trigger, a column or a table needs a setting or a database privilege that is missing. Or a system "
+    "still contains objects that the hub created and no longer uses.",
     remedy=OWN_ADVICE,
     quotes=True,
 )  # fmt: skip
 CLOCK = _warning(
     "clock", 5 * MINUTE, "its clock is wrong",
-    meaning="The clock of a PostgreSQL, MySQL or MariaDB server that the hub reads differs from that of its node.",
+    meaning="The clock of a PostgreSQL, MySQL or MariaDB server that the hub reads differs from the clock of the node "
+    "that reads it.",
     effect="If two systems edit the same field, the earlier edit can win.",
-    remedy="Set both clocks with NTP. For the edits that have lost, see: crdtsync hub conflicts list --status merged",
+    remedy="Set both clocks with NTP. To find the edits that were overruled, see: crdtsync hub conflicts list "
+    "--status merged",
 )  # fmt: skip
 FILE = _warning(
     "file", 5 * MINUTE, "the hub file is not in effect",
-    meaning="A reload has failed, so the hub still uses the previous file. Or the nodes have different files.",
-    remedy="Correct it, and run: crdtsync hub reload",
+    meaning="A reload has failed, so the hub still uses the previous hub file. Or the nodes have different hub files.",
+    remedy="Correct the hub file, and run: crdtsync hub reload",
 )  # fmt: skip
 PAUSED = _warning(
     "paused", HOUR, "flows are paused",
@@ -198,49 +203,51 @@ PAUSED = _warning(
 )  # fmt: skip
 SILENT_NODE = _warning(
     "silent_node", MINUTE, "a node is silent",
-    meaning="The hub on one of the nodes is not being heard from.",
-    effect="It cannot take over if another node fails.",
+    meaning="The hub on one of the nodes has stopped sending heartbeats.",
+    effect="That node cannot take over if another node fails.",
     remedy=START_NODE,
     group="nodes",
 )  # fmt: skip
 ABSENT_SITE = _warning(
     "absent_site", MINUTE, "a site is away",
     meaning="A site is out of reach, or has not started its hub.",
-    effect="Its own changes arrive when it returns.",
-    remedy="Start its node, or repair its line. If it is gone for good, run: crdtsync hub remove FILE --site NAME",
+    effect="The changes made at that site arrive when it returns.",
+    remedy="Start the site's node, or repair its network link. If the site is gone for good, run: crdtsync hub remove "
+    "FILE --site NAME",
     stops_system=True, group="nodes",
 )  # fmt: skip
 REFUSED = _warning(
     "refused", MINUTE, "nodes refuse each other",
-    meaning="A node keeps refusing one of its own peers, or is refused by it, so they exchange no changes.",
+    meaning="One node of the cluster keeps refusing the connections of another, so the two exchange no changes.",
     remedy=OWN_ADVICE,
     group="nodes",
 )  # fmt: skip
 CERTIFICATE = _warning(
     "certificate", 5 * MINUTE, "a certificate is near its end",
-    meaning="The certificate of a node or of its authority is near its end, and the node does not renew it itself.",
+    meaning="The certificate of a node, or of its certificate authority, expires soon, and the node does not renew it "
+    "automatically.",
     remedy=OWN_ADVICE,
 )  # fmt: skip
 RECEIVER = _warning(
     "receiver", 5 * MINUTE, "notifications do not arrive",
-    meaning="Alerts do not reach one of the receivers.",
+    meaning="The hub cannot deliver alerts to one of the receivers in `[[hub.notify]]`.",
     effect="The data is not affected.",
-    remedy="Try its `url` with: crdtsync hub check FILE --notify",
+    remedy="Test the receiver's `url` with: crdtsync hub check FILE --notify",
 )  # fmt: skip
 
 # -- data is late
 
 WAITING = _warning(
     "waiting", MINUTE, "a flow has waited too long",
-    meaning="A flow or a saga has waited for something for longer than the limit of that kind of wait.",
-    effect="Its work is held up until then.",
+    meaning="A flow or a saga has been waiting for longer than the [limit](life-cycle.md#waits) for that kind of wait.",
+    effect="Its work is held up until the wait ends.",
     remedy="Check the system or the flow that it waits for. See: crdtsync hub status --all",
     follows_outage=True,
 )  # fmt: skip
 HELD_ROW = _warning(
     "held_row", MINUTE, "a delivery waits for a lock",
-    meaning="A transaction of the application holds a row that the hub has to write.",
-    remedy="End the transaction that holds it.",
+    meaning="A transaction of the application has locked a row that the hub has to write.",
+    remedy="End the transaction that holds the lock.",
     quotes=True,
 )  # fmt: skip
 SLOW = _warning(
@@ -253,14 +260,14 @@ SLOW = _warning(
 SCHEDULE = _warning(
     "schedule", MINUTE, "a scheduled run is overdue",
     meaning="A scheduled run has not begun in time, or has failed and is not complete.",
-    effect="Its changes wait for that run.",
-    remedy="Check that its system can be reached. See: crdtsync hub status --all",
+    effect="The flow's changes wait for that run.",
+    remedy="Check that the flow's system can be reached. See: crdtsync hub status --all",
     quotes=True, follows_outage=True,
 )  # fmt: skip
 UNVERIFIED = _warning(
     "unverified", 15 * MINUTE, "a flow is not verified",
     meaning="A verification fails, or the hub may have missed changes and has not finished comparing the rows.",
-    effect="Until a verification ends, records may differ unnoticed.",
+    effect="Until a verification completes, records may differ unnoticed.",
     remedy="If this lasts, remove its cause, and run: crdtsync hub verify",
     quotes=True, follows_outage=True,
 )  # fmt: skip
@@ -269,7 +276,8 @@ UNVERIFIED = _warning(
 
 SLOT = _warning(
     "slot", 0, "a replication slot is filling up",
-    meaning="A replication slot is forecast to reach the server's limit, or is close to it.",
+    meaning="The log that a replication slot retains is close to the server's limit, or is forecast to reach that "
+    "limit.",
     remedy=OWN_ADVICE,
 )  # fmt: skip
 DISK = _warning(
@@ -286,7 +294,8 @@ LOW_VOLUME = _warning(
     "low_volume", 0, "unusually few changes arrive",
     meaning="A source has had far fewer changes than at the same hours of earlier days.",
     effect="The other systems may be missing new data.",
-    remedy="Check that the application still writes. If it is closed, add the day to `holidays` in [hub.unusual].",
+    remedy="Check that the application still writes. If the business is closed today, add the day to `holidays` in "
+    "[hub.unusual].",
     follows_outage=True,
 )  # fmt: skip
 HIGH_VOLUME = _warning(

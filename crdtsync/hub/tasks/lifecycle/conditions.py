@@ -92,7 +92,7 @@ IDENTITY = _define(
 )
 ID_RANGES = _define(
     "id_ranges",
-    "The hub has not yet given the sequences of {subject} their ranges of ids.",
+    "The hub has not yet assigned ranges of ids to the sequences of {subject}.",
     Awaited.SYSTEM,
     15 * MINUTE,
     Phase.PREPARING,
@@ -147,14 +147,14 @@ FORMAT = _define(
 )
 CANCELLATIONS = _define(
     "cancellations",
-    "The saga makes no calls until the hub has read {subject}, whose latest changes may cancel them.",
+    "The saga makes no calls until the hub has read {subject}, because recent changes there may cancel those calls.",
     Awaited.SYSTEM,
     15 * MINUTE,
 )
 WITNESS = _define(
     "witness",
-    "The hub has not reached {subject} since it started, so its own records may be outdated. Writes wait for up to a "
-    "minute.",
+    "Since its start, the hub has not reached {subject}, so it cannot tell whether its own records are outdated. "
+    "Writes wait for up to a minute.",
     Awaited.SYSTEM,
     None,
 )
@@ -208,15 +208,15 @@ FAILING_LOG = _define(
 )
 LOG = _define(
     "log",
-    "The log of {subject} has not been read far enough yet. Before it writes, the hub has to see what changed while "
-    "it was stopped, or what became of an earlier write.",
+    "The log of {subject} has not been read far enough yet. Before the hub writes, it has to see what changed while "
+    "the hub was stopped, or whether an earlier write took effect.",
     Awaited.SYSTEM,
     HOUR,
     Phase.CATCHING_UP,
 )
 FENCE = _define(
     "fence",
-    "The hub does not know yet whether {subject} has applied its last write.",
+    "The hub does not know yet whether {subject} has applied the hub's last write.",
     Awaited.SYSTEM,
     15 * MINUTE,
     Phase.CATCHING_UP,
@@ -244,7 +244,7 @@ SCHEDULED_POLL = _define(
 MIGRATION = _define("migration", "The hub is adapting its flows to a migration in {subject}.", Awaited.HUB, 15 * MINUTE)
 COPY_SCHEMA = _define(
     "copy_schema",
-    "The hub has not yet applied a migration in {subject} to the flow's own table.",
+    "A migration has changed a table in {subject}, and the hub has not yet made the same change to the flow's table.",
     Awaited.SYSTEM,
     15 * MINUTE,
 )
@@ -294,13 +294,13 @@ PARENT = _define(
 CYCLE = _define(
     "cycle",
     "The flow's table is in a cycle of foreign keys. The hub copies those tables together, once it has read the "
-    "sources of {subject}.",
+    "existing rows that the flow {subject} has to copy.",
     Awaited.COPY,
     HOUR,
 )
 DOCUMENT = _define(
     "document",
-    "The flow's first copy waits for that of {subject}, so that orders arrive together with their lines.",
+    "The flow's first copy waits for the first copy of {subject}, so that orders arrive together with their lines.",
     Awaited.FLOW,
     HOUR,
 )
@@ -332,7 +332,8 @@ ORDERS = _define(
 )
 LAST_EDITS = _define(
     "last_edits",
-    "Some rows are leaving the subset of {subject}. The hub deletes them there once it has merged their last edits.",
+    "Some rows are leaving the subset of {subject}. The hub deletes them from that system once it has merged their "
+    "last edits.",
     Awaited.HUB,
     HOUR,
 )

@@ -21,7 +21,7 @@ class Phase(StrEnum):
 
 MEANINGS = {
     Phase.NEEDS_PERSON: (
-        "A question about the flow or its system is waiting for your answer. See `crdtsync hub conflicts list`."
+        "An open conflict about the flow or its system is waiting for your decision. See `crdtsync hub conflicts list`."
     ),
     Phase.DRAINING: (
         "The flow is stopping because the hub is being reloaded or removed, or because another node is taking over. "
@@ -30,7 +30,7 @@ MEANINGS = {
     ),
     Phase.RECOVERING: (
         "Changes are missing from a system's log, or something was restored, and the hub has not yet compared the "
-        "system with its records."
+        "system's rows with its own records."
     ),
     Phase.PREPARING: "The flow has not begun its first copy, or the hub is still getting the flow's system ready.",
     Phase.COPYING: (
