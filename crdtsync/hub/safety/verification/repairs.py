@@ -60,7 +60,8 @@ class Repairs:
 
     def deliver(self, mismatches: list[Mismatch]) -> None:
         """Write the hub's values again.  A write that the system has answered, but does not show, is given up first."""
-        self._rewind([each for each in mismatches if each.link.pending])
+        route = self._side.route
+        self._rewind([each for each in mismatches if each.link.pending], keeps_unread=route.two_way and route.exact)
         self.queue(each.key for each in mismatches)
 
     def overrule(self, mismatches: list[Mismatch]) -> None:
@@ -90,7 +91,8 @@ class Repairs:
                         gaps.note_absence(link, work.clock.time())
                         record.dirty[route.link_prefix] = route.rules
 
-    def _rewind(self, mismatches: list[Mismatch]) -> None:
+    def _rewind(self, mismatches: list[Mismatch], *, keeps_unread: bool = False) -> None:
+        """With `keeps_unread`, a row's link goes on knowing the columns that the flow leaves out."""
         side, route = self._side, self._side.route
         for some in chunks(mismatches, RECORDS_AT_ONCE):
             with self._pipeline.work() as work:
@@ -108,5 +110,6 @@ class Repairs:
                         versions: dict[str, Version] = dict.fromkeys(link.known, link.version) | link.versions
                         later = [name for name in link.known if versions[name] > event.version]
                         values |= {name: link.present(name) for name in later}  # the log has shown these since
-                    observation.rewind(link, route.rules, values or {})
+                    rewind = observation.rewind_shown if values and keeps_unread else observation.rewind
+                    rewind(link, route.rules, values or {})
                     record.dirty[route.link_prefix] = route.rules

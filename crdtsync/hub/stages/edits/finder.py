@@ -28,7 +28,7 @@ from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.openings import Openings
 from crdtsync.hub.stages.edits.reinsertions import Reinsertions
 from crdtsync.hub.stages.edits.removals import Removals
-from crdtsync.hub.stages.edits.returning_fields import returning_fields
+from crdtsync.hub.stages.edits.returning_fields import returning_fields, take_unread_echoes
 from crdtsync.hub.store.links import assumptions, corrections
 from crdtsync.hub.store.links.edit import (
     BLANK,
@@ -135,6 +135,8 @@ class EditFinder:
         if not snapshot[EXISTS] and arrival.is_logged_edit and self._route.exact and self._route.two_way:
             others = (work.link(record, each) for each in self._other_links)
             deletions.note_equal_edits(link, self._route.rules, others)
+        if arrival.event.own and link.pending_versions and take_unread_echoes(self._route, link, arrival.version):
+            record.dirty[prefix] = self._route.rules
         self.counters.prepare(work, record, snapshot, arrival)
         if arrival.event.own and self._written_amounts:
             echoes.claim_amounts(snapshot, link, record, self._written_amounts)

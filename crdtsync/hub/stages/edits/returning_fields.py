@@ -1,7 +1,7 @@
-"""Knows which fields a flow reads again after the last hub file has left them out.
+"""Keeps track of the fields that a hub file leaves out, and of those that a flow reads again afterwards.
 
-The links have old values of those until the backfill reaches them.  If an echo shows another value first, the
-application has written that, since the hub has not written the field meanwhile.
+The links have old values of a returning field until the backfill reaches them.  If an echo shows another value first,
+the application has written that, since the hub has not written the field meanwhile.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import fields_of
+from crdtsync.hub.store.links import pending_writes
+from crdtsync.hub.store.links.edit import Version, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
 
@@ -51,3 +52,17 @@ def returning_fields(work: Work, route: Route, link: Link) -> set[str]:
     """Return the link's fields that the flow did not read before its last change."""
     before = formerly_mapped(work, route)
     return fields_of(link.known).keys() - before if before else set()
+
+
+def take_unread_echoes(route: Route, link: Link, version: Version) -> bool:
+    """Note the updates that an echo would show if the flow still read their fields.  Return whether there are any.
+
+    Otherwise a field that returns would be compared with its value from before the update.
+    """
+    if not route.flow.map or route.flow.transform:
+        return False
+    awaited = fields_of(link.known).keys() & link.pending.keys() & link.pending_versions.keys()
+    echoed = [name for name in awaited - route.flow.map.keys() if not link.is_written_after(name, version)]
+    for name in echoed:
+        pending_writes.take_echo(link, name, link.pending[name])
+    return bool(echoed)

@@ -197,6 +197,15 @@ def rewind(link: Link, rules: Rules, snapshot: Snapshot) -> None:
         link.history = History(Summary(link.version, values, dict(link.edits)))
 
 
+def rewind_shown(link: Link, rules: Rules, snapshot: Snapshot) -> None:
+    """Rewind only the fields that a snapshot has.  The others are needed if the flow ever reads them again."""
+    unread = link.known.keys() - snapshot.keys()
+    known, pending = ({name: each[name] for name in unread & each.keys()} for each in (link.known, link.pending))
+    places = {name: version for name, version in link.pending_versions.items() if name in pending}
+    rewind(link, rules, known | snapshot)
+    link.pending, link.pending_versions = pending, places
+
+
 def take_removal(link: Link, version: Version) -> None:
     """Note that the row is gone while its record lives on.  The system's edits stay, with its share of each counter."""
     rewind(link, AS_IT_IS, {EXISTS: False})
