@@ -91,8 +91,11 @@ class Recovery:
         is_unread = not (gap.is_log_whole or self._is_compared) or self._may_be_reverted
         self._is_unseen = is_unread and link.synced <= max(gap.since, gap.lost_at)
         self._is_unseen |= gap.at_takeover and arrival.origin.kind == "scan"
-        echoed = [each.seen for each in link.written.values()] if self._is_unseen and not gap.may_have_gone_back else []
+        is_from_before = self._is_unseen and not gap.may_have_gone_back
+        echoed = [each.seen for each in link.written.values()] if is_from_before else []
         self._received_until = max(echoed, default=NEVER)  # the time of the last edit that it had got before the gap
+        self._shown_at = max(map(time_of, link.edits.values()), default=NEVER) if is_from_before else NEVER
+        self._unshown = set(link.versions)  # the fields that the row's last own edit may not have shown then
         self._is_new_row = not link.known.get(EXISTS)
         self._may_be_copy = gap.at_takeover
         self._unechoed = unechoed_updates(work.state, route, link, arrival.version)
@@ -328,12 +331,14 @@ class Recovery:
     def _note_unsent_predecessor(self, name: str) -> None:
         """Let an edit follow one that was not sent since it repeated the row's value, if that one preceded the gap.
 
-        It did if a later edit had arrived by then, or if a comparison has read the table since.
+        It did if a later edit had arrived by then, or if an edit of the row or a comparison has shown the value since.
+        The same holds for an edit whose delivery a restored hub has forgotten.
         """
         edit, merged = self._link.edits[name], self._record.merged
         if edit.after >= merged.time_of(name) or not equal(edit.old, merged.values.get(name)):
             return
-        if merged.time_of(name) <= max(self._received_until, self._last_compared_at()):
+        is_shown_later = name not in self._unshown and merged.time_of(name) < self._shown_at
+        if is_shown_later or merged.time_of(name) <= max(self._received_until, self._last_compared_at()):
             corrections.date_edit(self._link, name, edit.time, after=merged.time_of(name))
 
     def _last_compared_at(self) -> float:
