@@ -4,6 +4,7 @@ Any other value is an edit from after the restore.  That is certain only if the 
 
 - The backup has the row as the first copy left it, or a later state.  Or the hub has seen the row being created since
   the table's latest backfill, which may have been for a new column, and `proofs.py` says that no new row has its key.
+- The record has never changed its key.  The backup may have another row under its present one.
 - The system has not changed the field itself.  The change log lacks the steps between edits that were read together.
 - No migration has added the column, which a restore can take away again.
 - The row has never got another value from the hub, or the change log has all of those.
@@ -45,15 +46,15 @@ class EarlierValues:
         self._store, self._route, self._flow, self._readers, self.gap = store, route, route.flow, readers, gap
 
     def has_had(self, key: str, name: str, value: object) -> bool:
-        """Return whether the change log or the conflict log shows that a record's field has had this value."""
-        return hash_of(key, name, value) in self._hashes
+        """Return whether the change log or the conflict log shows this value under a key that the record has had."""
+        return any(hash_of(each, name, value) in self._hashes for each in (key, *self._former_keys.get(key, ())))
 
     def edited_fields(self, key: str, merged: Merged, link: Link, row: Snapshot) -> set[str]:
         """Return the fields of a restored row that are to be merged without an answer.  It has its stored form."""
         is_same = {name: equal(link.present(name), row[name]) for name in fields_of(link.known).keys() & row.keys()}
         if not (link.exists and link.known.get(EXISTS)) or all(is_same.values()):
             return set()
-        is_known = self._knows_whole_life(merged, link, is_same)
+        is_known = self._knows_whole_life(merged, link, is_same) and self._has_kept_key(key, link)
         changed = [name for name, is_unchanged in is_same.items() if not is_unchanged]
         provable = {name for name in changed if is_known and self._would_know(key, merged, link, name, row[name])}
         contested = {name for name in changed if self._has_rival(merged, link, name)}
@@ -73,6 +74,12 @@ class EarlierValues:
             return False
         names = [is_same[name] for name in self._naming_fields & is_same.keys() if is_name(link.present(name))]
         return bool(is_old_record(self._route.mapper.fields.entity, is_same, names))
+
+    def _has_kept_key(self, key: str, link: Link) -> bool:
+        """Return whether the record has certainly had its key since its creation."""
+        log, entity = ChangeLog(self._store), self._flow.entity
+        is_listed = log.start(entity) <= max(link.created_at, 0)
+        return not log.renames(entity) or (is_listed and key not in self._former_keys)
 
     def _would_know(self, key: str, merged: Merged, link: Link, name: str, value: object) -> bool:
         """Return whether the hub would know if the field had held this value before."""
@@ -121,6 +128,15 @@ class EarlierValues:
         return {self._flow.first_name(column) for column in model.added_at} if model else set()
 
     @cached_property
+    def _former_keys(self) -> dict[str, set[str]]:
+        """Return, by key, the former keys of all records that were renamed to it."""
+        log, entity, former = ChangeLog(self._store), self._flow.entity, dict[str, set[str]]()
+        for change in log.changes(entity) if log.renames(entity) else ():
+            if change.kind == "rename":
+                former.setdefault(change.key, set()).update({change.other_key, *former.get(change.other_key, ())})
+        return former
+
+    @cached_property
     def _hashes(self) -> set[int]:
         """Return the hashes of the latest facts in the logs, which take less memory than the facts."""
         latest = deque(self._read_logs(), 2 * EARLIER_VALUES_MAX)
@@ -135,6 +151,8 @@ class EarlierValues:
         for change in ChangeLog(self._store).changes(entity):
             if change.kind == "rename" or (change.kind == "update" and change.old is None):
                 yield _unlisted_change(change.key)
+            if change.kind == "rename":  # a backup has these values under the former key
+                yield from (hash_of(change.other_key, name, value) for name, value in (change.values or {}).items())
             for name, value in (change.old or {}).items():
                 yield from (hash_of(change.key, name, value), _changed_field(change.key, name))
 

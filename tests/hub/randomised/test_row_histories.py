@@ -1,0 +1,89 @@
+"""What a row's past proves about the values that a recovery finds in it, in virtual time."""
+
+import pytest
+
+from tests.hub.clock import clock
+from tests.hub.randomised import backups
+from tests.hub.randomised.test_findings import SETTLING_SECONDS, rows_of, start
+
+__all__ = ["start"]
+pytestmark = pytest.mark.long
+
+ITEMS = "CREATE TABLE item (id int PRIMARY KEY, colour text, price int)"
+EVERYTHING = "SELECT * FROM item ORDER BY 1"
+KEY_CHANGES = {
+    "exchange": [
+        "UPDATE item SET id = 9 WHERE id = 1",
+        "UPDATE item SET id = 1 WHERE id = 2",
+        "UPDATE item SET id = 2 WHERE id = 9",
+    ],
+    "chain": ["UPDATE item SET id = 3 WHERE id = 2", "UPDATE item SET id = 2 WHERE id = 1"],
+    "deletion": ["DELETE FROM item WHERE id = 2", "UPDATE item SET id = 2 WHERE id = 1"],
+}
+
+
+@pytest.mark.parametrize("answer", ["source", "hub"])
+@pytest.mark.parametrize("later", ["nothing", "update", "rename"])
+@pytest.mark.parametrize("changes", KEY_CHANGES)
+def test_the_values_of_the_row_that_had_a_key_in_the_backup_are_no_edits(start, changes, later, answer):
+    trial = start(ITEMS, "INSERT INTO item VALUES (1, 'red', 10), (2, 'blue', 20)")
+    source, copy = trial.sites
+    backup = backups.dump(source)
+    for statement in KEY_CHANGES[changes]:
+        source.run(statement)
+    clock.sleep(3)
+    trial.hub.stop()
+    backups.restore(source, backup, in_place=False)
+    if later == "update":
+        source.run("UPDATE item SET price = 5 WHERE id = 2")
+    if later == "rename":
+        copy.run("UPDATE item SET id = 7 WHERE id = 2")
+    expected = {"source": source.run(EVERYTHING), "hub": copy.run(EVERYTHING)}
+    if later == "update":
+        expected["hub"] = [(id, colour, 5 if id == 2 else price) for id, colour, price in expected["hub"]]
+    if later == "rename":
+        expected["source"] = [(1, "red", 10), (7, "blue", 20)]
+    trial.start_hub()
+    clock.sleep(SETTLING_SECONDS)
+    assert copy.run(EVERYTHING) == expected["hub"]
+    for question in trial.hub.conflicts():
+        trial.hub.resolve(question, answer)
+    assert rows_of(trial, EVERYTHING) == [expected[answer]] * 2
+    assert not trial.hub.conflicts()
+
+
+def test_a_restored_row_that_blocks_a_change_of_key_is_reported_and_can_be_deleted(start):
+    trial = start(ITEMS, "INSERT INTO item VALUES (1, 'red', 10), (2, 'blue', 20)")
+    source, copy = trial.sites
+    backup = backups.dump(source)
+    source.run("DELETE FROM item WHERE id = 2")
+    clock.sleep(3)
+    trial.hub.stop()
+    backups.restore(source, backup, in_place=False)
+    copy.run("UPDATE item SET id = 2 WHERE id = 1")
+    trial.start_hub()
+    clock.sleep(SETTLING_SECONDS)
+    (letter,) = trial.dead_letters()
+    assert "Delete that row" in letter["reason"]
+    source.run("DELETE FROM item WHERE id = 2")
+    assert rows_of(trial, EVERYTHING) == [[(2, "red", 10)]] * 2
+    assert not trial.dead_letters()
+
+
+@pytest.mark.parametrize("is_shown_later", [True, False])
+def test_an_edit_in_a_lost_log_follows_an_equal_value_that_the_log_has_shown_later(start, is_shown_later):
+    trial = start(ITEMS, "INSERT INTO item VALUES (1, 'red', 10)")
+    source, copy = trial.sites
+    trial.hub.stop()
+    statements = [(copy, "UPDATE item SET price = NULL"), (source, "UPDATE item SET colour = 'blue'")]
+    for site, statement in [(source, "UPDATE item SET price = NULL"), *statements[:: 1 if is_shown_later else -1]]:
+        site.run(statement)
+        clock.sleep(1)
+    trial.start_hub()
+    clock.sleep(3)
+    trial.hub.stop()
+    source.run("UPDATE item SET price = 5")
+    backups.remove_log(source, "source")
+    trial.start_hub()
+    assert rows_of(trial, EVERYTHING) == [[(1, "blue", 5)], [(1, "blue", 5 if is_shown_later else None)]]
+    assert len(trial.hub.conflicts()) == (not is_shown_later)
