@@ -2,7 +2,7 @@
 
 The latest run of each workload in RESULTS replaces an older one in benchmarks/results; the other workloads keep theirs.
 Then it regenerates the table in docs/benchmarks.md, the overview plot and the figures in the README. Without RESULTS it
-only regenerates.
+only regenerates. The published samples are judged by the present targets, so a new floor or goal needs no new run.
 """
 
 from __future__ import annotations
@@ -13,11 +13,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from crdtsync.devtools.bench.overview import overview
 from crdtsync.devtools.bench.report import BEGIN, END, block, latest
 from crdtsync.devtools.bench.results import Run, load, save
 from crdtsync.devtools.bench.targets import complete, outdated
-from crdtsync.devtools.bench.workload import QUICK, find, suite
+from crdtsync.devtools.bench.workload import QUICK, find, packaged, suite
 from crdtsync.errors import ConfigError
 
 ROOT = Path(__file__).parent.parent
@@ -35,12 +37,16 @@ class Headline(NamedTuple):
 
 
 DUMP, REPLICATION = "`pg_dump` into `psql`", "PostgreSQL's logical replication"
+CLUSTER, NODES = "three nodes that all write and merge", ("crdtsync-cluster",)
 HEADLINES = (
-    Headline("first copy, one way or two-way", DUMP, ("H12",), ("hub-shop-one-way", "hub-shop-two-way")),
-    Headline("first copy from MariaDB", "pgloader", ("H15",), ("hub-shop-from-mariadb",)),
-    Headline("changes, one way", REPLICATION, ("H5", "H13"), ("hub-one-way", "hub-shop-one-way")),
-    Headline("changes, two-way", "Bucardo", ("H15",), ("hub-shop-two-way",)),
-    Headline("changes into Redis", "Debezium, which only reads them,", ("H1",), ("hub-postgres-redis",)),
+    Headline(f"{CLUSTER}: counters, per CPU second", "Loro", ("G1", "G2"), NODES),
+    Headline(f"{CLUSTER}: sets, per CPU second", "Loro", ("G3",), NODES),
+    Headline(f"{CLUSTER}: registers, per CPU second", "Loro", ("G4",), NODES),
+    Headline("the hub: first copy, one way or two-way", DUMP, ("H12",), ("hub-shop-one-way", "hub-shop-two-way")),
+    Headline("the hub: first copy from MariaDB", "pgloader", ("H15",), ("hub-shop-from-mariadb",)),
+    Headline("the hub: changes, one way", REPLICATION, ("H5", "H13"), ("hub-one-way", "hub-shop-one-way")),
+    Headline("the hub: changes, two-way", "Bucardo", ("H15",), ("hub-shop-two-way",)),
+    Headline("the hub: changes into Redis", "Debezium, which only reads them,", ("H1",), ("hub-postgres-redis",)),
     Headline("the store: reads and updates (YCSB A to C)", "SQLite", ("E2",), ("crdtsync-records",)),
     Headline("the store: increments", "Loro", ("E4",), ("crdtsync-counters",)),
     Headline("the store: rows into a new node", "a Redis replica", ("S8", "S12"), ("crdtsync-joined",)),
@@ -49,15 +55,17 @@ HEADLINES = (
 
 
 def headlines(runs: Sequence[Run]) -> str:
-    """Render the README's figures between their markers."""
+    """Render the README's figures between their markers, with the workloads' notes. Unmeasured work has no row."""
     judged = [row for row in complete(runs) if row.judged]
     lines = ["| work | rows or operations a second | compared with a peer |", "|---|---|---|"]
+    notes: list[str] = []
     for headline in HEADLINES:
-        rows = (row for row in judged if row.target.id in headline.ids and row.target.system in headline.systems)
+        rows = [row for row in judged if row.target.id in headline.ids and row.target.system in headline.systems]
+        notes += [row.note for row in rows if row.note]
         if results := [(row.figure, row.ratio) for row in rows if row.figure and row.ratio]:
             figures, ratios = zip(*results, strict=True)
             lines.append(f"| {headline.work} | {_range(figures)} | {headline.peer} is {comparison(*ratios)} |")
-    return "\n\n".join([BEGIN, "\n".join(lines), END])
+    return "\n\n".join([BEGIN, "\n".join(lines), *dict.fromkeys(notes), END])
 
 
 def comparison(*ratios: float) -> str:
@@ -77,9 +85,18 @@ def _rounded(value: float) -> str:
     return f"{float(f'{value:.2g}'):,.10g}"
 
 
+def published_runs(root: Path) -> list[Run]:
+    """Load the published runs. Each gets its workload's present targets, unless the method has changed since."""
+    runs = latest(root / RESULTS)
+    for run in runs:
+        if (current := packaged(run.workload)) and not outdated(run):
+            run.workload = replace(run.workload, targets=current.targets, note=current.note)
+    return runs
+
+
 def generated(root: Path) -> dict[str, str]:
     """Return the text that each file must have for the published results."""
-    runs = latest(root / RESULTS)
+    runs = published_runs(root)
     files = {PLOT: overview(complete(runs))}
     for name, text in ((PAGE, block(runs)), (README, headlines(runs))):
         before, _, rest = (root / name).read_text().partition(BEGIN)
@@ -124,7 +141,7 @@ def unexplained(root: Path) -> tuple[set[str], set[str]]:
     """Return the missed targets that the page's table of bottlenecks lacks, and the met ones that it still has."""
     section = (root / PAGE).read_text().partition("\n## Bottlenecks\n")[2].partition("\n## ")[0]
     listed = {id for cell in re.findall(r"^\| (.*?) \|", section, re.M) for id in re.findall(r"[A-Z]\d+", cell)}
-    rows = complete(latest(root / RESULTS))
+    rows = complete(published_runs(root))
     missed = {row.target.id for row in rows if row.met == "no"}
     return missed - listed, listed - {row.target.id for row in rows if row.met != "yes"}
 

@@ -71,7 +71,9 @@ def test_the_readme_says_which_side_is_faster() -> None:
     assert said[3] == "slower: crdtsync is 2.3 times as fast"
     assert publish.comparison(0.25, 0.5) == "**2 to 4 times as fast**"
     table = (ROOT / "README.md").read_text().partition(publish.BEGIN)[2]
-    assert all(f"| {headline.work} |" in table for headline in publish.HEADLINES)
+    measured = {target.id for run in publish.published_runs(ROOT) for target in run.workload.targets}
+    for headline in publish.HEADLINES:
+        assert (f"| {headline.work} |" in table) == bool(measured & set(headline.ids)), headline.work
 
 
 def test_exactly_the_missed_targets_have_a_bottleneck() -> None:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from crdtsync.devtools.bench.table import goal, quantity
 from crdtsync.devtools.bench.targets import NOT_JUDGED, Verdict
 
-WIDTH, LEFT, RIGHT = 940, 330, 690  # px: total width, and where the axis begins and ends
+WIDTH, LEFT, RIGHT = 1260, 570, 930  # px: total width, and where the axis begins and ends
 TOP, ROW, BAR, BOTTOM = 48, 22, 14, 52  # px
 DOUBLINGS = 3  # on each side of the goal; a longer bar ends at the edge
 MET, MISSED, FAINT = "#0b6e99", "#c2571a", "#666"

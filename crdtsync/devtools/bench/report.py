@@ -57,7 +57,7 @@ def notes(runs: Sequence[Run]) -> list[str]:
     for group in groups:
         began = datetime.fromisoformat(group[0].started)
         setup, *loads = _conditions(group)
-        lines += [f"{_contents(group)}: run on {began:%Y-%m-%d at %H:%M} UTC. {setup}", *loads]
+        lines += [f"The run of {began:%Y-%m-%d at %H:%M} UTC measured {_contents(group)}. {setup}", *loads]
     return lines
 
 
@@ -101,7 +101,7 @@ def _machine(run: Run) -> str:
 def _conditions(runs: Sequence[Run]) -> list[str]:
     """Describe the machine, the commit and the load of runs that were made together."""
     usual, large = [run for run in runs if run.size != FULL], [run for run in runs if run.size == FULL]
-    lines = [f"{_machine(runs[-1])}, {_commits(runs)}."]
+    lines = [f"The set-up was: {_machine(runs[-1])}, {_commits(runs)}."]
     if usual:
         lines.append(_load(usual))
     if large:  # these come from a separate command, run at another time
@@ -115,9 +115,9 @@ def _load(runs: Sequence[Run]) -> str:
     first = min(runs, key=lambda run: run.started).machine  # no run had started, so its load is from other work
     most = max(value for run in runs for value in (run.machine["load_before"], run.machine["load_after"]))
     text = (
-        f"The runs took {sum(run.seconds for run in runs) / 60:.1f} minutes. "
-        f"Load average of the machine before the first run: {first['load_before']:.1f}; "
-        f"during the runs: up to {most:.1f}."
+        f"The workloads took {sum(run.seconds for run in runs) / 60:.1f} minutes. "
+        f"The machine's load average was {first['load_before']:.1f} before they began, "
+        f"and up to {most:.1f} while they ran."
     )
     if first["load_before"] > first["cores"] / 2:
         text += " **The machine was busy with other things: trust ratios within one run, not absolute figures.**"

@@ -8,7 +8,7 @@ from crdtsync.devtools.bench.plots import number
 from crdtsync.devtools.bench.targets import NOT_JUDGED, Verdict
 
 COLUMNS = ("id", "measure", "crdtsync", "peer", "ratio", "floor", "goal", "samples: range", "met")
-OUTDATED = "measured with an earlier method or goal than this version has."
+OUTDATED = "The method of the benchmark has changed since this result was measured."
 
 
 def cells(row: Verdict) -> list[str]:
@@ -19,17 +19,20 @@ def cells(row: Verdict) -> list[str]:
 
 
 def footnotes(rows: Sequence[Verdict]) -> list[str]:
-    """Say which targets were not judged, scaled down or outdated. Targets with the same reason share a line."""
+    """Return the caveats of the rows, such as that a run was scaled down. Targets with the same caveat share a line."""
     reasons: dict[str, list[str]] = {}
     for row in rows:
         if not row.judged:
-            reasons.setdefault(f"{row.met}.", []).append(row.target.id)
+            reason = row.met.removeprefix(f"{NOT_JUDGED}: ")
+            reasons.setdefault(f"Not judged ({reason}).", []).append(row.target.id)
         elif row.scaled:
-            text = f"scaled down: {row.scaled}. `crdtsync bench run {row.workload}` runs the full size."
+            text = f"The run was scaled down ({row.scaled}). `crdtsync bench run {row.workload}` runs the full size."
             reasons.setdefault(text, []).append(row.target.id)
         if row.outdated:
             reasons.setdefault(OUTDATED, []).append(row.target.id)
-    return [f"{ids(each)} {reason}" for reason, each in reasons.items()]
+        if row.note and row.peer_figure is not None:
+            reasons.setdefault(row.note, []).append(row.target.id)
+    return [f"{ids(each)}: {reason}" for reason, each in reasons.items()]
 
 
 def ids(each: Iterable[str]) -> str:

@@ -29,7 +29,8 @@ class Verdict(msgspec.Struct, frozen=True):
     ratio: float | None = None
     samples: tuple[float, ...] = ()  # what the goal applies to, in each repetition
     scaled: str = ""  # how the run was smaller than the target says
-    outdated: bool = False  # whether the workload's method or goals have changed since the run
+    outdated: bool = False  # whether the workload's method has changed since the run
+    note: str = ""  # what a reader must know to compare the figures
 
     @property
     def value(self) -> float | None:
@@ -82,7 +83,8 @@ def ordered(rows: Iterable[Verdict]) -> list[Verdict]:
 def unmeasured(workload: Workload, target: Target) -> Verdict:
     """Return the row of a target that has no run."""
     unit = driver(workload.driver).UNITS[target.figure.partition("@")[0]].unit
-    return Verdict(target, workload.name, unit, f"{NOT_JUDGED}: {workload.name} was not run", peer=target.against)
+    reason = f"the workload `{workload.name}` was not run"
+    return Verdict(target, workload.name, unit, f"{NOT_JUDGED}: {reason}", peer=target.against)
 
 
 def verdict(run: Run, target: Target) -> Verdict:
@@ -100,7 +102,7 @@ def verdict(run: Run, target: Target) -> Verdict:
     return Verdict(
         target, run.workload.name, run.unit(target.figure).unit, met, figure,
         target.against or (peer.title if peer is not None else target.peer), peer_figure, ratio, tuple(samples),
-        scaled(run, target), outdated(run),
+        scaled(run, target), outdated(run), run.workload.note,
     )  # fmt: skip
 
 

@@ -60,7 +60,8 @@ class Workload(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     driver: str
     systems: tuple[str, ...]
     loop: str  # one of LOOPS: see docs/benchmarks.md
-    revision: int = 1  # rises when the method or a goal changes, so that reports can mark earlier results
+    note: str = ""  # what a reader must know to compare the figures; it is printed below the table of targets
+    revision: int = 1  # rises when the method changes, so that reports can mark earlier results
     group: str = ""  # a name that `bench run` accepts for all workloads that have it
     repetitions: int = 5
     timeout: float = 300.0  # seconds that one sample may take

@@ -24,6 +24,7 @@ from crdtsync.devtools.bench.drivers import cluster
 from crdtsync.devtools.bench.report import latest
 from crdtsync.devtools.bench.results import Check, Sample
 from crdtsync.devtools.bench.sample import Task
+from crdtsync.devtools.bench.targets import verdicts
 from tests.cli.running import PATIENCE, Done, call, environment
 from tests.devtools.bench.test_suite import FakeSamples
 
@@ -41,7 +42,7 @@ def test_small_cluster_is_measured_and_checked(tmp_path: Path, monkeypatch: pyte
     assert done.code == 0, done.err
     (run,) = latest(tmp_path)
     (sample,) = run.systems[NODES].samples
-    assert sample.figures.keys() == cluster.UNITS.keys() - {"delay_p95"} and min(sample.figures.values()) > 0
+    assert sample.figures.keys() == cluster.FIGURES.keys() - {"delay_p95"} and min(sample.figures.values()) > 0
     assert [check.ok for check in sample.checks] == [True] * 3
     assert done.out.splitlines()[-1].split()[:3] == ["orset", "2", "crdtsync"]
     assert "<svg" in (tmp_path / "report.html").read_text()
@@ -58,6 +59,26 @@ def test_default_is_the_measurement_of_the_targets(tmp_path: Path, monkeypatch: 
     assert [row[:2] for row in rows] == ["G1", "G2", "G3", "G4"]
     assert all(row.endswith("Loro 1/s 1 ≥ 1.2 ≥ 3 3: 1 to 1 no") for row in rows)
     assert "Loro keeps nothing on disk, and its map stands in for the set." in done.err
+
+
+def test_suite_judges_each_type_by_its_own_figures_and_checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    wrong = ""
+
+    def measured(task: Task, params: cluster.Params, count: int) -> Sample:
+        rate = 1.0 + TYPES.index(params.type) if task.system == NODES else 1.0
+        return Sample({"cpu_rate": rate}, [Check("it is right", params.type != wrong)])
+
+    FakeSamples(monkeypatch, 1.0)
+    monkeypatch.setattr(cluster, "_measure_cluster", measured)
+    monkeypatch.setattr(runner, "process", lambda task, _: cluster.measure(task, cluster.Params(**task.params)))
+    command = ("bench", "run", "cluster", "--size", "suite", "--out", str(tmp_path))
+    done = call(*command)
+    assert done.code == 0 and "G1, G2, G3, G4: Loro keeps nothing on disk, and its map stands in" in done.err
+    rows = [(row.target.id, row.ratio, row.floor_met, row.met) for row in verdicts(latest(tmp_path))]
+    assert rows == [("G1", 1, False, "no"), ("G2", 2, True, "no"), ("G3", 3, True, "yes"), ("G4", 4, True, "yes")]
+    wrong = "orset"
+    done = call(*command)
+    assert done.code == 5 and "WRONG: OR-sets: it is right" in done.err
 
 
 @pytest.mark.long

@@ -61,6 +61,7 @@ def test_suite_has_every_target_with_its_goal() -> None:
         goals.setdefault(row.target.id, []).append(table.goal(row) + " of the peer" * row.target.relative)
     ratios = {
         "C1": "≥ 5.1", "E1": "≥ 2", "E3": "≥ 1.5", "E4": "≥ 1", "E5": "≥ 0.5", "E6": "≥ 0.9", "E7": "≥ 2",
+        "G1": "≥ 3", "G2": "≥ 3", "G3": "≥ 3", "G4": "≥ 3",
         "H3": "≥ 0.5", "H5": "≥ 0.35", "H6": "≥ 0.2", "H7": "≤ 1.3", "H9": "≥ 0.9", "H10": "≥ 1",
         "H14": "≥ 0.9", "H17": "≥ 1", "H18": "≥ 0.7",
         "S2": "≤ 2.5", "S4": "≥ 0.8", "S5": "≥ 1", "S6": "≥ 1.2", "S7": "≤ 2", "S8": "≥ 1.5", "S9": "≥ 3",
@@ -84,8 +85,7 @@ def test_suite_has_every_target_with_its_goal() -> None:
         "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"], "S13": ["≤ 2"],
     }  # fmt: skip
     assert [id for id in goals if id.startswith("S")][-4:] == ["S10", "S11", "S12", "S13"]
-    outside = [each for each in map(workload.find, workload.names()) if bool(each.targets) != bool(each.suite)]
-    assert outside == workload.select("cluster")  # `bench cluster` judges these, and they have no published run
+    assert all(bool(each.targets) == bool(each.suite) for each in map(workload.find, workload.names()))
     assert sum(each.suite.seconds for each in workload.suite() if each.suite) <= 25 * 60
 
 
@@ -120,7 +120,7 @@ def test_suite_is_run_reported_and_published(
     assert main(["bench", "run", "--out", str(out)]) == 0
     assert main(["bench", "report", str(out)]) == 0
     printed = capsys.readouterr().err
-    assert "not judged" not in printed and "S3 scaled down: `overwrites` is " in printed
+    assert "not judged" not in printed and "S3: The run was scaled down (`overwrites` is " in printed
 
     copy_documents(root)
     shutil.copytree(DATA, root / publish.RESULTS)
@@ -137,11 +137,13 @@ def test_suite_is_run_reported_and_published(
     save(good, merge)
     publish.main([str(out)], root)
     assert set(os.listdir(root / publish.RESULTS)) == {f"{each.name}-suite.json" for each in workload.suite()}
-    assert "| S9 | merge a received delta | 1/s | Loro 1/s | 1 |  | ≥ 3 | 3: 1 to 1 | no |" in (
+    assert "| S9 | merge rows received from another node | 1/s | Loro 1/s | 1 |  | ≥ 3 | 3: 1 to 1 | no |" in (
         (root / publish.PAGE).read_text()
     )
     readme = (root / publish.README).read_text()
     assert readme.count(" is about as fast |") == len(publish.HEADLINES)
+    assert f"|---|---|---|\n| {publish.CLUSTER}: counters" in readme
+    assert readme.count("Loro keeps nothing on disk, and its map stands in for the set.") == 1
 
 
 @pytest.mark.long
@@ -169,8 +171,19 @@ def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypa
     assert [name for name in before | after if before.get(name) != after.get(name)] == ["hub-tables-suite.json"]
     page = (root / publish.PAGE).read_text()
     assert "The results come from 2 separate runs, of commits abc, def." in page
-    assert re.search(r"^C1, .* H4, H7, .* S12, .* W9: run on 2020-01-01 at 10:00 UTC\. .* commit abc\.", page, re.M)
-    assert re.search(r"^H5, H6, H8, H9, H10, H11, H17: run on .* commit def\.", page, re.M)
+    assert re.search(r"2020-01-01 at 10:00 UTC measured C1, .* H4, H7, .* S12, .* W9\. .* commit abc\.", page)
+    assert re.search(r" measured H5, H6, H8, H9, H10, H11, H17\. .* commit def\.", page)
+
+
+def test_published_samples_are_judged_by_the_present_targets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    FakeSamples(monkeypatch, 100.0)
+    assert main(["bench", "run", "redis-scripts", "--size", "suite", "--out", str(tmp_path / publish.RESULTS)]) == 0
+    (path,) = (tmp_path / publish.RESULTS).iterdir()
+    path.write_text(path.read_text().replace('"floor": 0.4', '"floor": 0.1'))
+    assert [target.floor for target in load(path).workload.targets] == [0.1, 0.1]
+    runs = publish.published_runs(tmp_path)
+    assert [row.target.floor for row in verdicts(runs)] == [0.4, 0.4]
+    assert "Loro" not in publish.headlines(runs)  # work that was not measured has no row and no note
 
 
 def test_result_of_an_earlier_method_is_marked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -179,7 +192,7 @@ def test_result_of_an_earlier_method_is_marked(tmp_path: Path, monkeypatch: pyte
     (run,) = latest(tmp_path)
     assert publish.publishable(run) and table.footnotes(verdicts([run])) == []
     run.workload = msgspec.structs.replace(run.workload, revision=run.workload.revision - 1)
-    assert not publish.publishable(run) and table.footnotes(verdicts([run])) == [f"E1 {table.OUTDATED}"]
+    assert not publish.publishable(run) and table.footnotes(verdicts([run])) == [f"E1: {table.OUTDATED}"]
 
 
 @pytest.mark.parametrize(
@@ -213,12 +226,12 @@ def test_smaller_run_is_marked_and_a_quick_one_is_not_judged() -> None:
     (row,) = verdicts([small])
     assert table.cells(row)[2:] == ["20/s", "Peer 20/s", "1", "", "≥ 0.5", "5: 0.5 to 1.5", "yes, scaled down"]
     assert table.footnotes([row]) == [
-        "P2 scaled down: `seconds` is 1 instead of 1,000. `crdtsync bench run made` runs the full size."
+        "P2: The run was scaled down (`seconds` is 1 instead of 1,000). `crdtsync bench run made` runs the full size."
     ]
     full.params = {"seconds": 1000.0}
     assert [table.cells(row)[-1] for row in verdicts([small, full])] == ["yes"]
     full.size = "quick"
-    assert table.footnotes(verdicts([full])) == ["P2 not judged: the quick size only checks that a workload runs."]
+    assert table.footnotes(verdicts([full])) == ["P2: Not judged (the quick size only checks that a workload runs)."]
 
 
 @pytest.mark.parametrize(

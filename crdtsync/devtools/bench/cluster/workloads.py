@@ -17,7 +17,7 @@ def workload_of(kind: str, size: str, changes: Params, running: int = 0) -> Work
 
     `running` is the number of an operator's nodes, if those are measured. Such a workload has no peer and no target.
     """
-    packaged = find(f"cluster-{kind}")
+    packaged = _part_of_suite(kind)
     params = packaged.at(size)
     if running:
         params |= {"nodes": str(running), "writes": min(RUNNING_WRITES, int(params["writes"]))}
@@ -27,6 +27,17 @@ def workload_of(kind: str, size: str, changes: Params, running: int = 0) -> Work
         name, title = f"running-{packaged.name}", f"{packaged.title}, through clients of running nodes"
         return replace(packaged, name=name, title=title, params=params, systems=(NODES,), targets=())
     return replace(packaged, params=params, targets=_targets(packaged, params))
+
+
+def _part_of_suite(kind: str) -> Workload:
+    """Return the suite's workload reduced to one type. It has no note, since the command prints its own."""
+    whole, prefix = find("cluster"), f"{kind}_"
+    own = (target for target in whole.targets if target.figure.startswith(prefix))
+    return replace(
+        whole, name=f"{whole.name}-{kind}", title=f"{whole.title}: {cluster.TYPES[kind]}", note="", suite=None,
+        params=whole.params | {"type": kind},
+        targets=tuple(replace(target, figure=target.figure.removeprefix(prefix)) for target in own),
+    )  # fmt: skip
 
 
 def _targets(packaged: Workload, params: Params) -> tuple[Target, ...]:

@@ -13,6 +13,7 @@ from contextlib import closing
 from typing import Annotated, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from crdtsync.devtools.bench import histograms
 from crdtsync.devtools.bench.adapters import open_adapter
@@ -22,13 +23,19 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 NODES_MAX = 32
-UNITS = {
+TYPES = {"gcounter": "G-counters", "pncounter": "PN-counters", "orset": "OR-sets", "lwwregister": "LWW registers"}
+FIGURES = {
     "cpu_rate": Unit("1/s", True, "converged writes per second of processor time of all members", over="nodes"),
     "rate": Unit("1/s", True, "converged writes per second", over="nodes"),
     "wire_bytes": Unit("B", what="bytes between the members per write", over="nodes"),
     "lag": Unit("ms", what="from the last write of the load until every member has all writes", over="nodes"),
     "delay_p50": Unit("ms", what="until a single write is visible at every node, median", over="nodes"),
     "delay_p95": Unit("ms", what="until a single write is visible at every node, p95", over="nodes"),
+}
+UNITS = FIGURES | {
+    f"{kind}_{name}": replace(unit, what=f"{title}: {unit.what}")
+    for kind, title in TYPES.items()
+    for name, unit in FIGURES.items()
 }
 Count = Annotated[int, msgspec.Meta(ge=1)]
 
@@ -37,10 +44,11 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
     """Each of `nodes` members makes `writes` writes to `keys` keys, and then `probes` single writes are timed.
 
     `nodes` is a number, or a range such as "1-5". `skew` is the exponent of a zipfian distribution, and 0 is uniform.
+    If `type` is "all", each type is measured in a new cluster, and its figures are named TYPE_FIGURE.
     """
 
     nodes: str
-    type: Literal["gcounter", "pncounter", "orset", "lwwregister"]
+    type: Literal["gcounter", "pncounter", "orset", "lwwregister", "all"]
     writes: Count
     keys: Count
     skew: Annotated[float, msgspec.Meta(ge=0, le=10)]
@@ -60,7 +68,20 @@ def node_counts(text: str) -> range:
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """Take one sample. With a range of nodes, it measures a new cluster of each size."""
+    """Take one sample, of one type or of each type in turn."""
+    if params.type != "all":
+        return _measure_type(task, params)
+    total = Sample({}, [])
+    for kind, title in TYPES.items():
+        sample = _measure_type(task, replace(params, type=kind))
+        total.figures |= {f"{kind}_{name}": value for name, value in sample.figures.items()}
+        total.histograms |= {f"{kind}_{name}": packed for name, packed in sample.histograms.items()}
+        total.checks += [replace(check, what=f"{title}: {check.what}") for check in sample.checks]
+    return total
+
+
+def _measure_type(task: Task, params: Params) -> Sample:
+    """Measure one type. With a range of nodes, it measures a new cluster of each size."""
     samples = {count: _measure_cluster(task, params, count) for count in node_counts(params.nodes)}
     if len(samples) == 1:
         return samples.popitem()[1]
@@ -71,7 +92,7 @@ def measure(task: Task, params: Params) -> Sample:
 def _measure_cluster(task: Task, params: Params, count: int) -> Sample:
     prefix = f"{secrets.token_hex(4)}:" if task.running else ""  # the samples share a running cluster's bucket
     load = Load(params.type, params.writes, params.keys, params.skew, task.seed, prefix)
-    with closing(open_adapter(task.system, task.place / str(count))) as cluster:
+    with closing(open_adapter(task.system, task.place / f"{params.type}-{count}")) as cluster:
         if task.running:
             cluster.attach(task.running, load)
         else:
@@ -104,7 +125,7 @@ def _time_writes(cluster: Cluster, load: Load) -> dict[str, float]:
 
 def _add_delays(sample: Sample, delays: list[int], probes: int) -> None:
     histogram = histograms.of(delays)
-    sample.figures |= {name: ms for name, ms in histograms.percentiles(histogram, "delay").items() if name in UNITS}
+    sample.figures |= {name: ms for name, ms in histograms.percentiles(histogram, "delay").items() if name in FIGURES}
     sample.histograms["delay"] = histograms.packed(histogram)
     sample.checks.append(Check("every probe was seen", len(delays) == probes, f"{len(delays)} of {probes}"))
 
