@@ -376,23 +376,28 @@ def table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> Iterator[st
 PHASES_INTRO = """\
 # Phases and waits
 
-Each direction of a flow has a `phase`, which says how far the flow has got. While something holds the flow up, its
-`waiting_for` says what that is. You find both in the JSON output of [`hub status`](operations.md#status) and in the
-[metrics](../metrics.md). The command's text output and the console show what a flow waits for.
+A *flow* reads one table or other resource from a system, writes it to a system, or does both. For each direction of a
+flow, the field `phase` says how far the flow has got. While something holds the flow up, the field `waiting_for` says
+what that is. You find both fields in the JSON output of [`hub status`](operations.md#status) and in the
+[metrics](../metrics.md). The command's text output and the console also show what a flow waits for.
 
-If a derived entity has to wait, the JSON output says so under `derived`, and also in the flows of that entity.
+A [derived entity](derived.md), whose records the hub computes with a query, can have to wait too. The JSON output
+then says so under `derived`, and also in the flows of that entity.
 
 ## Phases
 
 A flow is in the first phase of this table that applies to it. While the flow is paused or the hub is stopped, the flow
 stays in the phase that it has reached.
+
+A *backfill* reads or writes all of a flow's existing rows, and a flow's *first copy* is its first backfill. A system's
+*log* is the stream from which the hub reads its changes, such as PostgreSQL's write-ahead log.
 """
 
 WAITS_INTRO = """\
 ## Waits
 
-`waiting_for` is null if the flow is not waiting, or if it is run by a hub of release 0.4 or earlier. Otherwise it has
-these fields:
+`waiting_for` is null if the flow is not waiting, or if the flow's node runs release 0.4 or earlier of crdtsync.
+Otherwise it has these fields:
 
 | field | meaning |
 |---|---|
@@ -402,16 +407,26 @@ these fields:
 | `since`, `age` | When the wait began, and how many seconds it has lasted. Both are reset when the hub restarts. |
 | `overdue` | Whether the wait has lasted longer than its limit. If so, the flow is [degraded](operations.md#health). |
 
-A flow that waits has the state `waiting`. The conditions `orders` and `transaction` are exceptions. They delay only one
-batch of writes, so the flow's state remains `running`.
+Besides its phase, a flow has a *state* in the status, which is `waiting` during a wait. The conditions `orders` and
+`transaction` are exceptions. They delay only one batch of writes, so the flow's state remains `running`.
 
 A limit that is marked "without progress" is measured from the last time that any backfill read rows, or any first copy
 wrote rows. So a first copy that merely takes long does not degrade the flows that wait for it. Similarly, the limit of
-`survey` is measured from the last time that the hub listed more of the target's rows. If a condition has no limit, the
-status reports its cause separately.
+`survey` is measured from the last time that the hub listed more of the target's rows. A condition with the limit "none"
+is never overdue, because the status reports what causes that wait separately.
 
-The reasons below are printed exactly as the status shows them. In them, a [*gap*](verification.md#gaps) is a period
-whose changes the hub may have missed. The [glossary](../glossary.md#the-hub) explains the other terms.
+The reasons below are printed exactly as the status shows them. They use the following terms, and the
+[glossary](../glossary.md#the-hub) explains any others:
+
+- A *record* is the hub's own copy of a row. The hub *merges* the edits of all systems into it.
+- A *copy* of a table is the table that the hub fills from it in another database.
+- A [*gap*](verification.md#gaps) is a period whose changes the hub may have missed.
+- A [*subset*](subsets.md) is the selection of rows that one database gets. If its setting cannot be used, the *subject*
+  of the condition `subset` is a sentence that says why.
+- A [*partition*](partitions.md) is a part of an entity's records that is synced separately, so as to use more cores.
+- A [*saga*](../../guide/hub-sagas.md) is a series of calls to services that the hub makes for a record.
+- A node *runs* a system if it is the node that reads and writes that system. A [*standby*](failover.md#several-nodes)
+  is a node that could take that work over.
 """
 
 
@@ -438,7 +453,19 @@ CAUSES_INTRO = """\
 This page lists every kind of problem and warning that [`hub status`](operations.md#health) reports. With `-o json`,
 the status lists them under `alerts`, and the field `condition` has one of the names below. The status shows a problem
 or warning at once. The *delay* is how long the condition has to last before the hub also sends an
-[alert](../../guide/hub-alerts.md). The [glossary](../glossary.md#the-hub) explains terms such as flow, site and saga.
+[alert](../../guide/hub-alerts.md).
+
+The tables use the following terms, and the [glossary](../glossary.md#the-hub) explains any others:
+
+- A *system* is a database or a service. A *flow* reads one of its tables or other resources, writes it, or does both.
+- A *record* is the hub's own copy of a row. A [*verification*](verification.md) compares a system's rows with the
+  records.
+- A [*conflict*](operations.md#conflicts) is *open* while the hub waits for a person's decision.
+- A [*dead letter*](operations.md#dead-letters) is a change that the hub could not apply, and has set aside. A *report*
+  is an entry in the same list that only points out a problem.
+- A *reload* applies a changed [hub file](file.md) without a restart.
+- A [*site*](sites.md) is a node, together with the systems that only this node syncs.
+- A [*saga*](../../guide/hub-sagas.md) is a series of calls to services that the hub makes for a record.
 """
 LEVEL_INTROS = {
     "problem": "## Problems\n\nA problem means that some data is not being synced. The hub is then not healthy.\n",
