@@ -28,7 +28,7 @@ class DeltaSettings(Table, kw_only=True):
             "The URL of an S3-compatible server to use instead of AWS. It may be `http://` only for a loopback address."
         ),
     ] = ""
-    region: Annotated[str, about(REGION, default="on S3 `AWS_REGION`, or us-east-1")] = ""
+    region: Annotated[str, about(REGION, default="for S3, the variable `AWS_REGION`, or else us-east-1")] = ""
     access_key_id: Annotated[
         str,
         about(

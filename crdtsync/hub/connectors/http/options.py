@@ -139,7 +139,11 @@ class HttpOptions(Table, kw_only=True):
         str, about("The field of a response that is false on the last page.", default="`has_more` or the like")
     ] = ""
     page_param: Annotated[
-        str, about("The query parameter for the cursor, page number or offset.", default="the value of `paging`")
+        str,
+        about(
+            "The query parameter for the cursor, page number or offset.",
+            default="`cursor`, `page` or `offset`, according to `paging`",
+        ),
     ] = ""
     complete: Annotated[
         bool | None,
@@ -163,7 +167,7 @@ class HttpOptions(Table, kw_only=True):
         str | Literal[False],
         about(
             "REST: the call that looks a record up by its key, or `false` if the API has no such call.",
-            default="`GET path?FIELD={key}`",
+            default="`GET path?FIELD={key}`, where FIELD is the field to search by",
         ),
     ] = ""
     create: Annotated[str, about("REST: the call that creates a record.", default="`POST path`")] = ""

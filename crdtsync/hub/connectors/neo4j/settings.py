@@ -66,7 +66,7 @@ class Neo4jOptions(Table, kw_only=True):
         Meta(
             description="The type of the relationship that the hub creates for each reference (foreign key), such as "
             '`{ customer_id = "PLACED_BY" }`. With `""` as the type, it creates no relationship.',
-            extra={"default": "`CUSTOMER` for `customer_id`"},
+            extra={"default": "from the field's name, such as `CUSTOMER` for `customer_id`"},
         ),
     ] = {}
     between: Annotated[

@@ -38,8 +38,8 @@ class Settings(Table, kw_only=True):
     sweep_interval: Annotated[
         Seconds,
         about(
-            "How often a poll also reads all customers, and the variations of those products that have not "
-            "changed themselves."
+            "How often a poll also reads all customers and variations. The API cannot list these by their time of "
+            "change, so other polls read no customers, and only the variations of changed products."
         ),
     ] = Seconds(900)
     reactivate_webhooks: Annotated[
