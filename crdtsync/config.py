@@ -56,8 +56,8 @@ class ClusterSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # fragments
     batch_bytes_max: int = 4 * MIB  # maximum size of the rows of one batch; it must be below part_bytes_max, so that a
     # batch is never split into chunks
-    evict_after: int = 0  # s without hearing from a member after which a node votes to evict that member, counted only
-    # while the node itself runs; 0: never
+    evict_after: int = 0  # s without hearing from a member after which a node votes to evict that member, which removes
+    # it from the cluster; time during which the voting node is stopped does not count; 0: never
 
 
 class EdgeRole(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -78,8 +78,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     advertise: str = ""  # address at which peers reach this node; by default the listen address, so you must set it if
     # the node listens on 0.0.0.0 or [::]
     join: tuple[str, ...] = ()  # addresses of members through which this node joins the cluster
-    bootstrap_expect: int = 0  # number of empty nodes that start a new cluster together, and find each other through
-    # join; with 0, a node that has join only joins an existing cluster
+    bootstrap_expect: int = 0  # number of empty nodes that start a new cluster together; they find each other through
+    # the addresses in `join`; with 0, a node with such addresses can only join an existing cluster
     insecure: bool = False  # allow plaintext on non-loopback addresses
     tls_ca: str = ""  # PEM file of trusted certificate authorities; with tls_cert and tls_key it turns TLS on
     tls_cert: str = ""  # PEM file of this node's certificate, followed by any intermediate certificates
@@ -98,7 +98,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     holders_min: int = 2  # status() warns if fewer members than this hold a bucket, unless every member holds it
     lease: float = 0.0  # s for which members keep deletions (tombstones) for this edge node while it is offline; 0
     # means cluster.evict_after if that is set, and otherwise 24 hours
-    edge_lease_max: float = 30 * 86_400.0  # s that the lease of an edge node may last at most, if this member grants it
+    edge_lease_max: float = 30 * 86_400.0  # s that an edge node's `lease` may last at most; this member grants no
+    # longer lease
     edges_max: int = 10_000  # maximum number of edge nodes that have a lease on this member
     edge_roles: dict[str, EdgeRole] = {}  # for each role that an edge node's certificate can have, the patterns of the
     # buckets that the node may `read` and `write`; "{name}" in a pattern stands for the edge node's name
@@ -129,8 +130,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     map_bytes: int = 64 * 1024 * MIB  # size of LMDB's sparse memory map, which grows when 80 % of it is used
     auto_compact: bool = True  # compact the LMDB database in the background when most of its file has been unused for
     # some time
-    backup_time_max: float = 6 * 3600.0  # s that a backup may hold its LMDB snapshot; LMDB cannot reuse freed pages
-    # meanwhile
+    backup_time_max: float = 6 * 3600.0  # s that a backup may take; a running backup keeps LMDB from reusing freed
+    # pages, so the database file can grow meanwhile
     merge_bytes_max: int = 256 * MIB  # maximum size of the rows that merging a backup may add to one bucket; they are
     # added in one atomic step
 
@@ -157,7 +158,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     transfers_out_max: int = 8  # maximum number of concurrent outgoing transfers; even at this limit, every peer can
     # get one transfer
     staged_bytes_max: int = 256 * MIB  # maximum total size of the deltas that have arrived only in part; above it, the
-    # node drops all but one of them and requests them again
+    # node keeps one of these deltas, drops the others and requests them again
     parked_bytes_max: int = 32 * MIB  # size of the buffer for pushed changes that arrive before changes that they
     # depend on; when it is full, further such pushes are refused
     actors_per_part_max: int = 65_536  # maximum number of actors in one version vector or chunk; a node becomes a new
@@ -171,8 +172,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     fan_out: int = 3  # number of peers to which a node pushes its writes if the cluster is larger than full_mesh_max
     full_mesh_max: int = 8  # cluster size up to which every node pushes to every other node
     members_max: int = 1024  # the cluster admits no new node once it has this many members, counting former members
-    buckets_max: int = 1024  # maximum number of buckets with data on one node; counting the buckets that have been
-    # emptied, the limit is 16 times as high
+    buckets_max: int = 1024  # maximum number of buckets with data on one node; a second limit, which is 16 times as
+    # high, also counts the buckets that have been emptied
     send_queue_bytes_max: int = 64 * MIB  # if more than this is waiting to be sent on a connection to a peer, the node
     # closes that connection
     message_bytes_max: int = 16 * MIB  # maximum size of one frame that is sent to or received from a peer
@@ -201,7 +202,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     # separately to its intermediate values
     conflicts_kept: int = 100  # number of recent conflicts that status() reports
     requests_kept: int = 300_000  # number of request ids that the node remembers in order to recognise retries, at
-    # about 250 bytes each; at 20,000 writes a second, the default lasts 15 s
+    # about 250 bytes each; at 20,000 writes a second, the default covers the last 15 s of writes
     request_age_max: float = 86_400.0  # s for which a request id is remembered; it must be longer than any caller goes
     # on retrying
     close_timeout: float = 5.0  # s that close() spends pushing unsent writes
@@ -323,8 +324,8 @@ class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     page_bytes: int = 256 * KIB  # target size of a page of scan results, set elements or changes
     restore_bytes_max: int = 16 * 1024 * MIB  # maximum size of the backup files of one restore, which the node keeps on
     # its disk until it has merged them
-    window_bytes: int = MIB  # size of the requests that the server reads from one ApplyStream call before the store has
-    # applied them
+    window_bytes: int = MIB  # total size of the requests that the server may read ahead from one stream of writes (an
+    # ApplyStream call), before the store has applied them
     heartbeat: float = 10.0  # s without changes after which the server sends a watcher its current position (token); a
     # watcher can choose another interval
 
@@ -392,7 +393,8 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
 
     # -- several nodes
     session: str = "writes"  # none | writes | reads: what another node must have received before the client uses it
-    # after a failover; "writes" means the client's own writes, and "reads" also means the writes that it has read
+    # after a failover; with "writes", it must have the client's own writes; with "reads", it must also have all writes
+    # that the client has read
     shuffle: bool = False  # start with a random address instead of the first, to spread clients over nodes
 
     # -- security
@@ -416,7 +418,8 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     # stream is idle
     page_items: int = 1000  # keys or objects that a listing fetches at a time
     page_bytes: int = 4 * MIB  # size at which a page of a listing ends, even if it has fewer than page_items entries
-    watch_ahead: int = 1000  # responses that a watcher buffers before the node has to wait
+    watch_ahead: int = 1000  # responses that a watcher buffers in the client; when the buffer is full, the node has to
+    # wait
     watch_heartbeat: float = 5.0  # s without changes after which the node sends a watcher its current position (token)
     # again
     stream_operations: int = 1000  # operations of a write stream that are sent as one batch

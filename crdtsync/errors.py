@@ -223,7 +223,7 @@ class LastHolder(Misuse):
 
 
 class BackupMismatch(Misuse):
-    """Backups do not form a chain, or do not match the contents of the store."""
+    """The files are not a full backup followed by its incremental backups, or do not match the store's contents."""
 
 
 # ---- environment ---------------------------------------------------------------------------------------------------
@@ -234,7 +234,7 @@ class ExtraMissing(EnvironmentFault, ImportError):
 
 
 class StoreInUse(EnvironmentFault):
-    """Another process, or another handle in this one, has the directory open."""
+    """The directory is already open, in another process or in this one."""
 
     hint = "Stop the other process first. Programs can use one directory together if each opens it with shared=True."
 
@@ -275,7 +275,7 @@ class StoreDamaged(EnvironmentFault):
 
 
 class RowDamaged(EnvironmentFault):
-    """A row on disk fails its checksum. It is quarantined until a peer repairs it."""
+    """A row on disk fails its checksum. The node sets it aside until another node has sent a good copy."""
 
     hint = "The node requests the row from its peers; try again when status() shows no damaged rows."
     exit_code = 5
@@ -322,7 +322,7 @@ class ListenFailed(EnvironmentFault):
 
 
 class JoinError(EnvironmentFault):
-    """No member admitted this node within ``join_timeout``, or the snapshot transfer stalled for that long."""
+    """No member admitted this node within ``join_timeout``, or its first copy of the data stalled for that long."""
 
     hint = "Check that one of the addresses in join= is a running member that this node can reach."
     exit_code = 3
@@ -561,7 +561,7 @@ class QuorumMissing(EnvironmentFault):
 
 
 class StartingOver(EnvironmentFault):
-    """The node is joining, catching up after a start, or doing a full resync (for example after an eviction)."""
+    """The node is joining, catching up after a start, or replacing its data with another member's (a full resync)."""
 
     hint = "Wait until status()['state'] is 'member' again; unsent writes are in the rescue file."
 
@@ -600,7 +600,7 @@ class Offline(EnvironmentFault):
 
 
 class ActorsExhausted(EnvironmentFault):
-    """A bucket's version vector is full. It has an entry for each run of a node that has written to the bucket."""
+    """A bucket's version vector is full. It gains an entry whenever a node first writes there after a start."""
 
     hint = (
         "Nodes that have written to it since they started can still write. Raise actors_per_part_max on every member, "
@@ -628,7 +628,7 @@ class OversizedFrame(BadFrame):
 
 
 class BadTransfer(PeerFault):
-    """The rows or version vectors of a delta are inconsistent, or contradict what this node holds."""
+    """The rows or version vectors that a peer has sent are inconsistent, or contradict what this node holds."""
 
 
 class BadRecord(PeerFault):

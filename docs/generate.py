@@ -86,12 +86,48 @@ its `--admin` address. Data commands work with those too. A node's `--serve` add
 as in `crdtsync set KEY -- -5`. SECONDS may have a [unit](settings.md#files-variables-and-flags), as in `2min`.
 """
 
+# The terms that the commands of a section use.
+SECTION_INTROS = {
+    "Running a node": """\
+A *node* is one replica of the store. An *edge node* is a replica on a device, which connects to a member of the cluster
+and has no vote. A *site* is a node of a hub, together with the database that only this node syncs. The *row table* is
+the database file in which a node keeps its data.
+""",
+    "Hub": """\
+The hub syncs *systems*, such as databases and shops. An *entity* is a kind of record, such as `customer`, and a *flow*
+connects an entity with one table or other resource of a system. A *target* is a system that the hub writes to. A
+*backfill* reads or writes all existing records of a flow. *Verification* is the hub's regular comparison of a system
+with its own records. A *dead letter* is an event or a write that has failed, and that the hub has set aside for you. A
+*partition* is a part of an entity's records that is synced separately. A *saga* is a series of calls to services that
+the hub makes for a record.
+""",
+    "Data": """\
+An *object* is one stored value, such as a counter, a set or a *register*, which holds a single value. A *ledger* is a
+stock level: the latest stock-take plus the *movements* since then, such as sales. A *token* is a string that identifies
+the writes which a node had at some moment. A *consumer* reads changes from a stored position, called its *cursor*.
+""",
+    "Cluster": """\
+A *member* is a node that belongs to the cluster, and its *peers* are the other nodes. A *bucket* is a namespace of
+keys, and a member *holds* a bucket if it keeps a copy. A PATTERN is a bucket's name, or a prefix followed by `*`. In a
+*full resync*, a node replaces its data with another member's. It first saves the writes that only it had in a *rescue
+file*.
+""",
+    "Access control": """\
+In this section, a *token* is a secret with which a user logs in. An *end user* is a person who logs in with a token
+from your identity provider instead, and SUBJECT is that person's id there.
+""",
+}
+
 SETTINGS_INTRO = """\
 # Settings
 
 Most nodes need only `name`, `listen`, `advertise`, `join`, `serve`, `http`, the three TLS files, `durability` and
 `log_level`. The other settings are for special uses and tuning. The hub has [its own file](hub/file.md).
-The [glossary](glossary.md#the-store) explains terms such as bucket, member, edge node and delta.
+
+A *member* is a node that belongs to the cluster, and its *peers* are the other nodes. An *edge node* is a replica on a
+device, which connects to a member and has no vote. A *bucket* is a namespace of keys. A *row* is the smallest piece of
+data that is replicated, such as one element of a set, and a *tombstone* is a row that records a deletion. A node keeps
+its rows in an LMDB database. The [glossary](glossary.md#the-store) explains the other terms.
 """
 
 SETTINGS_SOURCES = f"""\
@@ -131,9 +167,13 @@ ERRORS_INTRO = """\
 # Errors and exit codes
 
 All errors are in `crdtsync.errors` and derive from `CrdtsyncError`, through one of the four families below. A node
-logs and counts every error that it raises. [Troubleshooting](../guide/troubleshooting.md) has remedies, and the
-[glossary](glossary.md#the-store) explains terms such as bucket, token and row table. In the tables of errors, a name in
-parentheses is another class from which the error derives.
+logs and counts every error that it raises. [Troubleshooting](../guide/troubleshooting.md) has remedies. In the tables
+of errors, a name in parentheses is another class from which the error derives.
+
+A *member* is a node that belongs to the cluster. An *edge node* is a replica on a device, which connects to a member. A
+*bucket* is a namespace of keys. The *row table* is the database file in which a node keeps its data, and a *checkpoint*
+saves recent writes to that file. A *token* is a string that identifies the writes which a node had at some moment,
+except where an error is about logging in. The [glossary](glossary.md#the-store) explains the other terms.
 
 Every error has these attributes:
 
@@ -158,6 +198,8 @@ def cli_page() -> Iterator[str]:
     yield from shared_options(root, list(itertools.chain(*sections.values())))
     for section, contexts in sections.items():
         yield f"## {section}\n"
+        if section in SECTION_INTROS:
+            yield SECTION_INTROS[section]
         common = common_options(contexts)
         if common:
             yield "Several commands of this section take these options:\n"

@@ -215,7 +215,7 @@ def allow(remote: Remote, name: str, **options: Any) -> None:
 @rule_options
 @operator_options
 def disallow(remote: Remote, name: str, **options: Any) -> None:
-    """Remove rules from a role. Give them as they were added."""
+    """Remove rules from a role. Name each rule with the same options that added it."""
     if not (rules := rules_of(**options)):
         raise click.UsageError("Give rules with --read, --write or --action.")
     _change(remote, f"Removed from {name}: {_described(rules)}", disallow={"role": name, "rules": rules})

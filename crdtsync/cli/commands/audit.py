@@ -75,7 +75,7 @@ def _shown(entry: dict[str, Any]) -> dict[str, Any]:
 )  # fmt: skip
 @operator_options
 def verify(remote: Remote, anchors: Path | None) -> int:
-    """Check the hash chains for changed, missing and truncated entries. Exit status 1 if there are any.
+    """Check the audit log for changed, missing and truncated entries. Exit status 1 if there are any.
 
     Someone with a node's files or key can recompute a whole chain. Only --anchors, kept elsewhere, reveals that.
     """

@@ -24,7 +24,7 @@ def command(remote: Remote, watch: float | None) -> None:
     EVENTS TO RECEIVE  events that the peer has and this node lacks
     CLOCK SKEW         how far the peer's wall clock is ahead of this node's
     NOT FSYNCED        events that this node could lose in a power failure
-    ACTORS             version vector entries: one per node start that wrote
+    ACTORS             version vector entries: one per node run that made writes
     TOMBSTONES         deleted rows that cannot be garbage-collected yet
     GC WAITING FOR     members that have not confirmed those deletes
     HOLDERS            members with the bucket, if members hold different buckets

@@ -153,7 +153,7 @@ def edge(
 )
 @output_option
 def renew(file: Path, ca: Path, ca_key: Path | None, days: float | None, output: str) -> None:
-    """Extend the certificate in FILE, which may be the CA's own.
+    """Extend the validity of the certificate in FILE, which may be the CA's own.
 
     The certificate keeps its key, names and permissions, so only FILE changes. If you renew the CA's certificate,
     everything that the CA has signed stays valid. A running node loads the file by itself. A revoked certificate stays

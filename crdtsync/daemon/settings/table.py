@@ -35,7 +35,7 @@ OTHER_VARIABLES = {
     "CRDTSYNC_DATABASE": "URL of a site's database, like `start --database`",
     "CRDTSYNC_TIMEOUT": "request timeout, like `--timeout`",
     "CRDTSYNC_OUTPUT": "output format, like `--output`",
-    "CRDTSYNC_KERNELS": "native or pure: use these kernels instead of the fastest available",
+    "CRDTSYNC_KERNELS": "native (compiled) or pure (Python): which version of the speed-critical code to use",
     "CRDTSYNC_PURE": "set to 1 during installation to build without the compiled kernels",
 }
 

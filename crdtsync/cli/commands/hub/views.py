@@ -59,7 +59,7 @@ def print_view(store: State, output: str, name: str, limit: int | None, filters:
 def events(store: State, output: str, limit: int | None, **filters: Any) -> None:
     """List the events that the hub has received, newest first.
 
-    JSON and CSV include each event's id, checksum and payload. Records that a backfill reads are not events.
+    JSON and CSV include each event's id, checksum and payload. Records that a backfill reads are not listed.
     """
     print_view(store, output, "source_events", limit, filters, "There are no such events.")
 
