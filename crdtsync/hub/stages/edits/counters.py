@@ -55,10 +55,11 @@ class Counters:
 
     def _discount_copied(self, work: Work, record: Record, link: Link, row: Snapshot) -> None:
         """Let a logged insert or change of key add only what the echo of the row's copy has not added already."""
-        for copy in (work.link(record, other.link_prefix) for other in self._others):
-            for name in self._names & copy.marks.keys() & copy.edits.keys() & row.keys():
-                if copy.marks[name].is_copied_total:
-                    counters.deduct_copied_total(link, name, copy.marks[name].share)
+        copies = [work.link(record, other.link_prefix) for other in self._others]
+        for name in self._names & row.keys():
+            marks = (copy.marks[name] for copy in copies if name in copy.marks and name in copy.edits)
+            if totals := [mark.share for mark in marks if mark.is_copied_total]:
+                counters.deduct_copied_total(link, name, max(totals))  # see `merge/copied_totals.py`
 
     def follow_skipped(self, work: Work, records: Sequence[Record], arrival: Arrival) -> None:
         """Take the hub's increments from an event that is quarantined or filtered, or they would count as edits later.

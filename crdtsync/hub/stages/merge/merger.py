@@ -20,6 +20,7 @@ from crdtsync.hub.recovery.undated import UndatedEdits
 from crdtsync.hub.spec import POLICIES, STORE, HubConfig
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.stages.merge.conflicts import Conflicts
+from crdtsync.hub.stages.merge.copied_totals import count_once
 from crdtsync.hub.stages.merge.corrections import correct
 from crdtsync.hub.stages.merge.creations import Creations
 from crdtsync.hub.stages.merge.ledgers import Ledgers, LevelChange
@@ -159,6 +160,8 @@ class Merger:
         if remote.deleted_at > NEVER:
             self._delete(record, remote.deleted_at)
             self._lost_updates.note(work, record, editors, before, lacks_steps=False)
+        if remote.newcomers:
+            count_once(work, record, self._routes, remote.newcomers, self._counters)
         self.starts.review(work, record, editors, has_remote_edits=has_remote_edits)
         survivor = self.creations.review(work, record, has_remote_edits=has_remote_edits)
         if survivor is not None:

@@ -25,6 +25,7 @@ class RemoteEdits:
     are_found: bool = False
     lack_steps: bool = False  # `Cause.steps` does not say by how much they have changed the numbers
     deleted_at: Time = NEVER  # a branch deleted the row then, and has inserted it again since
+    newcomers: set[str] = field(default_factory=set)  # the prefixes of the links that no merge has had yet
     # The branches' deletions that stand, each with the shares of the counters that the record had taken before it.
     deletions: list[tuple[Edit, dict[str, TakenEdit]]] = field(default_factory=list)
 
@@ -36,6 +37,8 @@ def take_remote_edits(work: Work, record: Record, routes: Sequence[Route]) -> Re
     for route in routes:
         link, name = record.links[route.link_prefix], route.flow.link
         is_news = link.unmerged not in ("", merged.inputs.get(name))
+        if is_news and name not in merged.inputs and name not in (before or ()):
+            found.newcomers.add(route.link_prefix)
         if is_news:
             merged.inputs[name] = link.unmerged
             record.cause.traces = [*link.traces, *record.cause.traces]
