@@ -13,11 +13,13 @@ from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.earlier_values import EARLIER_VALUES_MAX
+from crdtsync.hub.rules.privacy.screen import Withheld
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import cascades
+from crdtsync.hub.stages.edits.removals import is_elsewhere
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links import corrections, gaps, observation, pending_writes
+from crdtsync.hub.store.links import assumptions, corrections, gaps, observation, pending_writes
 from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Snapshot, Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.verifications import CORRELATION
@@ -57,6 +59,31 @@ class LinkNotes:
                     for name in {each.field for each in row.differences} & link.pending.keys() - {EXISTS}:
                         pending_writes.take_echo(link, name, link.pending[name])
                         record.dirty[route.link_prefix] = route.rules
+
+    def take_back_removals(self, mismatches: list[Mismatch]) -> list[str]:
+        """Note that a restore has brought back the hub's own copies of the rows that had left a subset.
+
+        Each would otherwise pass for a new row that clashes with its record.  Only its differences are edits now,
+        except in the counters, to which other sites may have added since.  Returns the keys of these rows.
+        """
+        route, keys = self._side.route, []
+        rows = (each for each in mismatches if route.exact and isinstance(each.merged, Withheld))
+        for some in chunks((each for each in rows if each.differences[0].kind == "extra"), RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                for record, row in zip(work.records(route.flow.entity, [each.key for each in some]), some, strict=True):
+                    link, merged = work.link(record, route.link_prefix), record.merged
+                    if not is_elsewhere(record, link):
+                        continue
+                    values = {
+                        name: value if route.rules.policies.get(name) == "sum" else merged.values[name]
+                        for name, value in self.latest_values(row, link).items()
+                        if name in merged.values
+                    }
+                    for name, value in (values | {EXISTS: True}).items():
+                        assumptions.assume_form(link, name, value, value, merged.time_of(name))
+                    record.dirty[route.link_prefix] = route.rules
+                    keys.append(row.key)
+        return keys
 
     def note_reverted(self, mismatches: list[Mismatch]) -> None:
         """Note what these rows have.  A log without old values could not tell their next changes from the restore's."""

@@ -21,6 +21,7 @@ from crdtsync.hub.recovery import refills
 from crdtsync.hub.recovery.loads import Load
 from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.rules.migrations.models import load_model
+from crdtsync.hub.rules.privacy.screen import Withheld
 from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.gate import allowances, cascades
@@ -120,11 +121,21 @@ class Questions:
         computed = {self._flow.first_name(each.name) for each in model.table.columns if each.computed} if model else ()
         for row in reverted:
             self._reverted.add(row.key)
-            if not row.merged.exists and len(self._results) < flow_conflicts.RESULTS_MAX:
+            if isinstance(row.merged, Withheld):
+                row = self._compared_with_record(row)
+            elif not row.merged.exists and len(self._results) < flow_conflicts.RESULTS_MAX:
                 self._synced[f"{self._flow.entity}:{row.key}"] = row.link.synced
             for each in [each for each in row.differences if each.field not in computed] or row.differences:
                 values = (each.found, each.expected) if each.field else (True, row.merged.exists)
                 self._add_result(row.key, each.field, *((MASK, MASK) if each.personal else values))
+
+    def _compared_with_record(self, row: Mismatch) -> Mismatch:
+        """Return what an answer can change of a row that had left the subset.  Its record and its counters stay."""
+        assert row.event is not None
+        merged, policies = replace(row.merged, exists=True), self._side.route.rules.policies
+        found = self._side.differences(row.key, row.event, merged, row.link)
+        differences = [each for each in found if policies.get(each.field) != "sum"]
+        return row._replace(merged=merged, differences=differences or row.differences)
 
     def _add_result(self, key: str, name: str, theirs: Any, ours: Any) -> None:
         if len(self._results) >= flow_conflicts.RESULTS_MAX:

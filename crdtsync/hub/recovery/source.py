@@ -221,7 +221,11 @@ class SourceRecovery(SourcePass):
             self.repairs.overrule([each for each in agreeing if each.link.known.get(EXISTS)])
             agreeing = [each for each in agreeing if not each.link.known.get(EXISTS)]
         super()._merge(agreeing)
-        return super()._merge(differing if self._questions.answer == "follow" else self._without_reverted(differing))
+        if self._questions.answer != "follow":
+            return super()._merge(self._without_reverted(differing))
+        returned = self._notes.take_back_removals(differing)
+        super()._merge(differing)
+        return self.repairs.queue(returned)  # those that stay outside the subset have to go again
 
     def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
         """Return the rows that are new since a restore.  The others wait for a person, or are overruled as decided."""
