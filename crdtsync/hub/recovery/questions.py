@@ -45,6 +45,7 @@ MAY_HAVE_NEW_KEY = (
     "The new row {new} has the values of {old}, so it may be that row under another key. Following would then lose "
     "the changes and child rows that other systems have given {old}. Keeping leaves both rows."
 )
+BLOCKING_ROW = "(another row under its key)"  # in place of a field
 WENT_BACK = "The table has gone back to an earlier state, as when an older dump is loaded."
 
 
@@ -136,6 +137,12 @@ class Questions:
         found = self._side.differences(row.key, row.event, merged, row.link)
         differences = [each for each in found if policies.get(each.field) != "sum"]
         return row._replace(merged=merged, differences=differences or row.differences)
+
+    def hold_blocking(self, keys: list[str]) -> None:
+        """Take the keys of renamed records under which a restore has brought another row back."""
+        for key in keys:
+            self._reverted.add(key)
+            self._add_result(key, BLOCKING_ROW, "present", "absent")
 
     def _add_result(self, key: str, name: str, theirs: Any, ours: Any) -> None:
         if len(self._results) >= flow_conflicts.RESULTS_MAX:

@@ -13,6 +13,7 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import forgotten_increments
+from crdtsync.hub.recovery.blocking_rows import find_blocking_rows, remove_blocking_rows
 from crdtsync.hub.recovery.changed_keys import find_key_changes
 from crdtsync.hub.recovery.computed_columns import ComputedColumns
 from crdtsync.hub.recovery.doubled_rows import report_doubles
@@ -90,6 +91,7 @@ class SourceRecovery(SourcePass):
         if self._has_met_rename:
             raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
         yield from self._judge_absent()
+        yield from self._judge_blocking_rows()
         yield from self._note_needless_deletions()
         yield from self._review_forgotten_increments()
         self._review_unanswered_increments()
@@ -128,6 +130,20 @@ class SourceRecovery(SourcePass):
                 moves = ForgottenMoves(work, route)
                 for key in filter(moves.is_awaited, some):
                     moves.take_row(key, rows[key], rows.get(Places(work, route).get(key).location))
+
+    def _judge_blocking_rows(self) -> Steps[None]:
+        """Following the restore keeps such a row, and the change of key that it blocks then stays a dead letter."""
+        pipeline, route = self._job.pipeline, self._side.route
+        if not (self._questions.is_restore and route.two_way and self._job.connector.can("look_up")):
+            return
+        if may_hide_moves(self._gap, route) or not (keys := find_blocking_rows(pipeline, route, self._lacks_row)):
+            return
+        yield from self._timing.catch_up(self._clock.time())  # the application may have inserted them just now
+        if self._questions.answer == "keep":
+            remove_blocking_rows(pipeline, route, keys)
+        elif not self._questions.answer:
+            self._questions.hold_blocking(keys)
+            self.tally.different += len(keys)
 
     # -- the rows that the table has
 

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal, InvalidOperation
 
+from crdtsync.hub.recovery.questions import BLOCKING_ROW
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.randomised import commands, rows
 from tests.hub.randomised.journal import shortened
@@ -160,10 +161,13 @@ class Incidents:
                 assert _is_shown_as(found, each["value"]), f"The preview was {each}, but the result is {found!r:.300}."
 
     def _record(self, name):
-        """Return its values by field, and under "" whether it exists, in the words of a preview."""
+        """Return its values by field, and under "" whether it exists, in the words of a preview.
+
+        The databases equal the oracle by now, so no other row has its key.
+        """
         record = json.loads(self._trial.hub.command("why", name).out)
         values = {each["field"]: each["value"] for each in record["fields"]}
-        return values | {"": "kept" if record["state"] == "exists" else "deleted"}
+        return values | {"": "kept" if record["state"] == "exists" else "deleted", BLOCKING_ROW: "absent"}
 
     def _locate(self, part):
         """Return the table and the tag of the row that a part is about."""

@@ -52,7 +52,8 @@ def test_the_values_of_the_row_that_had_a_key_in_the_backup_are_no_edits(start, 
     assert not trial.hub.conflicts()
 
 
-def test_a_restored_row_that_blocks_a_change_of_key_is_reported_and_can_be_deleted(start):
+@pytest.mark.parametrize("answer", ["source", "hub"])
+def test_the_question_about_a_restore_covers_a_row_that_blocks_a_change_of_key(start, answer):
     trial = start(ITEMS, "INSERT INTO item VALUES (1, 'red', 10), (2, 'blue', 20)")
     source, copy = trial.sites
     backup = backups.dump(source)
@@ -63,9 +64,14 @@ def test_a_restored_row_that_blocks_a_change_of_key_is_reported_and_can_be_delet
     copy.run("UPDATE item SET id = 2 WHERE id = 1")
     trial.start_hub()
     clock.sleep(SETTLING_SECONDS)
-    (letter,) = trial.dead_letters()
-    assert "Delete that row" in letter["reason"]
-    source.run("DELETE FROM item WHERE id = 2")
+    assert source.run(EVERYTHING) == [(1, "red", 10), (2, "blue", 20)]
+    (question,) = trial.hub.conflicts()
+    trial.hub.resolve(question, answer)
+    if answer == "source":  # two rows want one key
+        clock.sleep(SETTLING_SECONDS)
+        (letter,) = trial.dead_letters()
+        assert "Delete that row" in letter["reason"]
+        source.run("DELETE FROM item WHERE id = 2")
     assert rows_of(trial, EVERYTHING) == [[(2, "red", 10)]] * 2
     assert not trial.dead_letters()
 
