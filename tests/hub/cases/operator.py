@@ -142,6 +142,8 @@ class Operator:
         for each in self._run.hubs.differences(command[1]):
             place = {"record": f"{question['entity']}:{each['key']}", "field": each["field"]}
             values = ROW_RESULTS.get(each["kind"], (each["found"], each["expected"]))
+            if each["kind"] == "extra" and self._run.hubs.store.bucket.get(place["record"]):
+                values = "kept", "kept"  # the row has only left this site's subset
             theirs.append(place | {"value": values[0]})
             ours.append(place | {"value": values[1]})
         sides = zip(question["sides"], (theirs, ours), strict=True)
