@@ -50,7 +50,8 @@ It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` li
    | `undated_keys`         | asks which key a record gets if several may be the latest                     |
    | `counter_totals`       | works out the totals that a doubtful counter may have                         |
    | `forgotten_increments` | doubts a counter whose changes may have cancelled out                         |
-   | `doubted_counts`       | does the same for stock levels                                                |
+   | `forgotten_totals`     | doubts a restored hub's total if all databases agree on another               |
+   | `doubted_counts`       | doubts stock levels in the same way                                           |
    | `held_levels`          | has those compared once all their sources are read again                      |
    | `reverted`             | keeps the old values of a restored database out of the records                |
    | `earlier_values`       | tells those values from the edits since the restore that no log has           |

@@ -46,7 +46,7 @@ def review(work: Work, route: Route, gap: OpenGap, counters: Iterable[list[str]]
     for key, name in counters:
         work.late[_prefix(route) + state.digest(key, name)] = None
         if not gap.is_log_whole:
-            _doubt(work, route, work.record(route.flow.entity, key), name, gap.state_time)
+            doubt(work, route, work.record(route.flow.entity, key), name, gap.state_time)
 
 
 class UnansweredDelivery:
@@ -83,10 +83,10 @@ class UnansweredDelivery:
             link, totals = work.link(record, self._route.link_prefix), record.merged.values
             for name in sorted(self._names & totals.keys()) if record.merged.exists and link.exists else ():
                 if not link.has(name, moved(totals[name], self._later[record.key].get(name), 0)):
-                    _doubt(work, self._route, record, name, self._sent_at)
+                    doubt(work, self._route, record, name, self._sent_at)
 
 
-def _doubt(work: Work, route: Route, record: Record, name: str, since: float) -> None:
+def doubt(work: Work, route: Route, record: Record, name: str, since: float) -> None:
     """Give a counter a found change of zero, unless its row has shown another since that time."""
     link = work.link(record, route.link_prefix)
     is_found = name in link.marks and link.marks[name].time > since

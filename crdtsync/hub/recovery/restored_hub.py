@@ -13,7 +13,7 @@ from contextlib import closing
 
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.records.merged import VERSION_STEP, next_version
-from crdtsync.hub.recovery import old_deletions
+from crdtsync.hub.recovery import forgotten_totals, old_deletions
 from crdtsync.hub.recovery.lost_time import LOST_SINCE, OUTDATED, RESTORED, lost_since
 from crdtsync.hub.recovery.open_gaps import GapKind, note_gap, open_gap
 from crdtsync.hub.rules.identity.witnesses import Witnesses
@@ -138,16 +138,23 @@ def release(
         return
     for flow in pipeline.config.flows_of(system):
         since = store.rows.get(OUTDATED + flow.name)
-        if since is None or not has_read_until(since):
-            continue
-        with pipeline.lock:
-            if store.rows.get(OUTDATED + flow.name) == since and _is_read_again(pipeline, flow, since):
-                for target in _unverified_copies(pipeline, flow):
-                    log.warning("%s cannot be verified, so the restored hub delivers all records again", target.name)
-                    deliver_all(target)
-                store.rows.put(RESTORED, pipeline.clock.time())
-                store.rows.delete(OUTDATED + flow.name)
-                store.rows.delete(LOST_SINCE + flow.name)
+        is_due = since is not None and has_read_until(since)
+        while is_due:
+            with pipeline.lock:
+                is_due = store.rows.get(OUTDATED + flow.name) == since and _is_read_again(pipeline, flow, since)
+                if is_due and not forgotten_totals.compare_some(pipeline, pipeline.routes[flow.name]):
+                    _release_flow(pipeline, flow, deliver_all)
+                    break
+
+
+def _release_flow(pipeline: Pipeline, flow: Flow, deliver_all: Callable[[Flow], None]) -> None:
+    for target in _unverified_copies(pipeline, flow):
+        log.warning("%s cannot be verified, so the restored hub delivers all records again", target.name)
+        deliver_all(target)
+    rows = pipeline.state.rows
+    rows.put(RESTORED, pipeline.clock.time())
+    rows.delete(OUTDATED + flow.name)
+    rows.delete(LOST_SINCE + flow.name)
 
 
 def rest(store: State, woken: Signal, sleep: Steps[None]) -> Steps[None]:
