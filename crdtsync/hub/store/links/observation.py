@@ -202,8 +202,9 @@ def rewind_shown(link: Link, rules: Rules, snapshot: Snapshot) -> None:
     unread = link.known.keys() - snapshot.keys()
     known, pending = ({name: each[name] for name in unread & each.keys()} for each in (link.known, link.pending))
     places = {name: version for name, version in link.pending_versions.items() if name in pending}
+    last_shown = {name: version for name, version in link.versions.items() if name in unread}
     rewind(link, rules, known | snapshot)
-    link.pending, link.pending_versions = pending, places
+    link.pending, link.pending_versions, link.versions = pending, places, last_shown
 
 
 def take_removal(link: Link, version: Version) -> None:
