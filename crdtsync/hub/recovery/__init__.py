@@ -39,6 +39,7 @@ It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` li
    | `changed_keys`         | finds the application's changes of keys in a lost log                         |
    | `forgotten_moves`      | finds the hub's own changes of keys, which a restored hub has forgotten       |
    | `blocking_rows`        | finds the rows that are back under the new key of another record              |
+   | `blocked_moves`        | finds the forgotten rows that block a change of key in a one-way copy         |
    | `forgotten_rows`       | finds the rows that came and went since the hub's backup                      |
 
 4. **Decide.**  A side that alone has moved on wins, and one that has gone back in time has not moved on.

@@ -118,6 +118,14 @@ class Gate:
         survey = self._claims.survey() or Survey(is_done=True)
         return survey.is_done and not (self._is_changing(survey) or self._claims.any)
 
+    def save_before_repair(self, connector: Connector, writes: list[Write]) -> set[str]:
+        """Save the rows that these writes will replace, and return the keys that have one.  Raises Unavailable."""
+        rows = _look_up(connector, self._route, writes)
+        found = [(write, row) for write, row in zip(writes, rows, strict=True) if row is not None]
+        if found:
+            self._keeper.keep(connector, "repair", found)
+        return {write.key for write, _ in found}
+
     # -- before the write
 
     def _decisions(self, connector: Connector, items: list[Item]) -> _Decisions | None:

@@ -28,6 +28,7 @@ from crdtsync.hub.records.places import Move, Place, Places, Refusal
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.blocked_moves import is_forgotten_row
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.gate.gate import Gate
@@ -42,7 +43,7 @@ from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.logs import dead_letters
+from crdtsync.hub.store.logs import dead_letters, queues
 from crdtsync.hub.tasks.steps import Steps
 
 KEYS_AT_ONCE = 200  # whose places fit into one batch of the store
@@ -61,7 +62,8 @@ class Mover:
     ) -> None:
         self._pipeline, self._route, self._flow, self._planner = pipeline, route, route.flow, planner
         self.failures, self._worker, self._source, self._clock = planner.failures, worker, source, worker.clock
-        self._writer = Writer(route, Gate(pipeline, worker.context.witnesses, route), planner.failures, worker, source)
+        self._gate = Gate(pipeline, worker.context.witnesses, route)
+        self._writer = Writer(route, self._gate, planner.failures, worker, source)
         self._replication = Replication(pipeline, route, worker)
         self._size = min(KEYS_AT_ONCE, route.flow.batch_size)
         self._agenda: dict[str, None] = {}  # the keys whose places to look at
@@ -314,10 +316,14 @@ class Mover:
         self._read_unseen_edits([item.write for item in batch.values()])
         results = yield from self._write(list(batch.values()))  # if it fails, the moves stay stored and are repeated
         self._worker.succeeded()
+        given_up = self._take_over_forgotten_rows(batch, results)
         with self._pipeline.work() as work:
             work.atomic = True
             for (key, item), result in zip(batch.items(), results, strict=True):
-                self._confirm(work, key, item, result)
+                if key in given_up and Places(work, self._route).records_at(key) == [item.write.key]:
+                    self._finish(work, key, item.write.key)
+                else:
+                    self._confirm(work, key, item, result)
         done = {key: result for key, result in zip(batch, results, strict=True) if result.status == "ok"}
         for rows, expected in carried:
             rows.confirm(expected, {key: to for key, to in new_keys.items() if key in done})
@@ -328,6 +334,26 @@ class Mover:
             yield from self._await_echoes(list(done))
         if delay := max(result.retry_after or self._flow.backoff * (result.status == "retry") for result in results):
             yield delay
+
+    def _take_over_forgotten_rows(self, batch: dict[str, Item], results: list[Result]) -> list[str]:
+        """Return the old keys of the moves that are given up, since a restored hub has left a row under the new key.
+
+        As after a pass, that row is saved and gets the record's values, and the gate reviews the old one's deletion.
+        """
+        if not isinstance(self._planner, OneWay):
+            return []
+        work = Work(self._pipeline.state)
+        repairs = {
+            key: repair
+            for (key, item), result in zip(batch.items(), results, strict=True)
+            if result.status == "rejected" and not item.error
+            if (move := Places(work, self._route).get(key).move) and move.to == item.write.key
+            if is_forgotten_row(work, self._route, key, move.to) and (repair := self._planner.repair_of(move.to))
+        }
+        taken = self._gate.save_before_repair(self._worker.connector, list(repairs.values())) if repairs else set()
+        if given_up := [key for key, repair in repairs.items() if repair.key in taken]:
+            queues.put(self._pipeline.state, queues.outbox(self._flow.name), {"keys": given_up}, len(given_up))
+        return given_up
 
     def _read_unseen_edits(self, writes: list[Write]) -> None:
         """A shop dates a whole record by its last change, so an unread edit would get the time of the hub's move."""
