@@ -203,8 +203,8 @@ def _key_counts(session: Session) -> Generator[Step, Any, dict[str, object]]:
     "INFO",
     -1,
     difference=(
-        "The reply has only a few of Redis's fields. In a large database, the key counts can be out of date, "
-        "because each `INFO` continues the count by at most 200,000 stored rows."
+        "The reply has only a few of Redis's fields. In a large database, the key counts can be out of date. "
+        "Each `INFO` reads at most 200,000 stored rows to count the keys, and the next `INFO` goes on from there."
     ),
 )
 def info(session: Session, request: Request) -> Steps:
