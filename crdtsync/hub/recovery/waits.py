@@ -5,19 +5,35 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Literal
 
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.flow_conflicts import open_conflicts_of
 from crdtsync.hub.recovery.cascades import has_unread_cascade
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery.open_gaps import is_compared, open_gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle.conditions import GAP, Reason
 
 Step = Literal["rely on records", "compute", "delete parent", "disown rows", "follow drop", "drop key"]
+MOVE_SECONDS_MAX = 300  # after a gap, for which it holds moves up.  Its database may be out of reach for days
 
 
 def reason_to_wait(store: State, step: Step, flows: Iterable[Flow]) -> Reason | None:
     """Return None if a step that rests on the records of these flows may be taken now."""
     return next((GAP.about(flow.name) for flow in flows if _holds_up(store, step, flow)), None)
+
+
+def reason_to_hold_moves(store: State, readers: Iterable[Route]) -> Reason | None:
+    """Return None if a change of key may now cascade to the rows of these tables, which have no key.
+
+    The cascade makes a new record of each row.  So it would bring back a row whose deletion a gap still hides.
+    """
+    for route in readers:
+        name, gap = route.flow.name, open_gap(store, route.flow.name)
+        if gap is None or store.clock.time() >= max(gap.since, gap.lost_at) + MOVE_SECONDS_MAX:
+            continue
+        if gap.hides_edits and not is_compared(store, name, route.fingerprint, gap):
+            return GAP.about(name)
+    return None
 
 
 def _holds_up(store: State, step: Step, flow: Flow) -> bool:

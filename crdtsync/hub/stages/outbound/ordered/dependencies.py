@@ -6,7 +6,9 @@ import logging
 from collections.abc import Callable, Sequence, Set
 
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery import waits
 from crdtsync.hub.rules.migrations.holds import load_holds
+from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Reasons
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.tables import Tables, first_copy_awaited_by
@@ -49,9 +51,12 @@ def waiting_briefly(waiting: Reasons, paused: Set[Delivery]) -> list[Delivery]:
 class Dependencies:
     """Serves one delivery loop."""
 
-    def __init__(self, system: Sequence[Delivery], compounds: Compounds, tables: Callable[[], Tables]) -> None:
+    def __init__(
+        self, pipeline: Pipeline, system: Sequence[Delivery], compounds: Compounds, tables: Callable[[], Tables]
+    ) -> None:
         """`system` has all flows into the database.  `tables` may have to ask the database."""
-        self._system, self._compounds, self._tables = system, compounds, tables
+        self._pipeline, self._system, self._compounds, self._tables = pipeline, system, compounds, tables
+        self._keyless = [each.flow for each in system if each.flow.is_keyless]
         self._awaited: dict[Delivery, str] = {}  # the flow whose first copy each waits for
 
     def reasons_to_wait(self, flows: Sequence[Delivery], own: Reasons, paused: Set[Delivery]) -> Reasons:
@@ -64,10 +69,23 @@ class Dependencies:
                 waiting.setdefault(each, reason)
         return waiting
 
+    def for_children(self, flows: Sequence[Delivery]) -> Reasons:
+        """Return the flows whose moves would cascade to a table without a key that some database has yet to compare."""
+        pipeline, reasons = self._pipeline, Reasons()
+        for child in self._keyless:
+            readers = (pipeline.routes[each.name] for each in pipeline.config.flows_about(child.entity) if each.inbound)
+            if reason := waits.reason_to_hold_moves(pipeline.state, readers):
+                moving = (each for each in flows if each.has_moves)
+                reasons |= {
+                    each: reason for each in moving if child.name in self._tables().followers_of([each.flow.name])
+                }
+        return reasons
+
     def _with_relatives(self, flows: Sequence[Delivery], own: Reasons, paused: Set[Delivery]) -> Reasons:
         """The flows that have to read first, and those whose rows would be refused without theirs."""
         # A reason may have ended between the checks of two flows.
         waiting = {each: reason for each in own if (reason := each.reason_to_wait())}
+        waiting |= self.for_children([each for each in flows if each not in waiting and each not in paused])
         causes: dict[str, str] = {}  # by flow, the relative that has a reason of its own
         whole_families: set[str] = set()  # the flows that wait with all their relatives
         for each in (each for each in waiting if each.first_copy.is_done and each not in paused):

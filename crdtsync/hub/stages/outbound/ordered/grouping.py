@@ -15,7 +15,7 @@ from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Batches, Dues, Piece, Reasons
-from crdtsync.hub.stages.outbound.delivery import Delivery, FlowUnavailable
+from crdtsync.hub.stages.outbound.delivery import Delivery, FlowUnavailable, Interrupted
 from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.ordered.absent_flows import AbsentFlows
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
@@ -71,7 +71,7 @@ class Grouping(Batches):
         self._moves_members = False  # in this turn, rows enter or leave the subset together with others
         self._tables: Tables | None = None
         self._tables_read_at, self._schema_changes = 0.0, 0
-        self._dependencies = Dependencies(system, compounds, self._read_tables)
+        self._dependencies = Dependencies(pipeline, system, compounds, self._read_tables)
         self._places = LogPlaces(pipeline.state, pipeline.change_log)
         self._absent = AbsentFlows(worker.system, pipeline.change_log, self._places, self._clock)
         is_whole = pipeline.config.partition is None  # a partition sees only its part of a transaction
@@ -209,6 +209,8 @@ class Grouping(Batches):
                 part.due.rewinder.load(piece.keys[flow])
 
     def before_moves(self, dues: Dues, renaming: Sequence[Delivery]) -> Iterator[Piece]:
+        if self._dependencies.for_children(renaming):
+            raise Interrupted  # the moves are newer than the last review
         piece = MovingParents(self._pipeline.state, self._read_tables(), self._system).take_deletions(dues, renaming)
         return iter([piece] if piece.keys else [])
 
