@@ -5,8 +5,9 @@ The log has no trace of that, and the column may even keep its type.  See `rules
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
+from typing import Any, NamedTuple
 
 from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.recovery.open_gaps import OpenGap
@@ -16,6 +17,8 @@ from crdtsync.hub.rules.migrations.questions import PATIENCE_SECONDS
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 
+REPLACED_VALUES_MIN = 3  # that one new value has to replace, to count as assigned and not computed
+
 
 class ComputedColumns:
     """Notes the computed columns during one pass over a flow's table."""
@@ -24,18 +27,19 @@ class ComputedColumns:
         self._pipeline, self._store, self._flow, self._gap = pipeline, pipeline.state, flow, gap
         self._is_used = gap.is_migration and bool(editing_copies(pipeline.config, flow))
         self._changed = Counter[str]()  # rows, by field
+        self._assigned = Counter[str]()  # those of them that the application may simply have given one value
 
     def count(self, rows: Sequence[Mismatch], read: int) -> None:
         """Call it before the rows are taken as edits.  The pass has `read` so many rows by now."""
         if not self._is_used:
             return
-        found = Counter(name for row in rows for name in _changed_fields(row))
-        self._changed += found
         with self._pipeline.lock:
-            for name in found:
-                self._note(name, self._changed[name] / max(read, 1))
+            for name, changes in _changes_by_field(rows).items():
+                self._changed[name] += len(changes)
+                self._assigned[name] += 0 if self._gap.is_log_whole else _count_assigned(changes)
+                self._note(name, max(read, 1))
 
-    def _note(self, field: str, share: float) -> None:
+    def _note(self, field: str, read: int) -> None:
         store, flow = self._store, self._flow
         notes = (each for each in load_notes(store, flow.system, flow.entity) if each.topic == "converted")
         recent = (each for each in notes if each.field == field and each.time > self._gap.since - PATIENCE_SECONDS)
@@ -45,11 +49,33 @@ class ComputedColumns:
             if column is None or column.labels:
                 return  # a value of an enum that was renamed leaves the others as they are
             note = ColumnNote(store.clock.unique_id(), "converted", flow.entity, field, store.clock.time(), column)
-        note.unlogged_share = max(note.unlogged_share, share)
+        computed = self._changed[field] - (0 if note.former else self._assigned[field])
+        note.unlogged_share = max(note.unlogged_share, computed / read)
         store_note(store, flow.system, note)
 
 
-def _changed_fields(row: Mismatch) -> list[str]:
-    """Return the fields in which the row has had a value, and now has another that the hub has not written."""
-    fields = (each for each in row.differences if each.kind == "differing" and row.link.known.get(each.field))
-    return [each.field for each in fields if not row.link.has(each.field, each.found)]
+class _Change(NamedTuple):
+    old: Any
+    new: Any
+    is_personal: bool  # then equal old values may be sealed differently
+
+
+def _changes_by_field(rows: Sequence[Mismatch]) -> dict[str, list[_Change]]:
+    """Return the fields in which a row has had a value, and now has another that the hub has not written."""
+    changes = defaultdict[str, list[_Change]](list)
+    for row in rows:
+        for each in (each for each in row.differences if each.kind == "differing"):
+            if (old := row.link.known.get(each.field)) and not row.link.has(each.field, each.found):
+                changes[each.field].append(_Change(old, each.found, each.personal))
+    return changes
+
+
+def _count_assigned(changes: Sequence[_Change]) -> int:
+    """Return how many rows have got the same value in place of various others, or 0 unless that is most of them.
+
+    A rebuilt SQLite table has no triggers for a moment, so the gap also hides the application's ordinary updates.
+    One that sets a constant has no formula that a copy's value could have missed.
+    """
+    value, count = Counter(repr(each.new) for each in changes).most_common(1)[0]
+    replaced = {repr(each.old) for each in changes if repr(each.new) == value and not each.is_personal}
+    return count if 2 * count > len(changes) and len(replaced) >= REPLACED_VALUES_MIN else 0

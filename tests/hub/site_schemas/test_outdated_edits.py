@@ -217,6 +217,18 @@ def test_values_that_are_computed_without_another_type_are_noticed(away):
 
 
 @pytest.mark.long
+def test_one_value_for_all_rows_just_after_a_rebuild_is_an_ordinary_edit(away):
+    sites, (office, branch) = away
+    office.run(*rebuilt("items", ITEMS, "*"), "UPDATE items SET price = 1")
+    clock.sleep(8)
+    branch.run(NEW_ROW, "UPDATE items SET price = 7 WHERE name = 'tea'")
+    come_back(sites)
+    sites.have([office, branch], "SELECT price FROM items ORDER BY name", [(5,), (1,), (1,), (7,)])
+    assert values(sites) == []
+    sites.come_to_rest()
+
+
+@pytest.mark.long
 def test_a_plain_conversion_lists_only_the_values_that_do_not_fit(away):
     sites, (office, branch) = away
     branch.run(NEW_ROW, "INSERT INTO items (name, size) VALUES ('gin', 'large')")
