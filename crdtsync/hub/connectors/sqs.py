@@ -89,8 +89,9 @@ class SQS(Connector, CanStream, CanWrite):
         format: Annotated[
             messages.Format,
             about(
-                'Outbound: the [format of the messages](../messages.md). It is `"json"`, `"cloudevents"`, or '
-                '`"debezium"` for a flow with `deliver = "changes"`. Headers are sent as message attributes.'
+                'Outbound: the [format of the messages](../messages.md). It is `"json"`, `"cloudevents"` or '
+                '`"debezium"`. Only `"debezium"` needs a flow with `deliver = "changes"`. Headers are sent as '
+                "message attributes."
             ),
         ] = "json"
 

@@ -54,8 +54,8 @@ class HttpOptions(Table, kw_only=True):
         Literal["json", "cloudevents", "cloudevents-binary", "debezium", "rest"],
         about(
             'Use `"rest"` for a [REST resource](#rest-resources). The other values choose the format of the '
-            'webhooks that the hub sends: `"json"`, `"cloudevents"` (structured mode), `"cloudevents-binary"`, or '
-            '`"debezium"` for a flow with `deliver = "changes"`.'
+            'webhooks that the hub sends: `"json"`, `"cloudevents"` (structured mode), `"cloudevents-binary"` or '
+            '`"debezium"`. Only `"debezium"` needs a flow with `deliver = "changes"`.'
         ),
     ] = "json"
     updated_field: Annotated[

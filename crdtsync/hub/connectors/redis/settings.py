@@ -77,8 +77,8 @@ class RedisOptions(Table, kw_only=True):
     format: Annotated[
         Format,
         about(
-            'Outbound stream: the format of the messages. It is `"json"`, `"cloudevents"`, or `"debezium"` for a '
-            'flow with `deliver = "changes"`.'
+            'Outbound stream: the format of the messages. It is `"json"`, `"cloudevents"` or `"debezium"`. Only '
+            '`"debezium"` needs a flow with `deliver = "changes"`.'
         ),
     ] = "json"
     body_field: Annotated[str, about("Stream: the field of an entry that holds the message.")] = "body"
