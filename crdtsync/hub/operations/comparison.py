@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from xxhash import xxh3_64_intdigest
 
 from crdtsync.hub.commerce.orders.deleted import is_recent_and_open, may_show_deletions
-from crdtsync.hub.connector import Connector, Event
+from crdtsync.hub.connector import Connector, Event, Write
 from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.kit.spelling import plain_form, split_key
@@ -360,7 +360,24 @@ class Comparison:
         places = Places(Work(self._store), self.side.route)
         in_place = [key for key in keys if not ((old := places.get(key).location) and places.get(old).move)]
         self.unjudged += len(keys) - len(in_place)
-        return in_place
+        present = self._renamed_with_rows(places, in_place)
+        return [key for key in in_place if key not in present]
+
+    def _renamed_with_rows(self, places: Places, keys: list[str]) -> set[str]:
+        """Return the keys of the renamed records whose rows the system has, and the hub has yet to move.
+
+        A listing names each row by the key that its record had then, so a later rename makes the record look unlisted.
+        """
+        locations = ((key, places.system_key(key)) for key in places.among(keys))
+        renamed = [key for key, location in locations if location and places.records_at(location)[-1:] == [key]]
+        if not (renamed and self.side.flow.inbound and self._connector.can("look_up")):
+            return set()
+        writes = [Write(key, self.side.key_data(self._store, key), {}, {}) for key in renamed]
+        try:
+            rows = self._connector.look_up(self.side.flow, writes)
+        except NotImplementedError:
+            return set()
+        return {key for key, row in zip(renamed, rows, strict=True) if row is not None}
 
     def doubt_about_absence(self) -> str:
         """After `listed`: why the records that were not listed may exist all the same, if they may."""
