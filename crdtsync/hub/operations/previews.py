@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.offers import Offer, offers_of, spread
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import Row
@@ -27,7 +29,7 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
     """
     if is_about_flow(row) and row.get("incident") and row["status"] == "open":
         work = Work(store)
-        at_stake = partial(_is_at_stake, work, hub, row)
+        at_stake = partial(_is_at_stake, work, partial(_link_of, work, hub, row), row)
         current = [
             [_after_later_writes(work, hub, row, side, each) for each in side.get("results", ()) if at_stake(each)]
             for side in row["sides"]
@@ -92,13 +94,20 @@ def _link_of(work: Work, hub: Description, question: Row, record: Record) -> Lin
     return next((work.link(record, flow.links) for flow in flows), Link())
 
 
-def _is_at_stake(work: Work, hub: Description, question: Row, found: Row) -> bool:
+def has_nothing_at_stake(store: State, route: Route, question: Row) -> bool:
+    """Return whether later changes have taken away all the results that a question about this route lists."""
+    work, results = Work(store), question["sides"][0].get("results", ())
+    at_stake = partial(_is_at_stake, work, lambda record: work.link(record, route.link_prefix), question)
+    return bool(results) and not any(map(at_stake, results))
+
+
+def _is_at_stake(work: Work, link_of: Callable[[Record], Link], question: Row, found: Row) -> bool:
     """Since the comparison, a row may have been deleted or created, or the field may have got a question of its own."""
     entity, _, key = found["record"].partition(":")
     record = work.record(entity, key)
     merged = record.merged
     if (synced := question.get("synced", {}).get(record.name)) is not None:
-        link = _link_of(work, hub, question, record)
+        link = link_of(record)
         return not (merged.exists or found["field"]) and (link.exists or link.synced <= synced)
     if not merged.exists:
         return not (found["field"] or merged.version)

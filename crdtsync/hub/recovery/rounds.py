@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from crdtsync.hub.operations import actions
+from crdtsync.hub.operations.previews import has_nothing_at_stake
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.recovery.cascades import pass_on_cascade
 from crdtsync.hub.recovery.gaps import Gaps
@@ -32,13 +33,24 @@ class RecoveryRound(Round):
     gap: OpenGap
     gaps: Gaps
     seen: dict[str, tuple[str, float]]  # by flow, the id of its gap and when a pass first waited for that
+    upheld: set[str]  # the flows whose last pass has left a question open although its preview was empty
+    _began_without_stakes: bool = field(default=False, init=False, compare=False)
 
     def is_urgent(self) -> bool:
         """A gap that no pass has seen is urgent too."""
         report = self.schedule.report
         if self.schedule.request == report.request and (report.question is None or report.question.gap != self.gap.id):
             return self._has_calmed_down()
-        return super().is_urgent() or self._may_be_reloaded()
+        return super().is_urgent() or self._may_be_reloaded() or self._may_be_settled()
+
+    def _may_be_settled(self) -> bool:
+        """Return whether a pass may close the question.  Only that can tell, since a preview lists just some rows."""
+        return self.schedule.flow.name not in self.upheld and self._has_nothing_at_stake()
+
+    def _has_nothing_at_stake(self) -> bool:
+        store, question = self.pipeline.state, self.schedule.report.question
+        row = store.rows.get(state.OPEN_CONFLICTS + question.conflict) if question else None
+        return row is not None and has_nothing_at_stake(store, self.schedule.side.route, row)
 
     def _may_be_reloaded(self) -> bool:
         """Return whether rows have come since a question about an emptied table.  The looks get rarer as that ages."""
@@ -73,6 +85,7 @@ class RecoveryRound(Round):
         """The gap may hold the writes, so the pass waits for none."""
 
     def pass_for(self, job: Job) -> Pass:
+        self._began_without_stakes = self._has_nothing_at_stake()
         return SourceRecovery(job, self.gap) if job.side.flow.inbound else TargetRecovery(job, self.gap)
 
     def needs_confirmation(self, done: Pass) -> bool:
@@ -88,6 +101,9 @@ class RecoveryRound(Round):
         if self.gap.may_have_older_schema:
             report.replaced = self.pipeline.clock.time()
         super().finish(report)
+        self.upheld.discard(self.schedule.flow.name)
+        if self._began_without_stakes and self._has_nothing_at_stake():  # or one pass would follow another
+            self.upheld.add(self.schedule.flow.name)
         if report.question is None:
             self._close(was_asked=was_asked)
 
@@ -118,12 +134,13 @@ class Rounds:
     def __init__(self, pipeline: Pipeline, gaps: Gaps) -> None:
         self._pipeline, self._store, self._gaps = pipeline, pipeline.state, gaps
         self._seen: dict[str, tuple[str, float]] = {}
+        self._upheld: set[str] = set()
 
     def of(self, schedule: Schedule) -> Round:
         """Return the flow's next round.  A pass is outdated once its own round is no longer equal to that."""
         if (gap := open_gap(self._store, schedule.flow.name)) is None:
             return Round(self._pipeline, schedule)
-        return RecoveryRound(self._pipeline, schedule, gap, self._gaps, self._seen)
+        return RecoveryRound(self._pipeline, schedule, gap, self._gaps, self._seen, self._upheld)
 
     def unusual(self, schedules: list[Schedule]) -> list[Schedule]:
         """Return those whose rounds may be urgent."""

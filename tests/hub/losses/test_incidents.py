@@ -6,9 +6,10 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.hub import Unavailable
-from crdtsync.hub.operations import actions, views
+from crdtsync.hub.operations import actions, previews, views
 from crdtsync.hub.records.flow_conflicts import result
 from crdtsync.hub.recovery.open_gaps import note_gap
+from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import MASK
 from tests.hub.losses.site import execute, flow, rows
 
@@ -73,6 +74,8 @@ def test_results_mask_personal_values(site, at_first, is_restore):
 @pytest.mark.parametrize(("side", "total"), [("hub", 6), ("erp", 9)])
 def test_one_answer_covers_what_was_written_since_a_restore(site, side, total):
     erp, branch = start_pair(site, COUNTED)
+    execute(erp, "INSERT INTO items VALUES ('3', 'Alice', 30)")
+    site.wait(3)
     backup = erp.back_up()
     execute(erp, "UPDATE items SET price = price - 3")
     site.wait(3)
@@ -82,9 +85,10 @@ def test_one_answer_covers_what_was_written_since_a_restore(site, side, total):
     execute(branch, "DELETE FROM items WHERE id = '2'")
     site.wait(3)
     question = views.incident(site.store)
-    assert results(question, side) == [("items:1", "price", total)]
+    assert sorted(results(question, side)) == [("items:1", "price", total), ("items:3", "price", total + 21)]
     actions.resolve(site.store, question["id"], side=side, by="test", reason="Checked.")
-    site.until(lambda: rows(erp) == rows(branch) == [("1", "Alice", total)] and not site.status())
+    expected = [("1", "Alice", total), ("3", "Alice", total + 21)]
+    site.until(lambda: rows(erp) == rows(branch) == expected and not site.status())
 
 
 @pytest.mark.long
@@ -111,8 +115,8 @@ def test_the_total_of_two_restored_databases_is_shown_as_it_will_be(site, side):
     ("system", "statement"),
     [("erp", "DELETE FROM items WHERE id = '2'"), ("branch", "INSERT INTO items VALUES ('2', 'Bob', 5)")],
 )
-def test_a_returned_row_is_not_shown_once_it_is_deleted_or_created_again(site, system, statement):
-    erp, _ = start_pair(site)
+def test_the_question_about_a_returned_row_lapses_once_that_is_deleted_or_created_again(site, system, statement):
+    erp, branch = start_pair(site)
     backup = erp.back_up()
     execute(erp, "DELETE FROM items WHERE id = '2'")
     site.wait(3)
@@ -120,7 +124,40 @@ def test_a_returned_row_is_not_shown_once_it_is_deleted_or_created_again(site, s
     assert results(site.question(), "erp") == [("items:2", "", "kept")]
     execute(site.network.servers[system], statement)
     site.wait(3)
-    assert results(site.question(), "erp") == results(site.question(), "hub") == []
+    assert [each["status"] for each in views.conflict_log(site.store) if each["kind"] == "restore"] == ["lapsed"]
+    site.until(lambda: rows(erp) == rows(branch) and not site.status())
+    assert len(rows(erp)) == (1 if system == "erp" else 2)
+
+
+@pytest.mark.parametrize(("side", "total"), [("hub", 6), ("erp", 9)])
+def test_the_question_about_a_table_lapses_once_its_counters_have_their_own(site, side, total):
+    erp, branch = start_pair(site, COUNTED)
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET price = price - 3 WHERE id = '1'")
+    site.wait(3)
+    erp.restore(backup)
+    site.question()
+    execute(erp, "UPDATE items SET price = price - 1 WHERE id = '1'")
+    site.wait(3)
+    assert results(site.question(), side) == [("items:1", "price", total)]
+    site.answer(side)
+    site.wait(5)
+    assert (rows(erp)[0][2], rows(branch)[0][2], site.status()) == (total, total, [])
+
+
+def test_a_preview_that_is_wrongly_empty_causes_only_one_further_pass(site, monkeypatch):
+    erp, _ = start_pair(site)
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET name = 'Alicia'")
+    site.wait(3)
+    erp.restore(backup)
+    question, ends = site.question(), set()
+    site.wait(3)
+    monkeypatch.setattr(previews, "_is_at_stake", lambda *_: False)
+    for _ in range(100):
+        ends.add(site.store.logs.get(state.VERIFIED + question["flow"])["finished"])
+        site.wait(0.1)
+    assert (len(ends), site.question()["id"]) == (2, question["id"])
 
 
 def test_a_question_about_a_decimal_counter_can_be_listed_as_json(site):
@@ -131,7 +168,7 @@ def test_a_question_about_a_decimal_counter_can_be_listed_as_json(site):
     erp.restore(backup)
     site.question()
     execute(erp, "UPDATE items SET price = price - 0.25 WHERE id = '1'")
-    site.until(lambda: len(site.conflicts()) == 2)
+    site.until(lambda: any(each["field"] for each in site.conflicts()))
     (counter,) = (each for each in json.loads(json.dumps(site.conflicts())) if each["field"])
     totals = {side["system"]: Decimal(side["value"]) for side in counter["sides"]}
     assert totals == {"erp": 9.75, "branch": 6.75, "hub": 6.75}

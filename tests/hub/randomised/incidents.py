@@ -11,10 +11,13 @@ from decimal import Decimal, InvalidOperation
 
 from crdtsync.hub.recovery.questions import BLOCKING_ROW
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
+from tests.hub.clock import clock
 from tests.hub.randomised import commands, rows
 from tests.hub.randomised.journal import shortened
 from tests.hub.randomised.sites import Site
 from tests.hub.randomised.statements import Delete
+
+LAPSE_SECONDS = 5  # within which a question has to close once nothing is at stake
 
 
 @dataclass
@@ -22,6 +25,7 @@ class Incident:
     restored: Site | None
     goes_back: bool  # all systems are to follow the restored one
     seen: set = field(default_factory=set)  # the ids of the question's parts at the last look
+    emptied_at: dict = field(default_factory=dict)  # by id, when a part was first seen without a preview
     is_answered: bool = False
     promised: list = field(default_factory=list)  # the results that were shown beside the chosen answers
     unwanted: dict = field(default_factory=dict)  # by record, (site, table, tag) of a deleted row that an answer keeps
@@ -60,6 +64,9 @@ class Incidents:
         truth = rows.read(self._trial.oracle, self._trial.schema)
         parts = [json.loads(hub.command("conflicts", "show", each["id"]).out) for each in parts]
         if any(part["status"] != "open" for part in parts):  # later writes have settled it since the listing
+            return
+        now, empty = clock.monotonic(), [part["id"] for part in parts if part["sides"][0].get("results") == []]
+        if any(now < incident.emptied_at.setdefault(id, now) + LAPSE_SECONDS for id in empty):
             return
         for part, answer in [(part, self._answer(part, truth)) for part in parts]:
             self._trial.journal.note("", f"-- {json.dumps(part)}", f"-- the answer: {answer}")
