@@ -118,6 +118,8 @@ class Connector(Defaults):
     keeps_json_null: Callable[[Flow], bool] = staticmethod(lambda _: False)
     # Returns whether release 0.2 may still take over, as during a cluster's upgrade.  It has to read the positions.
     may_roll_back: Callable[[], bool] = staticmethod(lambda: False)
+    # Returns whether `stored_notes` may lack writes whose echoes a flow is reading, as after a restore of the hub.
+    has_outdated_notes: Callable[[Flow], bool] = staticmethod(lambda _: False)
     # Returns whether the hub has a record with this key in a flow's entity.  Outside a hub, it may have any.
     has_record: Callable[[Flow, str], bool] = staticmethod(lambda flow, key: True)
     # With `has_own_ids`: returns the key and the values of each record that the hub has in a flow's entity.  It raises

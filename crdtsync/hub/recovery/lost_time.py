@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from crdtsync.hub.connector import Connector
 from crdtsync.hub.mapping.pages import Arrival, Origin, Reading
 from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.work import Work
@@ -18,6 +19,14 @@ LOST_SINCE = state.ROOT + "lost-since/"  # + such a flow: when the restored stat
 def lost_since(rows: Rows, flow: str) -> float:
     """Return when a restored hub's state was last current, or 0 once it has read this flow again."""
     return 0 if rows.get(OUTDATED + flow) is None else float(rows.get(LOST_SINCE + flow, 0))
+
+
+def doubt_notes(connector: Connector, rows: Rows) -> None:
+    """Have a connector do without its notes of a flow's writes for as long as a restored hub reads that flow again.
+
+    It then reads the table instead.  Only a flow that passes deletions on takes the edits again that this hides.
+    """
+    connector.has_outdated_notes = lambda flow: bool(flow.deletes) and rows.get(OUTDATED + flow.name) is not None
 
 
 def date_lost_changes(rows: Rows, origin: Origin, arrivals: list[Arrival]) -> None:

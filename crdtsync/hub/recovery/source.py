@@ -86,6 +86,7 @@ class SourceRecovery(SourcePass):
         if self._gap.may_have_gone_back:
             yield from await_merges(self._job)
         self._job.pipeline.follow_renames()
+        yield from self._await_counted_echoes()
         yield from self._finish_moves()
         yield from self._judge_listed()
         if self._has_met_rename:
@@ -100,6 +101,15 @@ class SourceRecovery(SourcePass):
         if self._comparison.unjudged:
             self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
             self.repairs.has_queued = True  # so that another pass follows
+
+    def _await_counted_echoes(self) -> Steps[None]:
+        """Keep a restored hub's gap open until the log has brought the edits that its counted echoes have shown.
+
+        After the gap, such an edit of a row without a key would seem to change nothing.
+        """
+        if self._gap.state_time and self._flow.is_keyless and self._side.route.two_way:
+            yield from self._timing.catch_up(self._clock.time())  # all echoes are counted
+            yield from self._timing.catch_up(self._clock.time())  # and the edits up to the last count are read
 
     # -- the hub's own changes of keys
 

@@ -62,10 +62,10 @@ def test_the_echoes_of_forgotten_writes_undo_no_later_change(servers, hub, tmp_p
     source.run(*WHILE_STOPPED)
     counted, awaited = Multiset.counted, "words=last" if echoes == "last" else "words=cascaded"
 
-    def count_in_order(self, changes):
+    def count_in_order(self, changes, **options):
         if any(bool(change.own) == (echoes == "last") for change in changes):
             until(lambda: any(awaited in key for key in node.keys("~hub/e/note/")), 60)
-        return counted(self, changes)
+        return counted(self, changes, **options)
 
     monkeypatch.setattr(Multiset, "counted", count_in_order)
     with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:

@@ -147,7 +147,7 @@ class SqlConnector(Connector, CanLookUp):
         """A table that has gone meanwhile is a gap, so that it does not hold up the others."""
         with (db := self.whole_rows()).session():
             try:
-                return self._multiset(db, flow).counted(changes)
+                return self._multiset(db, flow).counted(changes, with_echoes=self.has_outdated_notes(flow))
             except (NoTable, Unreadable) as error:
                 page.gaps = [*page.gaps, Gap(str(error), resource=flow.resource)]
                 return [[] for _ in changes]

@@ -7,7 +7,8 @@ A change in the log only says which row to count.  Adding it to a stored number 
 has seen it already, or if it is read again.  A count may show a later change, whose own event then adds nothing.
 
 The hub's own change is not counted, since a later edit would pass for a part of it.  Its echo has the number that was
-written, which the writer notes unless it is the obvious one.
+written, which the writer notes unless it is the obvious one.  A restored hub has the notes of earlier writes, so it
+counts its echoes too, and takes each later edit again; see `Reinsertions.was_counted_early`.
 
 Only an update that keeps the row's name is written as an update; see `row_forms`.
 """
@@ -156,19 +157,22 @@ class Multiset:
 
     # -- reading
 
-    def counted(self, changes: Sequence[Event]) -> list[list[Event]]:
+    def counted(self, changes: Sequence[Event], *, with_echoes: bool = False) -> list[list[Event]]:
         """For each change of the log, the events of the row before and after it.  Queries must see the changes."""
         sides = [self._sides(change) for change in changes]
         looked_up = (
             key
             for change, rows in zip(changes, sides, strict=True)
             for key, (_, is_gone) in rows.items()
-            if not change.own or (is_gone and self._forms.columns and self._notes.get(self._note(key)))
+            if with_echoes or not change.own or (is_gone and self._forms.columns and self._notes.get(self._note(key)))
         )
         counts = {key: len(rows) for key, rows in self.rows_with(looked_up).items()}
 
         def event(change: Event, key: Key, data: Data, is_gone: bool) -> Event:
-            copies = (self._notes.get(self._note(key)) or int(not is_gone)) if change.own else counts[key]
+            if change.own:  # the echo of an insert shows a row, even if that has gone since
+                copies = (counts[key] if with_echoes else self._notes.get(self._note(key))) or int(not is_gone)
+            else:
+                copies = counts[key]
             if is_gone and copies and counts.get(key):
                 data = self._as_remaining(key, data, is_echo=bool(change.own))
             found = Event(change.resource, data | {COPIES: copies}, not copies, "", change.time, change.version)

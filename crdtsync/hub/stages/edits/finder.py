@@ -218,7 +218,7 @@ class EditFinder:
             self._date_first_values(sighting, edited)
         if edited and EXISTS in edited and event.type == "insert" and not (event.own or self._flow.dry_run):
             record.inserted.add(self._flow.link)
-        if sighting.is_reinserted or (not edited and self._reinsertions.was_counted_early(link, arrival)):
+        if sighting.is_reinserted or self._reinsertions.was_counted_early(link, arrival, is_edit=bool(edited)):
             edited = self._reinsertions.repeat_edits(link, rules, snapshot, edited or [], arrival.time)
         sighting.edited = edited
 

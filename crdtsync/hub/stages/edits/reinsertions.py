@@ -73,13 +73,16 @@ class Reinsertions:
         may_be_known = flow.name in origin.filling or arrival.version <= link.version
         return not (may_be_another_row or may_be_known)
 
-    def was_counted_early(self, link: Link, arrival: Arrival) -> bool:
-        """Return whether `repeat_edits` has to follow an event in which the link has found no edit.
+    def was_counted_early(self, link: Link, arrival: Arrival, *, is_edit: bool) -> bool:
+        """Return whether `repeat_edits` has to follow an event.  `is_edit`: the link has found a difference in it.
 
         A row without a key is counted as the table has it now, so its first event shows the result of its last.  At
         that early time, the result would lose to the echoes of the writes that a restored hub has made in between.
+        The insert of its only copy creates it again, even if the link has missed the deletion of several.
         """
         if not (self._flow.is_keyless and self._competes and arrival.is_logged_edit):
+            return False
+        if is_edit and arrival.event.type != "insert":
             return False
         is_latest = arrival.version >= link.version and EXISTS not in link.pending
         return is_latest and arrival.origin.follows_failure
