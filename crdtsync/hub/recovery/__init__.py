@@ -41,6 +41,7 @@ It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` li
    | `blocking_rows`        | finds the rows that are back under the new key of another record              |
    | `blocked_moves`        | finds the forgotten rows that block a change of key in a one-way copy         |
    | `forgotten_rows`       | finds the rows that came and went since the hub's backup                      |
+   | `remainders`           | finds what a dropped column has left of deleted rows in a table without a key |
 
 4. **Decide.**  A side that alone has moved on wins, and one that has gone back in time has not moved on.
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from crdtsync.hub.connector import Event
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
-from crdtsync.hub.operations.reading import chunks
+from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import forgotten_increments
@@ -25,6 +25,7 @@ from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.recovery.proofs import has_first_copy
 from crdtsync.hub.recovery.questions import Questions
+from crdtsync.hub.recovery.remainders import Remainders
 from crdtsync.hub.recovery.rollbacks import LoadedTable
 from crdtsync.hub.recovery.unmerged_edits import await_merges
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
@@ -81,6 +82,7 @@ class SourceRecovery(SourcePass):
         self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
         self._unanswered_at = _time_of_hidden_delivery(job, gap)
         self._maybe_sent: set[str] = set()  # the keys that this delivery may have had
+        self._remainders: Remainders | None = None
 
     def _judge_all(self) -> Steps[None]:
         if self._gap.may_have_gone_back:
@@ -163,7 +165,23 @@ class SourceRecovery(SourcePass):
         if "restored" in self._gap.kinds and self._side.route.exact:
             yield from self._timing.catch_up(suspects.answered)  # the restored log may still have some of the echoes
             self._notes.take_lost_echoes(suspects.mismatches, max(self._gap.since, self._gap.lost_at))
+        if self._flow.is_keyless and self._side.route.two_way and not self._gap.may_have_gone_back:
+            yield from self._prepare_remainders(suspects)
         yield from super()._judge(suspects)
+
+    def _prepare_remainders(self, suspects: Suspects) -> Steps[None]:
+        """Look for undelivered deletions once the table has shown a row that a dropped column may have left of one."""
+        pipeline, fields = self._job.pipeline, set[str]()
+        for row in () if self._remainders else suspects.mismatches:
+            if row.event and not row.link.may_exist:
+                with suppress(Invalid):
+                    fields.update(self._side.values(row.event) or ())
+        if fields:
+            yield from self._timing.catch_up(suspects.answered, with_rivals=self._side.route.exact)
+            self._remainders = Remainders(pipeline, self._side, fields)
+            for keys in chunks(record_keys(pipeline.state, self._flow.entity), KEYS_AT_ONCE):
+                self._remainders.note_origins(keys)
+                yield from self._rest(asked_system=False)
 
     def _may_have_lost_row(self, mismatch: Mismatch) -> bool:
         return (self._gap.may_have_gone_back and mismatch.link.exists) or super()._may_have_lost_row(mismatch)
@@ -294,11 +312,16 @@ class SourceRecovery(SourcePass):
 
     def _take_rows(self, rows: list[Mismatch]) -> None:
         """A row that was certainly inserted while the log was lost can clash with another site's, like any new one."""
+        rows, outdated = self._remainders.separate(rows) if self._remainders else (rows, [])
         self._taken.extend(each.key for each in rows)
         self._computed_columns.count(rows, self._comparison.read)
         inserted = {each.key: each.event for each in rows if each.event and self._was_inserted_unlogged(each)}
         super()._take_rows([each for each in rows if each.key not in inserted])
         self.repairs.take([dataclasses.replace(each, type="insert") for each in inserted.values()], is_baseline=False)
+        if self._remainders and outdated:
+            outdated = self._compare_again(outdated)
+            self._remainders.count_as_known(outdated)
+            self.repairs.overrule(outdated)
 
     def _was_inserted_unlogged(self, mismatch: Mismatch) -> bool:
         """Return whether a row is new since the table was last read, and the hub has certainly not written it."""
