@@ -30,3 +30,18 @@ def test_a_conflict_that_was_settled_earlier_is_no_lost_edit(start, edits_again)
     clock.sleep(5)
     assert rows_of(trial, "SELECT * FROM item") == [[("lamp", price, 1), ("lamp", 9, 2)]] * 2
     assert trial.dead_letters() == []
+
+
+@pytest.mark.parametrize("is_delivered", [True, False])
+@pytest.mark.parametrize("statement", ["DELETE FROM sale WHERE size = 1", "UPDATE sale SET size = 3 WHERE size = 1"])
+def test_a_keyless_deletion_around_a_migration_is_no_lost_edit(start, statement, is_delivered):
+    trial = start("CREATE TABLE sale (tag text, size int)", "INSERT INTO sale VALUES ('a', 1), ('a', 1), ('b', 2)")
+    (source, copy), everything = trial.sites, "SELECT tag, size FROM sale ORDER BY 1"
+    copy.run(statement)
+    expected = copy.run(everything)
+    if is_delivered:  # and the hub has yet to read the echo
+        clock.virtual.run_until(lambda: source.run(everything) == expected, 5)
+    source.run("ALTER TABLE sale ADD shop int DEFAULT 7")
+    clock.sleep(5)
+    assert rows_of(trial, "SELECT * FROM sale") == [[(*row, 7) for row in expected]] * 2
+    assert trial.dead_letters() == []

@@ -1,7 +1,7 @@
 """The tables of a system that wait because of a migration.  All nodes read this one small row.
 
 - A *held* table is neither read nor written, nor are its copies written.  Its events are dropped, and it is verified
-  once the hold has ended.
+  once the hold has ended.  `Tracker.screen` has one exception.
 - Each loosened rule and each other type raises the *revision* of its table.  A copy is not written until it has
   followed that revision.  The revision is stored before the rows that came after the migration.
 - A *lost key* is a foreign key or a cascade that the system has given up.  Another system may have it until its own

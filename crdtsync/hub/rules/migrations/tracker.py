@@ -141,8 +141,7 @@ class Tracker:
     def screen(self, events: list[Event]) -> list[Event]:
         """Drop the events of held tables.  A column that existed only between two looks may be a renamed one."""
         if self.held:
-            resources = {flow.resource for flow in self._flows if flow.name in self.held}
-            events = [event for event in events if event.resource not in resources]
+            events = self._without_held(events)
         for event in events if self._screened else ():
             known = self._screened.get(event.resource)
             if known is not None and not known.issuperset(event.data):
@@ -152,6 +151,16 @@ class Tracker:
                 if self._earliest_time(event) < alteration.time and column in event.data:  # it may have the old type
                     event.data = event.data | {column: kept(logged_as_altered(event.data[column], alteration))}
         return events
+
+    def _without_held(self, events: list[Event]) -> list[Event]:
+        """Keep only the echoes of deletions in a table without a key that is about to be copied again.
+
+        Nothing else shows that such a deletion has found its row; see `recopying/undelivered.py`.
+        """
+        held = {flow.resource: flow for flow in self._flows if flow.name in self.held}
+        recopied = (flow for flow in held.values() if self.held[flow.name].condition == conditions.NEW_COPY.name)
+        echoed = {flow.resource for flow in recopied if flow.is_keyless}
+        return [e for e in events if e.resource not in held or (e.own and e.deleted and e.resource in echoed)]
 
     def _earliest_time(self, event: Event) -> float:
         """A binary log may have only the second of a change, which is then dated as late as it can have been."""
