@@ -7,7 +7,9 @@ Any other value is an edit from after the restore.  That is certain only if the 
 - The record has never changed its key.  The backup may have another row under its present one.
 - The system has not changed the field itself.  The change log lacks the steps between edits that were read together.
 - No migration has added the column, which a restore can take away again.
-- The row has never got another value from the hub, or the change log has all of those.
+- The row has never got another value from the hub, or the change log has all of those.  That is not enough for a
+  reference with `ON UPDATE CASCADE`, since an earlier parent may have taken it to a new key.
+- The same holds for all changed columns of a foreign key, since only together do they name a parent.
 
 An uncertain value waits for the question about the restore, unless another system's edit is about to overwrite it.
 Then it counts as a found edit, so that `undated.py` asks about the two.
@@ -16,10 +18,12 @@ Then it counts as a found edit, so that `undated.py` asks about the two.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from functools import cached_property
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import ForeignKey
 from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.recovery.open_gaps import OpenGap
@@ -58,7 +62,12 @@ class EarlierValues:
         changed = [name for name, is_unchanged in is_same.items() if not is_unchanged]
         provable = {name for name in changed if is_known and self._would_know(key, merged, link, name, row[name])}
         contested = {name for name in changed if self._has_rival(merged, link, name)}
-        return {name for name in provable | contested if not self.has_had(key, name, row[name])}
+        edited = {name for name in provable | contested if not self.has_had(key, name, row[name])}
+        return edited - (self.with_whole_references(set(changed) - edited) - contested)
+
+    def with_whole_references(self, names: Set[str]) -> set[str]:
+        """Return these fields, and all that share a foreign key with one."""
+        return set(names).union(*(fields for _, fields in self._foreign_keys if fields & names))
 
     def _knows_whole_life(self, merged: Merged, link: Link, is_same: dict[str, bool]) -> bool:
         """Return whether the hub has followed the row since before the backup.  `is_same` compares it by field."""
@@ -92,7 +101,8 @@ class EarlierValues:
         has_followed = merged.time_of(name) > link.created_at and link.has(name, merged.values.get(name))
         if not (has_followed or name in link.pending or link.written.get(name, Written()).time > link.created_at):
             return True
-        return policy != "sum" and self._lists_all(key, link, name, value)
+        may_cascade = any(name in fields and each.on_update == "CASCADE" for each, fields in self._foreign_keys)
+        return policy != "sum" and not may_cascade and self._lists_all(key, link, name, value)
 
     def _has_rival(self, merged: Merged, link: Link, name: str) -> bool:
         """Return whether an unsent edit would overwrite the field.  One from after the gap certainly wins."""
@@ -126,6 +136,13 @@ class EarlierValues:
     def _added(self) -> set[str]:
         model = load_model(self._store, self._flow.system, self._flow.resource)
         return {self._flow.first_name(column) for column in model.added_at} if model else set()
+
+    @cached_property
+    def _foreign_keys(self) -> list[tuple[ForeignKey, set[str]]]:
+        """Return the table's foreign keys, each with its fields."""
+        model = load_model(self._store, self._flow.system, self._flow.resource)
+        keys = model.table.foreign_keys if model else ()
+        return [(each, set(sql.fields_from(self._flow, each.columns))) for each in keys]
 
     @cached_property
     def _former_keys(self) -> dict[str, set[str]]:

@@ -9,12 +9,15 @@ An event shows the whole row, and so also the fields that the restore has revert
 verification, which asks about it, if that has found it in the restored row, or if the change log shows that the record
 has had it before.  So is all of a row that had been deleted.  An update that only verification has found counts in the
 fields that `earlier_values.py` takes for edits.
+
+A reverted reference stays reverted when it follows its parent to a new key, although its value is new then.  The
+columns of a foreign key are left together, since a part of one row's and a part of another's may name no parent.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Item
@@ -23,6 +26,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.earlier_values import EARLIER_VALUES_MAX, EarlierValues, hash_of
 from crdtsync.hub.recovery.open_gaps import OpenGap, note_logged_rows, open_gap
+from crdtsync.hub.stages.edits import cascades
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import assumptions, gaps
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
@@ -115,10 +119,30 @@ class Restores:
         if event.type == "update" and _has_come_back(record, link):
             return None
         reverted = {name for name, value in snapshot.items() if self._is_reverted(record, link, name, value)}
+        reverted.update(self._followed_other_parent(work, record, link, snapshot, arrival))
         if not (gap.is_replaced or gap.hides_edits):
             # The log has every row since a truncation.  One that no insert has changed was updated before it.
             reverted &= link.versions.keys() | link.pending.keys()
-        return {name: value for name, value in snapshot.items() if name not in reverted}
+        references = {name for name, _ in cascades.references(work, self._route.flow)} if reverted else set()
+        left = self._earlier.with_whole_references(reverted) & references
+        if digests := {name: state.digest(snapshot[name]) for name in left if _differs(link, snapshot, name)}:
+            gaps.note_reverted(link, link.reverted, link.reverted_digests | digests)  # for the row's next update
+            record.dirty[self._route.link_prefix] = self._route.rules
+        return {name: value for name, value in snapshot.items() if name not in reverted and name not in digests}
+
+    def _followed_other_parent(
+        self, work: Work, record: Record, link: Link, row: Snapshot, arrival: Arrival
+    ) -> Iterator[str]:
+        """Yield the references that a cascade has changed, and that did not have their known values before it."""
+        changed = arrival.changed_keys or ()
+        for name, parent in cascades.references(work, self._route.flow) if changed or arrival.follows_move else ():
+            if not _differs(link, row, name) or row[name] == record.merged.values.get(name):
+                continue
+            former = [old for table, old, new in changed if (table, new) == (parent, row[name])]
+            is_known = link.known[name] in former or link.present(name) in former
+            is_doubted = self._is_unseen(link, name) or name in link.reverted_digests
+            if (former or arrival.follows_move) and is_doubted and not is_known:
+                yield name
 
     def _unchanged_part(self, work: Work, record: Record, row: Snapshot, gap: OpenGap) -> Snapshot | None:
         """Return what may be taken of a row that is loaded.  That is all of it if the table has never had its key."""
@@ -142,10 +166,17 @@ class Restores:
             return False  # a sale can lead to an earlier total too, so `rows.py` marks the change instead
         if name in link.reverted_digests and link.reverted_digests[name] == state.digest(value):
             return True
-        is_unseen = link.synced <= self._since or name in link.versions or name in link.pending
-        if not is_unseen or self._earlier is None:
+        if not self._is_unseen(link, name) or self._earlier is None:
             return False
         return hash_of(record.key, name, value) in self._loaded or self._earlier.has_had(record.key, name, value)
+
+    def _is_unseen(self, link: Link, name: str) -> bool:
+        """Return whether no event since the restore has shown the field."""
+        return link.synced <= self._since or name in link.versions or name in link.pending
+
+
+def _differs(link: Link, row: Snapshot, name: str) -> bool:
+    return name in row and link.known.get(name, UNKNOWN) not in (row[name], UNKNOWN)
 
 
 def _later_part(earlier: EarlierValues, record: Record, link: Link, row: Snapshot) -> Snapshot:
