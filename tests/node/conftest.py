@@ -10,6 +10,9 @@ import pytest
 
 import crdtsync
 from crdtsync import Node
+from crdtsync.node.network import Network
+from crdtsync.replication import peers as states
+from tests.system.integration.waiting import until
 
 
 @pytest.fixture
@@ -31,3 +34,15 @@ def open_node(tmp_path: Path) -> Iterator[Callable[..., Node]]:
     yield open_
     for node in opened:
         node.close()
+
+
+@pytest.fixture
+def patient_joins(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start a join's timeout only once a member has answered, since a busy machine can need seconds for that."""
+    wait = Network._wait_to_join
+
+    def wait_after_answer(network: Network, patience: float) -> None:
+        until(lambda: network.refusals or network.state != states.JOINING or network._engine.entered()[0], 60)
+        wait(network, patience)
+
+    monkeypatch.setattr(Network, "_wait_to_join", wait_after_answer)

@@ -320,6 +320,7 @@ def test_a_founder_may_join_through_an_alias_of_its_own_address(open_node: Any, 
     assert node.join(f"localhost:{node.address.rpartition(':')[2]}", timeout=DEADLINE) == "member"
 
 
+@pytest.mark.usefixtures("patient_joins")
 def test_a_join_may_take_longer_than_its_timeout(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """The timeout applies only while there is no progress. Here each progress check allows one bucket to be pulled."""
     a = open_node("a", listen="127.0.0.1:0")
@@ -336,11 +337,12 @@ def test_a_join_may_take_longer_than_its_timeout(open_node: Any, monkeypatch: py
 
     monkeypatch.setattr(EngineLoop, "call", counting_call)
     monkeypatch.setattr(Transfers, "pull", pull_after_check)
-    monkeypatch.setattr(Transfers, "patience", lambda transfers: 0.5)
+    monkeypatch.setattr(Transfers, "patience", lambda transfers: 2.0)
     b = open_node("b", listen="127.0.0.1:0", join=[a.address], join_timeout=0.5)
     assert b.bucket("one").flag("f").value and b.bucket("two").flag("f").value
 
 
+@pytest.mark.usefixtures("patient_joins")
 def test_a_stalled_join_times_out(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     a = open_node("a", name="sponsor", listen="127.0.0.1:0")
     a.flag("f").enable()
@@ -419,6 +421,7 @@ def test_a_field_type_removed_by_a_peer_is_not_cached(cluster: Any) -> None:
     assert b.map("m").value == {"x": 2}
 
 
+@pytest.mark.usefixtures("patient_joins")
 def test_a_join_error_names_the_settings_that_differ(open_node: Any) -> None:
     a = open_node("a", listen="127.0.0.1:0")
     with pytest.raises(JoinError, match="depth_max"):

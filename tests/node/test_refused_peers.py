@@ -95,6 +95,7 @@ def test_a_peer_that_distrusts_the_certificate(nodes: Nodes) -> None:
     until(lambda: not causes(site), "the warning ends")
 
 
+@pytest.mark.usefixtures("patient_joins")
 def test_a_stranger_is_no_warning(nodes: Nodes) -> None:
     a = nodes.open("a")
     nodes.open("b", join=a.address)

@@ -15,6 +15,8 @@ from tests.platforms.wine import PATIENCE
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 TEST_SECONDS = 600  # for one inner test, after which pytest shows the stacks and ends its shard
+# The tests of the wheels have such a folder for a moment, and pytest on Windows fails if it goes during the collection.
+NOT_THE_SDIST = "--ignore-glob=crdtsync-[0-9]*"
 MEMORY, MEMORY_BYTES_MIN = Path("/dev/shm"), 2 << 30
 
 
@@ -48,7 +50,7 @@ def scratch(tmp_path):
 @pytest.mark.parametrize("files", SHARDS)
 def test_quick_tests_pass(wine, scratch, files):
     report = scratch / "report.xml"
-    options = "-v", "--tb=short", "-rfE", "-p", "no:cacheprovider", f"--timeout={TEST_SECONDS}"
+    options = "-v", "--tb=short", "-rfE", "-p", "no:cacheprovider", f"--timeout={TEST_SECONDS}", NOT_THE_SDIST
     with wine.start("-m", "pytest", *options, "--basetemp", scratch / "tests", "--junit-xml", report, *files) as inner:
         code = inner.finish(TEST_SECONDS + PATIENCE)
     shown = "\n".join(line for line in inner.seen if " PASSED " not in line and " SKIPPED " not in line)
