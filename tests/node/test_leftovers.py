@@ -24,7 +24,7 @@ def cut_off(crdtsync_cluster, way, **settings):
     away.map("k").pncounter("hits").increment(5)
     away.map("k").lwwregister("old").set(1)
     if way == "snapshot":
-        home.update_many({f"other{number}": {"text": "x" * 500} for number in range(3000)})
+        home.update_many({f"other{number}": {"text": "x" * 15_000} for number in range(100)})
     return cluster, home, away
 
 
