@@ -163,9 +163,9 @@ class Tracker:
         return [e for e in events if e.resource not in held or (e.own and e.deleted and e.resource in echoed)]
 
     def _earliest_time(self, event: Event) -> float:
-        """A binary log may have only the second of a change, which is then dated as late as it can have been."""
-        time = event.time or 0
-        return math.floor(time) if self._config.systems[self._system].type in ("mysql", "mariadb") else time
+        """A log can date a change too late: a binary log may have only its second, and SQLite's its millisecond."""
+        time, kind = event.time or 0, self._config.systems[self._system].type
+        return math.floor(time) if kind in ("mysql", "mariadb") else time - 0.001 if kind == "sqlite" else time
 
     def require_noted(self, flow: Flow, events: Sequence[Event]) -> None:
         """Raises Unavailable if rows that were read from a table show a rename that the stream has yet to report."""
