@@ -7,6 +7,7 @@ import pytest
 
 from crdtsync.hub.connectors.mysql.catalogue import MySQLDialect
 from crdtsync.hub.connectors.mysql.exact.collations import nearest
+from crdtsync.hub.connectors.mysql.exact.listing import Listing
 from crdtsync.hub.connectors.mysql.tables import Tables
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
 from tests.hub.helpers import until
@@ -140,6 +141,29 @@ def test_constraints_whose_names_other_tables_have_are_copied_and_follow_their_m
     source.run('ALTER TABLE b DROP FOREIGN KEY "1", DROP CONSTRAINT sane')
     until(lambda: "CONSTRAINT" not in definition(target, "b"))
     until(lambda: is_healthy(running))
+
+
+@pytest.mark.long
+def test_a_copy_stays_exact_when_one_listing_misses_its_model(database, connect, monkeypatch):
+    """A listing can miss a table that is being altered."""
+    read, missed = Listing._read, []
+
+    def miss_the_table_once(*args):
+        objects = read(*args)
+        if missed or not any(each.id.name == "sane" for each in objects):
+            return objects
+        missed.extend(objects)
+        return [each for each in objects if "b" not in (each.id.table, each.id.name)]
+
+    monkeypatch.setattr(Listing, "_read", miss_the_table_once)
+    source, target = database("mariadb"), database("mysql9")
+    source.run("CREATE TABLE a (id int PRIMARY KEY)", "CREATE TABLE b (id int PRIMARY KEY, n int)")
+    running = connect(source, target)
+    has(target, "SELECT id FROM b", [])
+    until(lambda: is_healthy(running))
+    source.run("ALTER TABLE b ADD CONSTRAINT sane CHECK (n > 1)")
+    until(lambda: "CONSTRAINT `sane`" in definition(target, "b"))
+    assert missed and definition(target, "b").count("CONSTRAINT") == 1
 
 
 @pytest.mark.long

@@ -59,6 +59,11 @@ class ExactCopies:
             flows = [scope.likenesses[name].flow for name in sorted(scope.exact)]
             look.redeliveries.retry(flows)
             look.redeliveries.retry_later(model, flows)
+        if any(ObjectId.of_table(name) in earlier and not copier.can_copy(name) for name in scope.exact):
+            # A listing can miss a table that is being altered.  Its copy would then get rules as between kinds.
+            look.models.used[model].forget()
+            look.is_outdated = look.is_unfinished = True
+            return
         if earlier and earlier != copier.listings()[0] and _has_migrated_since(look, scope):
             look.is_outdated = look.is_unfinished = True
             return
