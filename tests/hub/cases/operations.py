@@ -171,6 +171,16 @@ def is_repeat(setting, pair):
     )
 
 
+def may_clash(setting, pair):
+    """Return whether the hub may find two new rows under the pair's key, and ask which one stays.
+
+    A row that `recreate` inserts is a new one if the hub has read its deletion by itself.
+    """
+    if pair.first == "leave" or pair.first == pair.second == "insert":
+        return True
+    return setting.overlaps and "recreate" in pair and {*pair[1:]} <= {"reinsert", "recreate"}
+
+
 def pairs_of(setting):
     """Return all pairs of the setting's operations.  A pair has the same number in every setting."""
     offered = operations_of(setting)

@@ -30,6 +30,7 @@ class Operator:
         self.promises = []
         self.asked = set()  # the pairs that an incident's question was about
         self.misled = set()  # of those, the pairs for which no answer promised the right rows
+        self.clashes = []  # the pairs that had two new rows under one key
         self.other_questions = []
         self.answered = 0  # questions of any kind
 
@@ -113,9 +114,11 @@ class Operator:
             return self._about_duplicates(question)
         sides = [side["system"] for side in question["sides"]]
         pair = next((each for each in self._run.pairs if each.number == self.pair_about(question)), None)
-        may_clash = pair is not None and (pair.first == "leave" or pair.first == pair.second == "insert")
+        may_clash = pair is not None and operations.may_clash(self._run.setting, pair)
         if question["kind"] != "creation" or not (may_clash or self._run.setting.incident in RECOVERIES):
             self.other_questions.append(question)
+        elif may_clash:
+            self.clashes.append(pair)
         return {"side": self._run.setting.second if self._run.setting.second in sides else sides[0]}
 
     def _about_incident(self, question, truth):

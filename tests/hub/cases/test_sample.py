@@ -2,13 +2,15 @@
 
 import pytest
 
+from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.stages.inbound import intake
 from tests.hub.cases.covering import covering
 from tests.hub.cases.dimensions import Setting
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import check
-from tests.hub.cases.run import run_on_sqlite
+from tests.hub.cases.run import PAUSE_SECONDS, run_on_sqlite
 
+TIME = 2  # the column of SQLite's change table
 BOTH_SITES_COUNT = Setting(table="natural-counter", timing="unseen-21")  # the main job, which the sample might lack
 
 
@@ -55,3 +57,19 @@ def test_a_restored_hub_holds_only_the_agreed_counters_that_its_logs_do_not_expl
     pairs = [pair for pair in pairs_of(setting) if str(pair) in ("reinsert/reinsert", "add/add", "add/nothing")]
     check(run := run_on_sqlite(setting, pairs))
     assert [str(pair) for pair in pairs if pair.number in run.operator.asked] == ["reinsert/reinsert"]
+
+
+@pytest.mark.slow
+def test_the_laws_hold_if_a_deletion_is_read_before_the_row_is_inserted_again(monkeypatch):
+    """A server may end a page after any transaction.  Then two rows that were inserted again are two new rows."""
+    whole_page = ChangeTable.page_after
+
+    def first_moment(changes, seq):
+        rows, has_more = whole_page(changes, seq)
+        first = [row for row in rows if row[TIME] < rows[0][TIME] + PAUSE_SECONDS / 2]
+        return first, has_more or len(first) < len(rows)
+
+    monkeypatch.setattr(ChangeTable, "page_after", first_moment)
+    setting = Setting(timing="unseen-21", children="set-null")
+    check(run := run_on_sqlite(setting, [pair for pair in pairs_of(setting) if "recreate" in pair]))
+    assert "recreate/recreate" in [str(pair) for pair in run.operator.clashes]
