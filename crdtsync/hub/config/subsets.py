@@ -31,7 +31,7 @@ def condition_of(text: str) -> Condition:
 def restrict(config: HubConfig) -> Findings:
     """Add each subset to the restrictions of its system's flows, and yield the mistakes."""
     for name, system in config.systems.items():
-        if not system.subset:
+        if not (system.subset and config.flows_of(name)):  # `hub remove` can leave a system without flows
             continue
         flows = [flow for flow in config.flows_of(name) if flow.outbound]
         if mistake := next(_mistakes(config, system, flows), ""):

@@ -80,6 +80,13 @@ def test_a_system_goes_with_its_flows_and_its_rank(path):
     assert FileEditor(path).config.entities["item"].fields["price"].merge == "lww"
 
 
+def test_a_system_with_a_subset_can_lose_its_flows(path):
+    path.write_text(FILE.replace('"branch.db"', '"branch.db"\nsubset = "price > 1"'))
+    editor = FileEditor(path)
+    editor.remove_flows_of("branch")
+    assert not editor.check().flows_of("branch")
+
+
 def test_the_copy_of_a_removed_source_keeps_its_flows(path):
     editor = FileEditor(path)
     editor.remove_system("erp")
