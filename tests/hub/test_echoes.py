@@ -37,6 +37,21 @@ def test_what_a_trigger_adds_to_an_echo_is_an_edit(hub):
     hub.assert_everywhere(K={"x": "new", "y": "computed"})
 
 
+@pytest.mark.parametrize("echoes_read", [0, 1, 2])
+@pytest.mark.parametrize("earlier", ["old", "first"])
+def test_a_return_to_an_earlier_value_is_written_with_the_rest_of_its_change(hub, earlier, echoes_read):
+    for value in ("first", "second"):
+        hub.a.read(hub.a.put("K", x=value))
+        hub.b.deliver()
+    for echo in hub.b.log.unread[:echoes_read]:
+        hub.b.read(echo)
+    hub.a.read(hub.a.put("K", x=earlier, y="new"))
+    assert [write.changed for write in hub.b.deliver()] == [{"x": earlier, "y": "new"}]
+    while hub.b.log.unread:
+        hub.b.read(hub.b.log.unread[0])
+        assert not hub.b.deliver()
+
+
 @orders
 def test_a_forgotten_write_loses_to_an_edit_that_came_before_its_echo(hub, order):
     hub.a.put("K", x="first")
