@@ -4,6 +4,7 @@ import itertools
 import json
 import shutil
 import sqlite3
+import time
 from contextlib import ExitStack, closing
 
 import pytest
@@ -12,6 +13,7 @@ import crdtsync
 from crdtsync.hub.connectors.opensearch import indexes
 from crdtsync.hub.runtime import identities
 from crdtsync.hub.safety.verification import verifier
+from crdtsync.hub.safety.withheld import review
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.shopify_support import stand_in
 from tests.hub.connectors.test_woocommerce import table
@@ -311,3 +313,15 @@ def test_a_first_copy_asks_before_it_overwrites_and_an_undo_puts_the_record_back
     has(target, theirs | FIRST)
     assert take_back(running, change=latest(running, "overwritten")["id"])["put_back"] == 1
     has(target, theirs | {"B": "Pot"})
+
+
+def test_an_allowed_write_goes_although_the_writer_has_its_request_at_once(start, new_target, monkeypatch):
+    def request_and_linger(*arguments):
+        request(*arguments)
+        time.sleep(0.5)
+
+    request, target = review.deliver_again, new_target("redis")
+    monkeypatch.setattr(review, "deliver_again", request_and_linger)
+    target.put("A", "Theirs")
+    answer(start(target, 'existing = "ask"'), "hub")
+    has(target, FIRST)

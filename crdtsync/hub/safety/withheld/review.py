@@ -109,10 +109,11 @@ class Review:
         """Returns the conflict in which the writes wait, if they do."""
         if self._flow.has_subset and cause == "changed file" and next(iter(held.values())).is_own:
             return self._settle_subset(connector, conflict)
+        # In this order, an answer that arrives between the two looks does not lead to a new question.
+        is_open = bool(conflict) and self._store.rows.get(state.OPEN_CONFLICTS + conflict) is not None
         if conflict and (winner := flow_conflicts.winner_of(self._store, conflict)):
             self._spare(held) if winner == self._flow.system else self._release(held)
             return ""
-        is_open = bool(conflict) and self._store.rows.get(state.OPEN_CONFLICTS + conflict) is not None
         is_own = next(iter(held.values())).is_own
         if is_own and not (held := self._still_deleted(held)):
             return ""
@@ -131,10 +132,10 @@ class Review:
     def _settle_subset(self, connector: Callable[[], Connector], conflict: str) -> str:
         """The rows that a new condition leaves out wait or go together in all tables, or orders would lose lines."""
         parts = {each: held for each in self._system if (held := each._left_out(conflict))}
+        if parts and conflict and self._store.rows.get(state.OPEN_CONFLICTS + conflict) is not None:
+            return conflict
         winner = conflict and flow_conflicts.winner_of(self._store, conflict)
         if parts and not winner:
-            if conflict and self._store.rows.get(state.OPEN_CONFLICTS + conflict) is not None:
-                return conflict
             found = {each: each._removals(connector(), "changed file", held) for each, held in parts.items()}
             verdicts = {each: judge(each._flow, harm) for each, (harm, _) in found.items()}
             if asker := next((each for each, verdict in verdicts.items() if verdict.action != "pass"), None):

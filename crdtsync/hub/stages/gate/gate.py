@@ -149,7 +149,7 @@ class Gate:
 
     def _decide(self, connector: Connector, items: list[Item], decisions: _Decisions) -> None:
         is_changing = self._is_changing(decisions.survey)
-        claims = self._claims.of([self._row_key(item.write) for item in items]) if self._claims.any else {}
+        claims = self._claims_on(items)
         if claims and not is_changing:
             items = [item for item in items if self._row_key(item.write) in claims or self._stands_out(item)]
         elif not is_changing:
@@ -168,6 +168,13 @@ class Gate:
                 writes.append(write)
         for write, row in zip(writes, _look_up(connector, self._route, writes), strict=True):
             self._decide_one(connector, write, causes[write.key], row, claims.get(write.key), decisions)
+
+    def _claims_on(self, items: list[Item]) -> dict[str, Claim]:
+        if not self._claims.any:
+            return {}
+        keys = [self._row_key(item.write) for item in items]
+        with self._pipeline.lock:  # a review holds it from requesting these writes until it has allowed them
+            return self._claims.of(keys)
 
     def _stands_out(self, item: Item) -> bool:
         """Whether it may be anything but a source's ordinary creation or update."""
