@@ -110,7 +110,12 @@ class Incidents:
             self._trial.hub.command("conflicts", "resolve", each["id"], "--side=hub", "--reason", "test")
 
     def _table(self, entity):
-        return self._trial.schema[commands.read_file(self._trial)["entities"][entity].get("resource", entity)]
+        """The file lacks an entity that the hub has added.  The names of its flows end with its table."""
+        trial = self._trial
+        if (written := commands.read_file(trial)["entities"].get(entity)) is not None:
+            return trial.schema[written.get("resource", entity)]
+        flow = next(each for each in trial.hub.strict_status()[1]["flows"] if each["entity"] == entity)
+        return trial.schema[flow["name"].split(".", 2)[-1]]
 
     def _answer(self, part, truth):
         """Return the option for the true answer, and note what the hub promises for it."""
