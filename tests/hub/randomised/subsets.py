@@ -25,16 +25,19 @@ TABLES = {  # the columns beside the id and the tag
 }
 OWNERS = {"sale": "client_id", "item": "sale_id"}  # these references are required, and may cascade
 CLIENT = "LEFT JOIN client c ON c.id = client_id"
+VISITS = f"visit v LEFT JOIN shop s ON s.id = v.shop_id {CLIENT}"
+# A visit's shop, by the name in a branch's condition.  `visit` lacks the later name, so it then follows `client`.
+SHOP_OF_VISIT = {FIRST_NAME: "v.shop_id", LATER_NAME: f"c.{LATER_NAME}"}
 QUERIES = {  # by table: its rows without ids, and the condition for those of the shop {n}
     "shop": ("tag FROM shop", "1 = 1"),
     "article": ("tag, stock FROM article", "1 = 1"),
     "client": (
         "c.tag, s.tag, points, note FROM client c LEFT JOIN shop s ON s.id = c.{shop}",
-        "c.{shop} = {n} OR c.id IN (SELECT client_id FROM visit WHERE shop_id = {n})",
+        "c.{shop} = {n} OR c.id IN (SELECT client_id FROM " + VISITS + " WHERE {shop_of_visit} = {n})",
     ),
     "sale": (f"sale.tag, c.tag, size FROM sale {CLIENT}", "c.{shop} = {n}"),
     "item": (f"item.tag, sale.tag FROM item LEFT JOIN sale ON sale.id = sale_id {CLIENT}", "c.{shop} = {n}"),
-    "visit": (f"v.tag, c.tag, s.tag FROM visit v LEFT JOIN shop s ON s.id = v.shop_id {CLIENT}", "v.shop_id = {n}"),
+    "visit": (f"v.tag, c.tag, s.tag FROM {VISITS}", "{shop_of_visit} = {n}"),
     "coupon": (f"coupon.tag, c.tag FROM coupon {CLIENT}", "c.{shop} = {n}"),
 }
 HALF_SALES = """
@@ -62,6 +65,12 @@ class Subsets:
     def __init__(self, trial):
         self._trial, self.tables, self.column = trial, [], FIRST_NAME
         self._users, self._owners = defaultdict(set), {}  # by thing, the sites since the last agreement
+        self._conditions = {}  # by branch, the column's name and the shop in its condition
+
+    def condition_for(self, branch):
+        """Return the branch's condition, which keeps the name that the column had when it was first written."""
+        name, number = self._conditions.setdefault(branch, (self.column, self._trial.all_sites.index(branch)))
+        return f"{name} = {number}"
 
     # -- migrations
 
@@ -195,12 +204,17 @@ class Subsets:
 
     def wrong_rows(self, site):
         """Yield a sentence for each table that has other rows than the oracle selects for the site."""
-        number = self._trial.all_sites.index(site)
         for table in self.tables:
-            rows, condition = (each.format(shop=self.column, n=number) for each in QUERIES[table])
-            expected = _read(self._trial.oracle, f"SELECT {rows}" + f" WHERE {condition}" * bool(number))
+            rows = QUERIES[table][0].format(shop=self.column)
+            expected = _read(self._trial.oracle, f"SELECT {rows} WHERE {self._selection(site, table)}")
             if (found := _read(site, f"SELECT {rows}")) != expected:
                 yield f"{table} lacks {sorted(expected - found)}, and should not have {sorted(found - expected)}"
+
+    def _selection(self, site, table):
+        if site not in self._conditions:
+            return "1 = 1"
+        name, number = self._conditions[site]
+        return QUERIES[table][1].format(shop=self.column, shop_of_visit=SHOP_OF_VISIT[name], n=number)
 
 
 def _read(site, query):

@@ -157,7 +157,7 @@ class Trial:
         if self.subsets.tables:
             document = commands.read_file(self)
             for site, system in list(zip(sites, document["systems"].values(), strict=True))[1:]:
-                system.setdefault("subset", f"{self.subsets.column} = {self.all_sites.index(site)}")
+                system["subset"] = self.subsets.condition_for(site)
             commands.write_file(self, document)
 
     def _database_for_hub(self, site):
