@@ -33,11 +33,11 @@ RESULTS = {
     # a stand-in for an ordinary part, or a step that the recovery runs itself
     "reader.for_page", "reader.take", "reader.postponed_deletions", "reused_ids.with_searches",
     "rounds.of", "rounds.unusual", "rounds.watch", "rounds.is_early", "rounds.awaits_writes",
-    "log_order.await_log_before_scan", "held_levels.compare_held_levels",
+    "log_order.await_log_before_scan", "held_levels.compare_held_levels", "blocked_moves.take_over",
     # its verdict on the rows, links or dropped column that it is handed
     "rows.doubtful_updates", "rows.unechoed_updates", "reverted.is_lost_row", "reverted.screen", "undated.asks",
     "undated.without_compared_marks", "reused_ids.pair_newcomers", "questions.about_missing",
-    "lost_time.time_of_document", "older_dumps.may_explain_drop", "blocked_moves.is_forgotten_row",
+    "lost_time.time_of_document", "older_dumps.may_explain_drop",
     # a finished entry for operators
     "reports.state_of", "reports.phase_of", "reports.about_hub", "older_dumps.risks_of_copying",
 }  # fmt: skip

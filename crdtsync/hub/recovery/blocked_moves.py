@@ -1,4 +1,4 @@
-"""Says whether the row that blocks a move in a one-way copy is one that a restored hub has written and forgotten.
+"""Takes over a move in a one-way copy if the row that blocks it is one that a restored hub has written and forgotten.
 
 The copy has no log, so only the history of the two keys can tell.  If the move is all that has happened to them, the
 hub cannot have left a row under both, and the one in the way is the copy's own.
@@ -6,16 +6,44 @@ hub cannot have left a row under both, and the one in the way is the copy's own.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Write
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.recovery.restored_hub import is_before_recovery
+from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.change_log import ChangeLog
 
 
-def is_forgotten_row(work: Work, route: Route, key: str, to: str) -> bool:
+def take_over(
+    work: Work,
+    route: Route,
+    refused: Mapping[str, str],
+    repair_of: Callable[[str], Write | None],
+    save_rows: Callable[[list[Write]], set[str]],
+) -> list[str]:
+    """Return the old keys of the moves that become repairs.  `refused` has the keys of the records by their old keys.
+
+    As after a pass, the row under the new key is saved and gets the record's values, and the gate reviews the deletion
+    of the row under the old key.  `save_rows` returns the keys under which it has found a row.
+    """
+    repairs = {
+        key: repair
+        for key, to in refused.items()
+        if (move := Places(work, route).get(key).move) and move.to == to
+        if _is_forgotten_row(work, route, key, to) and (repair := repair_of(to))
+    }
+    saved = save_rows(list(repairs.values())) if repairs else set()
+    if given_up := [key for key, repair in repairs.items() if repair.key in saved]:
+        queues.put(work.state, queues.outbox(route.flow.name), {"keys": given_up}, len(given_up))
+    return given_up
+
+
+def _is_forgotten_row(work: Work, route: Route, key: str, to: str) -> bool:
     """Return whether a row under `to` counts as the hub's, if the copy has refused to move the one under `key`."""
     if not route.flow.repair:
         return False

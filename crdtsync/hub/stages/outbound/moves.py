@@ -14,6 +14,7 @@ import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -28,7 +29,7 @@ from crdtsync.hub.records.places import Move, Place, Places, Refusal
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.blocked_moves import is_forgotten_row
+from crdtsync.hub.recovery import blocked_moves
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.gate.gate import Gate
@@ -43,7 +44,7 @@ from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.logs import dead_letters, queues
+from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.tasks.steps import Steps
 
 KEYS_AT_ONCE = 200  # whose places fit into one batch of the store
@@ -316,7 +317,7 @@ class Mover:
         self._read_unseen_edits([item.write for item in batch.values()])
         results = yield from self._write(list(batch.values()))  # if it fails, the moves stay stored and are repeated
         self._worker.succeeded()
-        given_up = self._take_over_forgotten_rows(batch, results)
+        given_up = self._hand_over_refused(batch, results)
         with self._pipeline.work() as work:
             work.atomic = True
             for (key, item), result in zip(batch.items(), results, strict=True):
@@ -335,25 +336,14 @@ class Mover:
         if delay := max(result.retry_after or self._flow.backoff * (result.status == "retry") for result in results):
             yield delay
 
-    def _take_over_forgotten_rows(self, batch: dict[str, Item], results: list[Result]) -> list[str]:
-        """Return the old keys of the moves that are given up, since a restored hub has left a row under the new key.
-
-        As after a pass, that row is saved and gets the record's values, and the gate reviews the old one's deletion.
-        """
-        if not isinstance(self._planner, OneWay):
+    def _hand_over_refused(self, batch: dict[str, Item], results: list[Result]) -> list[str]:
+        """Return the old keys of the moves that a one-way copy has refused, and that the recovery has taken over."""
+        answers = zip(batch.items(), results, strict=True)
+        refused = {key: item.write.key for (key, item), each in answers if each.status == "rejected" and not item.error}
+        if not (refused and isinstance(self._planner, OneWay)):
             return []
-        work = Work(self._pipeline.state)
-        repairs = {
-            key: repair
-            for (key, item), result in zip(batch.items(), results, strict=True)
-            if result.status == "rejected" and not item.error
-            if (move := Places(work, self._route).get(key).move) and move.to == item.write.key
-            if is_forgotten_row(work, self._route, key, move.to) and (repair := self._planner.repair_of(move.to))
-        }
-        taken = self._gate.save_before_repair(self._worker.connector, list(repairs.values())) if repairs else set()
-        if given_up := [key for key, repair in repairs.items() if repair.key in taken]:
-            queues.put(self._pipeline.state, queues.outbox(self._flow.name), {"keys": given_up}, len(given_up))
-        return given_up
+        save = partial(self._gate.save_before_repair, self._worker.connector)
+        return blocked_moves.take_over(Work(self._pipeline.state), self._route, refused, self._planner.repair_of, save)
 
     def _read_unseen_edits(self, writes: list[Write]) -> None:
         """A shop dates a whole record by its last change, so an unread edit would get the time of the hub's move."""
