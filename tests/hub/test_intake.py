@@ -178,9 +178,9 @@ def test_a_backfill_takes_shorter_steps_beside_a_critical_flow(hub, systems, mon
     page = Page([Event("", {"id": number, "x": 1}, version=1, current=True) for number in range(1300)])
     taken, apply = [], Intake.apply
 
-    def noting(intake, some, origin, checkpoint=None):
+    def noting(intake, some, origin, *rest):
         taken.extend([len(some)] if some and origin.kind == "scan" else [])
-        return apply(intake, some, origin, checkpoint)
+        return apply(intake, some, origin, *rest)
 
     monkeypatch.setattr(Intake, "apply", noting)
     monkeypatch.setattr(Intake, "is_quick", lambda intake, kind: bool(taken))

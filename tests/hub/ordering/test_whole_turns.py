@@ -3,7 +3,9 @@
 import pytest
 
 from crdtsync.hub import Unavailable
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.operations import actions
+from crdtsync.hub.stages.outbound.ordered.finder import Finder
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.boundaries import OPEN
 from tests.hub.losses.site import rows
@@ -54,6 +56,61 @@ def test_nothing_of_an_unfinished_transaction_is_written_even_on_request(pair, t
     assert rows(pair.copy)[0] == ("A", "Lamp", 10)
     pair.network.before_call = lambda call: None
     assert_whole(pair, 1)
+
+
+def read_first_echoes(pair):
+    """Let the copy's stream bring only the beginning of the hub's last transaction."""
+
+    def stall(call):
+        if call.server is pair.copy and call.method == "stream":
+            pair.stall("stream/copy")
+
+    pair.copy.page_rows, pair.network.before_call = 1, stall
+    pair.stall()
+    pair.wait(0.5)
+
+
+@pytest.mark.skipif(not compiled.AVAILABLE, reason="The stages take every event for one with effects.")
+def test_no_delivery_waits_for_the_rest_of_an_echo(pair):
+    connect(pair)
+    pair.stall("stream/copy")
+    pair.run("INSERT INTO sales VALUES ('1', 'A'), ('2', 'A'), ('3', 'A'), ('4', 'A')")
+    pair.agree()
+    read_first_echoes(pair)
+    pair.run("UPDATE items SET name = 'Torch' WHERE id = 'B'")
+    pair.wait(1)
+    assert rows(pair.copy)[1] == ("B", "Torch", 20)
+
+
+def test_an_echo_that_leaves_its_record_due_opens_a_span(pair):
+    connect(pair)
+    pair.stall("stream/copy")
+    pair.run("UPDATE items SET name = 'Torch'; INSERT INTO sales VALUES ('1', 'A'), ('2', 'A')")
+    pair.agree()
+    pair.pause("items")
+    pair.run("UPDATE items SET name = 'Candle'")
+    pair.until(lambda: pair.record("B")["name"] == "Candle")
+    read_first_echoes(pair)
+    assert pair.store.rows.get(OPEN + "copy") is not None
+
+
+def test_the_end_of_a_span_wakes_only_a_loop_that_waits_for_it(pair, monkeypatch):
+    connect(pair)
+    pair.run(sale("1"))
+    pair.agree()
+    pair.wait(0.1)  # in which the flows do not come to rest
+    turns, find = [], Finder.find
+    monkeypatch.setattr(Finder, "find", lambda finder, dues: turns.append(dues) or find(finder, dues))
+    pair.store.rows.put(OPEN + "erp", [pair.store.clock.time(), None])
+    pair.wait(0.01)
+    assert not turns
+    pair.run("UPDATE items SET name = 'Torch' WHERE id = 'B'")
+    pair.until(lambda: pair.record("B")["name"] == "Torch")
+    pair.wait(0.05)
+    assert rows(pair.copy)[1] == ("B", "Desk", 20)
+    pair.store.rows.delete(OPEN + "erp")
+    pair.wait(0.02)
+    assert rows(pair.copy)[1] == ("B", "Torch", 20)
 
 
 def test_a_row_that_needs_another_attempt_takes_its_transaction_along(pair):

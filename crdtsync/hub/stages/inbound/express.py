@@ -48,6 +48,7 @@ class Taken(NamedTuple):
     left: Sequence[int]  # the numbers of the events that need the stages
     entries: Sequence[bytes | None] = ()  # for each event, its packed entry in the event log, if it has one
     counts: Sequence[FlowCounts] = ()
+    may_have_effects: bool = True  # False if the page has only confirmed what the hub knew, as ordinary echoes do
 
 
 class Way(NamedTuple):
@@ -108,7 +109,8 @@ class Express:
             FlowCounts(way.flow.name, {"applied": lane.applied, "unchanged": lane.unchanged}, lane.delays)
             for way, lane in used
         ]
-        return Taken(left, express.entries, counts)
+        is_due = any(any(each.settled.due.values()) for each in work.entities.values() if each.settled is not None)
+        return Taken(left, express.entries, counts, bool(left) or is_due or any(lane.applied for _, lane in used))
 
     def _ways_for(self, origin: Origin) -> tuple[dict[str, Way], dict[str, ColumnReader]]:
         """Both by resource."""

@@ -40,6 +40,7 @@ EXPRESS_EVENTS_AT_ONCE = 5000  # the same after a page that has taken the shortc
 STORE_REFUSES = "The store refuses the record: "  # starts the `error` of such an event in its dead letter
 
 Rows = dict[str, Any]
+Hook = Callable[[], None]
 
 
 class Intake:
@@ -85,9 +86,12 @@ class Intake:
         """Return whether the last events of a kind of origin have mostly taken the shortcut, so more fit in a step."""
         return self._is_quick.get(kind, False)
 
-    def apply(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> int:
+    def apply(
+        self, events: list[Event], origin: Origin, rows: Rows | None = None, before_effects: Hook | None = None
+    ) -> int:
         """Store the effects of the events, and with the last of them `rows`, such as a position.  It does not sync.
 
+        It calls `before_effects` before each commit that may change a record or call for a write.
         Returns how many of them needed the stages, which take many times as long as the shortcut.
         """
         if events and not origin.attempts:
@@ -102,9 +106,12 @@ class Intake:
             page = events[start : start + size]
             is_last = start + size >= len(events)
             last_rows = rows if is_last else None
+            page_origin = origin if is_last else replace(origin, is_unfinished=True)
             try:
-                staged += self._apply_page(page, origin if is_last else replace(origin, is_unfinished=True), last_rows)
+                staged += self._apply_page(page, page_origin, last_rows, before_effects)
             except (*REFUSED, *EXTREME):
+                if before_effects is not None:
+                    before_effects()
                 self._apply_one_by_one(page, replace(origin, is_unfinished=True))
                 self._apply_page([], origin, last_rows)
                 staged += len(page)
@@ -119,7 +126,9 @@ class Intake:
             self.apply(list(deletions.values()), origin, dict.fromkeys(deletions))
         self.gaps.note_stream(read_until)
 
-    def _apply_page(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> int:
+    def _apply_page(
+        self, events: list[Event], origin: Origin, rows: Rows | None = None, before_effects: Hook | None = None
+    ) -> int:
         pipeline = self._pipeline
         mappings = self._mappings_by_flow.get(origin.flow, []) if origin.flow else self._mappings
         page_id = pipeline.clock.unique_id()[5:]
@@ -135,6 +144,8 @@ class Intake:
                 readers = self._recovering.for_page(work)
                 express = None if has_moves or has_cascades or is_resuming else self._express
                 taken = express.take(work, events, origin, page_id, readers) if express else Taken(range(len(events)))
+                if before_effects is not None and taken.may_have_effects:
+                    before_effects()
                 rest = [events[number] for number in taken.left]
                 seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.left)

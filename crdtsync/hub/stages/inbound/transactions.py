@@ -5,6 +5,7 @@ See `store/logs/boundaries.py`.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 
 from msgspec.structs import replace
@@ -47,15 +48,18 @@ class WholeTransactions:
             self._boundaries.begin(self._system)
             if events:
                 self._reached = events[-1].version
-                if self._has_reached_its_end() and not (ends and _is_one_batch(events)):
-                    self._span = self._boundaries.keep_open(self._system, self._reached)
+            may_be_divided = events and self._has_reached_its_end() and not (ends and _is_one_batch(events))
+            keep_open = cache(self._keep_open) if may_be_divided else None
             try:
-                self._intake.apply(events, replace(origin, is_unfinished=not ends), rows)
+                self._intake.apply(events, replace(origin, is_unfinished=not ends), rows, keep_open)
             finally:
                 if self._span is None:
                     self._end()
             if ends and self._has_reached_its_end():
                 self._end()
+
+    def _keep_open(self) -> None:
+        self._span = self._boundaries.keep_open(self._system, self._reached)
 
     def _has_reached_its_end(self) -> bool:
         """Whether the stream has brought again all that an earlier connection had stored of the open span."""

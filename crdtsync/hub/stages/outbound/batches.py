@@ -204,6 +204,11 @@ class Batches:
         """The flows of a turn, in the order in which they are written."""
         return with_news
 
+    @property
+    def has_met_open_span(self) -> bool:
+        """Return whether the last `find` may have left changes behind until a source's transaction ends."""
+        return False
+
     def prepare_turn(self) -> None:
         """Ask the system what `find` has to know, which cannot ask under the lock.  Raises Unavailable."""
 

@@ -44,6 +44,7 @@ class DeliveryLoop:
         self._review_seconds = refresh_seconds(worker.context.config)
         self._idle_review_seconds = idle_refresh_seconds(worker.context.config)
         self._news, self._news_at = Signal(), 0.0
+        self._span_news = Signal()  # a source's span has opened or ended since the turn began
         self._reviewed_at = self._next_review = self._next_batch = 0.0
         self.active: list[Delivery] = []  # the flows that may write, as of the last review.  They are open
         self._candidates: Sequence[Delivery] = ()
@@ -57,13 +58,14 @@ class DeliveryLoop:
             with (
                 suppress(Interrupted),
                 closing(Changes(store, state.PAUSED, self._news)) as pauses,
-                closing(Changes(store, OPEN, self._news)) as spans,
+                closing(Changes(store, OPEN, self._span_news)) as spans,
                 closing(Changes(store, state.DEAD_LETTERS, Signal())) as letters,  # they can wait for the next review
                 self._worker.woken.passed_on_to(self._news),
             ):
                 while not (self._worker.stopping or self._worker.is_in_doubt) and (flows := candidates()):
                     yield from self._give_way()
                     self._news.clear()
+                    self._span_news.clear()
                     spans.take()
                     self._notice_letters(letters)
                     if pauses.take() or flows != self._candidates:
@@ -105,7 +107,11 @@ class DeliveryLoop:
             seconds = min(seconds, next_batch) - WAKE / 2
         elif any(each.is_unfinished for each in self.active):
             seconds = min(seconds, WAKE)
-        yield Wait(self._news, seconds)
+        if self._batches.has_met_open_span:
+            with self._span_news.passed_on_to(self._news):
+                yield 0 if self._span_news.is_set else Wait(self._news, seconds)
+        else:
+            yield Wait(self._news, seconds)
 
     def turn(self, candidates: Sequence[Delivery]) -> Steps[bool]:
         """Deliver what is due in those of the flows that may write.  Returns whether to go on at once."""

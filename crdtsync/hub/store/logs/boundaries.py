@@ -2,7 +2,8 @@
 
 A transaction can fill several pages of the log, in several entities.  So each page has a `Stamp`.  Pages with the same
 `began` form a *span*, which holds only whole transactions.  A span is *open* while a source is inside a transaction.
-A row in the store says so, which a restarted hub and other nodes see too.
+A row in the store says so, which a restarted hub and other nodes see too.  A transaction opens its span only with its
+first effect, so no delivery waits for the echo of the previous one.
 
 Sources that write to the same entities share their spans.  Other sources never wait for each other.
 

@@ -51,6 +51,10 @@ class Finder:
         """Whether the next turn has to have all flows, to tell which of them are behind the others."""
         return bool(self._behind)
 
+    @property
+    def has_met_open_span(self) -> bool:
+        return bool(self._open_spans)
+
     def prepare_turn(self) -> None:
         """Start the waits again while the node is cut off, since no change is held up then.  It needs no lock."""
         if self._pipeline.clock.monotonic() > self._waits_since + CONTACT_SECONDS and self._pipeline.is_cut_off():

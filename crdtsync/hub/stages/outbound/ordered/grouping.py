@@ -128,6 +128,10 @@ class Grouping(Batches):
 
     # -- delivering
 
+    @property
+    def has_met_open_span(self) -> bool:
+        return self.finder.has_met_open_span
+
     def prepare_turn(self) -> None:
         self.finder.prepare_turn()
         if self._overtaking is not None:
