@@ -62,8 +62,8 @@ def list_(store: State, output: str, status: str | None, limit: int | None, **fi
     With --status, you can list closed conflicts too. A conflict is `merged` if a merge policy has decided it,
     `resolved` if a person has decided it, and `lapsed` if a later change has made a decision unnecessary.
 
-    If entities are partitioned, use --partition to list one partition's conflicts. Without that option, the list has
-    only those of the partitions' conflicts that are open and concern a whole flow.
+    If entities are partitioned, each partition has its own conflicts. Use --partition to list them. Without that
+    option, a partition's conflict is listed only if it is open and concerns a whole flow.
     """
     from crdtsync.hub.operations.views import conflicts_of_hub, incident
 

@@ -152,7 +152,7 @@ def pause(store: State, output: str, name: str) -> None:
 
     Changes for the system wait in the hub's store. Webhooks wait in the hub's inbox, as long as the inbox has room.
     Other incoming changes wait in the source system, for as long as that system keeps them. A flow stays paused after a
-    restart. Pausing one inbound flow stops reading for all flows of its system.
+    restart. The hub reads all inbound flows of a system together, so pausing one of them stops reading for all.
     """
     from crdtsync.hub.operations import actions
 

@@ -124,7 +124,7 @@ def reconcile(
     It reads every record of SYSTEM, and reports missing, extra and differing records. SYSTEM can also be a flow.
     Without SYSTEM, it reads all systems that can list their records. A derived entity is compared with its query. The
     exit code is 1 if the comparison is incomplete, or if it finds differences for which --fix has not queued a repair.
-    The exit code ignores the differences that verification ignores, such as a target's own rows.
+    The exit code ignores the differences that verification ignores, such as rows that others have added to a target.
     """
     from crdtsync.hub.operations.description import find
     from crdtsync.hub.operations.reconcile import Reconciler

@@ -185,7 +185,7 @@ SETUP = _warning(
 CLOCK = _warning(
     "clock", 5 * MINUTE, "its clock is wrong",
     meaning="The clock of a PostgreSQL, MySQL or MariaDB server that the hub reads differs from the clock of the node "
-    "that reads it.",
+    "that reads it. The server's clock supplies the times of the database's edits.",
     effect="If two systems edit the same field, the earlier edit can win.",
     remedy="Set both clocks with NTP. To find the edits that were overruled, see: crdtsync hub conflicts list "
     "--status merged",
