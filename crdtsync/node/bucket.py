@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes import expiry, lwwregister
@@ -21,7 +22,7 @@ from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_item
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.records import FAST
 from crdtsync.handles.removal import remove_in_steps
-from crdtsync.kernels import BY_FIELDS, Handles, maps_read, row_dead, texts_pack
+from crdtsync.kernels import BY_FIELDS, Handles, maps_read, row_dead, singles_gather, texts_pack
 from crdtsync.membership.placement import PARTITION
 from crdtsync.node import bulk_reads, large_reads
 from crdtsync.node.bulk_reads import COUNTERS, SINGLE
@@ -412,11 +413,11 @@ class Bucket(TypedAccessors, BulkCalls):
         more = True
         while more:
             rows, more = self._slice(prefix, after)
-            found = {rowkey[: rowkey.index(0, start)]: None for rowkey, image in rows if not row_dead(image)}
+            found = _live_names(rows, start)
             yield found
             if more:  # the further rows of a name that was found need not be read
                 name = keys.name_of(rows[-1][0], start)
-                after = keys.after_name(name) if name in found else rows[-1][0]
+                after = keys.after_name(name) if found[-1:] == [name] else rows[-1][0]
 
     def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> Iterator[Item]:
         """Yield (key, type, value) of every object whose key starts with `prefix`. See Node.items."""
@@ -487,3 +488,11 @@ class Bucket(TypedAccessors, BulkCalls):
 
     def __repr__(self) -> str:
         return f"<bucket {self.name!r} of {self._store.node!r}>"
+
+
+def _live_names(rows: list[Row], start: int) -> list[bytes]:
+    """Return each name that has a live row once, in order. `start` is as in `Bucket.names`."""
+    code = rows[0][0][-1:] if rows and not start else b""
+    if code in SINGLE and len(singles_gather(rows, code, len(rows))[2]) == len(rows):  # each row is a live object
+        return b"".join(map(itemgetter(0), rows)).split(b"\0" + code)[:-1]
+    return list({rowkey[: rowkey.index(0, start)]: None for rowkey, image in rows if not row_dead(image)})

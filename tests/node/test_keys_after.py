@@ -25,6 +25,24 @@ def test_only_greater_keys_are_listed(open_node, checkpointed):
             assert list(node.bucket("default").keys(prefix, after)) == expected
 
 
+@pytest.mark.parametrize("checkpointed", [False, True])
+@pytest.mark.parametrize("among_them", ["nothing", "a deleted one", "a second type", "a map of registers"])
+def test_each_register_is_listed_once_across_slices(node, monkeypatch, checkpointed, among_them):
+    monkeypatch.setattr("crdtsync.node.bucket.SLICE", 3)
+    expected = sorted([*NAMES, "l", "ll"], key=str.encode)
+    node.set_many(expected, expected)
+    if among_them == "a deleted one":
+        node.lwwregister(expected.pop(2)).clear()
+    elif among_them == "a second type":
+        for name in expected[2:5]:
+            node.mvregister(name).set(1)
+    elif among_them == "a map of registers":
+        node.map(expected[3]).update({"x": 1, "y": 2, "z": 3})
+    if checkpointed:
+        node._store.checkpoint()
+    assert list(node.keys()) == expected
+
+
 def test_earlier_keys_are_not_read(node, monkeypatch):
     node.update_many({f"k{number:04}": {"x": 1} for number in range(3000)})
     scan_page, read = Bucket.scan_page, []
