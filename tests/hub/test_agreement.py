@@ -184,6 +184,16 @@ def test_a_key_set_keeps_its_keys_as_it_grows():
     assert (found.absent(keys), found.repeats) == (keys[1::2], Counter(["0", "2"]))
 
 
+def test_a_search_for_absent_records_yields_for_each_step_and_in_small_pieces(monkeypatch):
+    monkeypatch.setattr(comparison, "SEARCHED_AT_ONCE", 3)
+    monkeypatch.setattr(comparison, "KEYS_AT_ONCE", 2)
+    with copied("all columns", [{"id": key, "x": 1} for key in "abcdefgh"]) as pipeline:
+        compared = Comparison(pipeline.state, side_of(pipeline, "a"), NoConnector(), lambda _: None)
+        compared._seen.update("defg")
+        assert list(compared.unlisted_records()) == [["a", "b"], ["c"], [], ["h"]]
+        assert list(compared.unlisted_records()) == [["a", "b"], ["c", "h"]]
+
+
 @pytest.mark.parametrize("has_log", [True, False])
 def test_a_second_search_for_absent_records_reads_only_the_change_log_and_misses_no_new_one(has_log, monkeypatch):
     with copied("all columns", [{"id": "1", "x": 1}, {"id": "3", "x": 1}]) as pipeline:

@@ -11,7 +11,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
-from itertools import groupby
+from itertools import groupby, islice
 from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
@@ -22,7 +22,8 @@ from crdtsync.hub.connector import Connector, Event, Write
 from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.kit.spelling import plain_form, split_key
-from crdtsync.hub.operations.listing import Known, Listed, Listing, digest_of, pack_keys, unpack_keys
+from crdtsync.hub.kit.turns import in_turn
+from crdtsync.hub.operations.listing import Known, KnownRange, Listed, Listing, digest_of, pack_keys, unpack_keys
 from crdtsync.hub.operations.omissions import Omissions
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.operations.sides import Difference, Records, Side, StoredRows
@@ -39,6 +40,7 @@ from crdtsync.hub.store.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 1000
+SEARCHED_AT_ONCE = 10_000  # keys of the store, of which few are unlisted as a rule
 FETCHED_AT_ONCE = 50
 
 # Of a mismatch.  `held`: it waits for a person.  `foreign`: the row is not the hub's.  `unknown`: the same, and it has
@@ -114,7 +116,7 @@ class Comparison:
         self._is_alone = is_alone
         self._store, self.side, self._connector, self._on_step = store, side, connector, on_step
         self._known, self._seen = known or Known(), KeySet()
-        self._skipped: list[Listed] = []  # their keys are not in `_seen` yet
+        self._skipped: list[KnownRange] = []  # their keys are not in `_seen` yet
         self._search: _Search | None = None
         self._all_skipped = self._all_agreed = True
         self.listing = Listing(store, side, connector, known)
@@ -146,7 +148,7 @@ class Comparison:
         """Each page of the system's records, with those that do not match.  Those with an emptied field come last."""
         for page in self.listing.pages():
             if page.range is not None and page.is_skipped:
-                self._skipped.append(page)
+                self._skipped.append(page.range)
                 self.read += page.range.size
             else:
                 yield page, self._compare_page(page)
@@ -157,6 +159,7 @@ class Comparison:
             yield Listed(self.started), self.compare(emptied)
             self._on_step(True)
 
+    @in_turn()
     def _compare_page(self, page: Listed) -> list[Mismatch]:
         self._seen.update(keys := page.keys)
         self.read += len(page.records) + len(page.keyless)
@@ -321,11 +324,17 @@ class Comparison:
             keys = heapq.merge(earlier, self._seen.absent(sorted(changed)))
             yield from chunks((key for key, _ in groupby(keys)), KEYS_AT_ONCE)
             return
-        search = _Search(log.ends(entity), [])
-        for some in chunks(record_keys(self._store, entity), KEYS_AT_ONCE):
-            search.packed_keys.append(pack_keys(unlisted := self._seen.absent(some)))
-            yield unlisted
+        search, stored = _Search(log.ends(entity), []), record_keys(self._store, entity)
+        while (unlisted := self._next_unlisted(stored)) is not None:
+            search.packed_keys.append(pack_keys(unlisted))
+            yield from chunks(unlisted, KEYS_AT_ONCE) if unlisted else [[]]
         self._search = search
+
+    @in_turn()
+    def _next_unlisted(self, stored: Iterator[str]) -> list[str] | None:
+        """Return the unlisted ones among the next keys, or None if no keys are left."""
+        some = list(islice(stored, SEARCHED_AT_ONCE))
+        return self._seen.absent(some) if some else None
 
     def _fitting_the_key(self, keys: list[str]) -> list[str]:
         flow, columns = self.side.flow, len(self.side.flow.key_paths)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
 
 import xxhash
@@ -17,6 +18,7 @@ from msgspec.structs import replace
 from crdtsync.hub.connector import Connector, Event, Range
 from crdtsync.hub.kit.connector_faults import check_page, check_range
 from crdtsync.hub.kit.data_versions import data_version
+from crdtsync.hub.kit.turns import in_turn
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.sides import Side, StoredRows
 from crdtsync.hub.spec import Flow
@@ -53,7 +55,7 @@ class Known:
     agreed_at: dict[str, SegmentEnd] | None = None  # the ends of the change log before the last one, if all agreed
 
 
-@dataclass(slots=True)
+@dataclass
 class Listed:
     """A page of a listing."""
 
@@ -64,7 +66,7 @@ class Listed:
     is_skipped: bool = False  # its range cannot differ, so its records were not read
     strays: int = 0  # rows that were left out since they belong to no record now, as in the middle of a rename
 
-    @property
+    @cached_property
     def keys(self) -> list[str]:
         return self.range.keys if self.range and self.is_skipped else [key for key, _ in self.records]
 
@@ -135,9 +137,11 @@ class Listing:
     def _known_range(self, page: Listed, end: Any, checksum: str) -> KnownRange:
         return KnownRange(end, len(page.records) + len(page.keyless), checksum, False, pack_keys(page.keys))
 
+    @in_turn()
     def _has_same_rows(self, known: KnownRange) -> bool:
         return digest_of(self._side.stored_rows(self._store, known.keys)) == known.rows_digest
 
+    @in_turn()
     def _keyed(self, events: list[Event], asked: float) -> Listed:
         page = Listed(asked)
         events = list(own_events(self._side.route, events))

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import Any
 
+import msgspec
 from psycopg2 import DataError, ProgrammingError, errors
 
 from crdtsync.hub.connector import Event, Page, Range, Unavailable
@@ -19,6 +20,7 @@ from crdtsync.hub.connectors.postgres.rows import Source, version_at
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
 from crdtsync.hub.connectors.sql import literal, quote
 from crdtsync.hub.connectors.sql.share_filter import Dialect, KeyPart, ShareFilter
+from crdtsync.hub.kit.turns import in_turn
 from crdtsync.hub.spec import Flow
 
 PAGE_ROWS = 5000  # since each page needs several queries
@@ -126,8 +128,10 @@ class Snapshot:
         limit = RANGE_ROWS if last else PAGE_ROWS
         rows, is_full = self._pager.read(f"{self._columns}, {self._hash}", self._page(first, last, limit), limit)
         end = self._key(rows[-1]) if is_full or len(rows) >= RANGE_ROWS else last
-        checksum = self._checksum(len(rows), sum(map(int, map(itemgetter(-2), rows))))
-        return Range(end and [self._layout(self._order), end], checksum, self._events(rows))
+        with in_turn():
+            hashes = msgspec.json.decode(f"[{','.join(map(itemgetter(-2), rows))}]")  # faster than `int` for each
+            checksum, events = self._checksum(len(rows), sum(hashes)), self._events(rows)
+        return Range(end and [self._layout(self._order), end], checksum, events)
 
     def _layout(self, names: Sequence[str]) -> int:
         return zlib.crc32(ascii([(name, self.table.columns[name].type) for name in names]).encode())
