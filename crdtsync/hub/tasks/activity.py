@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import NamedTuple
 
 from crdtsync.hub.connector import Page
@@ -75,7 +76,7 @@ class Activity:
         if self.lacks_stream or page.gaps:
             self.lacks_stream = False
             self.note_migration()
-        elif now >= self._echo_due or not all(event.own for event in page.events):
+        elif now >= self._echo_due or not all(map(attrgetter("own"), page.events)):
             self._note_change()
         elif page.events:
             self._echoed_at, self._echo_due = now, min(self._echo_due, now + ECHO_SECONDS)

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
+from operator import attrgetter
 from typing import Any
 
 import psycopg2
@@ -282,7 +283,7 @@ class Replication:
         gaps, decoder.gaps = list({repr(gap): gap for gap in decoder.gaps}.values()), []
         if events:
             self._needs_witness = True
-            self._has_only_echoes = self._has_only_echoes is not False and all(event.own for event in events)
+            self._has_only_echoes = self._has_only_echoes is not False and all(map(attrgetter("own"), events))
             position.read_until = max(position.read_until, lsn_of(events[-1].version, position.offset) + 1)
         for piece in complete(self.db, decoder.sources, events, moved):
             yield Page(piece, backlog=self.progress.unfinished(position.server_lsn), unfinished=True)

@@ -153,7 +153,7 @@ class Batch:
                 for part in self.parts.values():
                     if part.keys:
                         is_repeat = len(part.repeated) == len(part.keys)
-                        traced = part.delivery.traced(list(part.keys), part.items, part.attempts, force=is_repeat)
+                        traced = part.delivery.traced(part.keys, part.items, part.attempts, force=is_repeat)
                         spans.enter_context(traced)
                 if any(part.items for part in self.parts.values()):
                     self._send_all(connector)

@@ -389,12 +389,12 @@ class Delivery:
             start = end
 
     def traced(
-        self, keys: list[str], items: list[Item], attempts: Counter[str], *, force: bool
+        self, keys: Iterable[str], items: list[Item], attempts: Counter[str], *, force: bool
     ) -> AbstractContextManager[None]:
         """Around all calls of `send` that take effect together."""
         if self._spans is None:
             return nullcontext()
-        self._spans.start(keys, [item.write for item in items], attempts, force)
+        self._spans.start(list(keys), [item.write for item in items], attempts, force)
         return self._spans.sending(len(items)) if items else nullcontext()
 
     def send(self, items: list[Item]) -> list[Result]:

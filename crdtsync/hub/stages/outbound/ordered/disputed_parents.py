@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import cached_property
+from operator import attrgetter
 
 from crdtsync.hub.connector import Result
 from crdtsync.hub.mapping.pages import Item
@@ -65,8 +66,10 @@ class DisputedParents:
 
     def note(self, flow: str, items: Sequence[Item], results: Sequence[Result]) -> bool:
         """Take the results of one call.  Return whether it has written a row that had to be held, as in a tree."""
+        if flow not in self._two_way or "stale" not in map(attrgetter("status"), results):
+            return False
         found = {item.write.key for item, result in zip(items, results, strict=True) if has_found_row(item, result)}
-        if found <= self._found[flow] or flow not in self._two_way:
+        if found <= self._found[flow]:
             return False
         self._found[flow] |= found
         return bool(self.held(flow, [item for item, result in zip(items, results, strict=True) if result.is_written]))
