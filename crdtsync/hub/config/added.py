@@ -19,7 +19,7 @@ from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.sites import SharedFile, Site
 from crdtsync.hub.store.state import State
-from crdtsync.hub.store.successors import kept_additions, own_notices
+from crdtsync.hub.store.successors import kept_additions, own_notices, unprepared_entities
 
 ADDITIONS = state.ROOT + "additions/"  # + system: a list of `Addition`.  It exists from the first look at its tables
 KNOWN = state.ROOT + "known-tables/"  # + system/digest: the name of a table that is not new, whatever the file says
@@ -129,7 +129,8 @@ def followed_in(stores: Sequence[State], config: HubConfig) -> Followed:
     """`stores` are those of a hub and then its partitions."""
     namings = namings_in(stores, config)
     additions = _additions_to(config, stores[0], namings)
-    return Followed(namings, [each for each in additions if each.ending or each.replaces])
+    endings = [each for each in additions if each.ending or each.replaces]
+    return Followed(namings, endings, unprepared_entities(stores[0]))
 
 
 def _additions_to(config: HubConfig, store: State, namings: Sequence[Naming]) -> list[Addition]:
@@ -211,6 +212,8 @@ def note_written_tables(config: HubConfig, store: State) -> None:
         if additions is None and system not in file.followed:
             continue
         known = KnownTables(file, store, system)
-        taken_over = [each.table for each in additions or () if each.entity in file.entities]
-        for name in (*(flow.resource for flow in file.flows_of(system)), *taken_over):
-            known.add(name)
+        for flow in file.flows_of(system):
+            known.add(flow.resource)
+        for each in additions or ():
+            if each.entity in file.entities and file.entities.keys().isdisjoint(each.replaces):
+                known.add_table_of(each)

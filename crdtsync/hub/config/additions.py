@@ -1,7 +1,7 @@
 """What a hub adds to its file when a migration adds to a source: entities, and keys of entities.
 
-The file is never rewritten.  The additions are in the hub's state, and are merged into the file's document before that
-is read, so they pass the same checks.  Where both have a key, the file's counts.
+A running hub never rewrites the file.  The additions are in its state, and are merged into the file's document before
+that is read, so they pass the same checks.  Where both have a key, the file's counts.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def wildcard_flows(document: Document) -> list[Document]:
 
 def merge(document: Document, additions: Sequence[Addition]) -> None:
     """Change the document of a valid file."""
-    entities, successors = document.setdefault("entities", {}), _successors(additions)
+    entities, successors = document.setdefault("entities", {}), successors_of(additions)
     rekeyed = _with_new_keys(entities, additions, successors)
     for name in [name for name in entities if name in successors]:
         _end(document, name, successors[name])
@@ -45,7 +45,7 @@ def merge(document: Document, additions: Sequence[Addition]) -> None:
                 document["flows"].append(own_flow(wildcard, addition.entity, addition.flows[system]))
 
 
-def _successors(additions: Sequence[Addition]) -> dict[str, str]:
+def successors_of(additions: Sequence[Addition]) -> dict[str, str]:
     """Return the entities that have ended, each with the one that has its table now, or with an empty name."""
     found = {each.entity: "" for each in additions if each.ending}
     for each in additions:
@@ -54,10 +54,13 @@ def _successors(additions: Sequence[Addition]) -> dict[str, str]:
 
 
 def _with_new_keys(entities: Document, additions: Sequence[Addition], successors: dict[str, str]) -> list[str]:
-    """Return the entities whose successors have another key, which the references to them do not hold."""
-    keys = {each.entity: each.keys.get("key", "id") for each in additions}
+    """Return the entities whose successors have another key, which the references to them do not hold.
+
+    That includes an entity that has left the file, since its key is unknown.
+    """
+    keys = dict.fromkeys(entities, "id") | {each.entity: each.keys["key"] for each in additions if "key" in each.keys}
     keys |= {name: entity["key"] for name, entity in entities.items() if "key" in entity}
-    return [name for name, successor in successors.items() if successor and keys.get(name, "id") != keys[successor]]
+    return [name for name, successor in successors.items() if successor and keys.get(name) != keys.get(successor, "id")]
 
 
 def _end(document: Document, name: str, successor: str) -> None:

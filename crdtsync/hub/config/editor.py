@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config.additions import merge
+from crdtsync.hub.config.additions import merge, successors_of
 from crdtsync.hub.config.file import load, parse
 from crdtsync.hub.config.toml_text import TomlText, table_text
 from crdtsync.hub.spec import Addition, HubConfig, Keys
@@ -119,21 +119,32 @@ class FileEditor:
 
     def write_additions(self, additions: Sequence[Addition]) -> None:
         """Spell out what the hub has added to the file, so that it no longer depends on the hub's state."""
-        written, merged = self.toml.read(), self.toml.read()
+        successors = successors_of(additions)
+        for name in (name for name, successor in successors.items() if not successor):
+            self._remove_entity(name)
+        merged = self.toml.read()
         merge(merged, additions)
-        for name in dict.fromkeys(each.entity for each in additions if each.entity in merged["entities"]):
-            self._complete(("entities", name), written.get("entities", {}).get(name, {}), merged["entities"][name])
+        for name in (name for name in self.toml.read().get("entities", ()) if name in successors):
+            if successors[name] in self.toml.read()["entities"]:
+                self.toml.delete(("entities", name))
+            else:
+                self.toml.rename(("entities", name), successors[name])
+        written = self.toml.read()
+        for name, entity in merged["entities"].items():
+            self._rewrite(("entities", name), written.get("entities", {}).get(name, {}), entity)
         for index, flow in enumerate(merged.get("flows", ())):
             if index < len(written["flows"]):
-                self._complete(("flows", index), written["flows"][index], flow)
+                self._rewrite(("flows", index), written["flows"][index], flow)
             else:
                 self.toml.add_tables(table_text("[[flows]]", flow), after=("flows",))
 
-    def _complete(self, place: Keys, written: Mapping[str, Any], wanted: Mapping[str, Any]) -> None:
+    def _rewrite(self, place: Keys, written: Mapping[str, Any], wanted: Mapping[str, Any]) -> None:
+        for key in (key for key in written if key not in wanted):
+            self.toml.delete((*place, key))
         for key, value in wanted.items():
             before = written.get(key)
             if isinstance(before, dict) and isinstance(value, dict):
-                self._complete((*place, key), before, value)
+                self._rewrite((*place, key), before, value)
             elif value not in (before, {}, {"merge": before}):  # a field can be written as its policy alone
                 self.toml.set((*place, key), value)
 

@@ -34,6 +34,7 @@ class Followed(NamedTuple):
 
     namings: Sequence[Naming] = ()
     endings: Sequence[Addition] = ()  # the entities that have ended, and their successors
+    unprepared: Collection[str] = ()  # the ended entities that another node still runs; see `store/successors.py`
 
 
 FindFollowed = Callable[[HubConfig], Followed]  # for a command, from the hub that has run a file

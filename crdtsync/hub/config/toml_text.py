@@ -16,6 +16,8 @@ from typing import Any
 from crdtsync.errors import ConfigError
 from crdtsync.hub.spec import Keys
 
+KEY_PART = re.compile(r"""[\w-]+|"(?:\\.|[^"\\])*"|'[^']*'""")
+
 
 @dataclass
 class _Statement:
@@ -27,6 +29,12 @@ class _Statement:
     @property
     def is_comment(self) -> bool:
         return self.text.lstrip().startswith("#")
+
+    def rename(self, index: int, name: str) -> None:
+        """Replace one part of its dotted key."""
+        part = list(KEY_PART.finditer(self.text))[index]
+        self.text = f"{self.text[: part.start()]}{_dotted([name])}{self.text[part.end() :]}"
+        self.names = (*self.names[:index], name, *self.names[index + 1 :])
 
 
 @dataclass
@@ -109,6 +117,20 @@ class TomlText:
             self._number()
         else:
             self._edit(keys, remove)
+
+    def rename(self, keys: Keys, name: str) -> None:
+        """Give a table another name.  It keeps its place and its comments."""
+
+        def move(parent: Any, rest: Keys) -> None:
+            table = _at(parent, rest[:-1])
+            table[name] = table.pop(rest[-1])
+
+        for section in self._sections:
+            for above, statement in (((), section.header), *((section.keys, each) for each in section.body)):
+                if len(above) < len(keys) and _starts_with((*above, *statement.names), keys):
+                    statement.rename(len(keys) - len(above) - 1, name)
+        self._number()
+        self._edit(keys, move)  # within an inline table
 
     def add_tables(self, text: str, *, after: Keys) -> None:
         """Insert whole tables behind the last table within `after`, or at the end if there is none.

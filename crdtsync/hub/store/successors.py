@@ -43,6 +43,11 @@ def is_behind(store: State, system: str) -> bool:
     return any(row["additions"] is not None for _, row in store.rows.items(f"{NOTICES}{system}/"))
 
 
+def unprepared_entities(store: State) -> set[str]:
+    """Return the ended entities of which some site has yet to prepare its copy."""
+    return {row["entity"] for _, row in store.rows.items(NOTICES) if row["additions"] is not None}
+
+
 def own_notices(store: State) -> list[Notice]:
     """Return those for the systems of this node, the oldest first."""
     rows = (row for _, row in store.rows.items(NOTICES) if store.writer in row["nodes"])

@@ -6,8 +6,10 @@ from unittest import mock
 import pytest
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config.added import extended
 from crdtsync.hub.config.editor import FileEditor, write_file
 from crdtsync.hub.config.toml_text import TomlText
+from crdtsync.hub.spec import Addition
 
 FILE = """\
 # Our sync.
@@ -158,3 +160,31 @@ def test_a_new_table_comes_before_the_comment_of_the_next():
     toml = TomlText(FILE)
     toml.add_tables("[systems.depot]\ntype = 'sqlite'", after=("systems",))
     assert str(toml) == FILE.replace("# The flows.", "[systems.depot]\ntype = 'sqlite'\n\n# The flows.")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '# Ours.\n[ a . "old" ]  # old\nx = 1\n[a.old.old]\ny = 2\n[a.other]\nold = 3\n',
+        "[a]\nold.x = 1  # old\n'old'.old.y = 2\nother.old = 3\n",
+        "a = { old = { x = 1, old.y = 2 }, other.old = 3 }  # old\n",
+    ],
+)
+def test_a_table_is_renamed_in_any_spelling(text):
+    toml = TomlText(text)
+    toml.rename(("a", "old"), "new")
+    assert toml.read() == {"a": {"new": {"x": 1, "old": {"y": 2}}, "other": {"old": 3}}} and "# old" in str(toml)
+
+
+@pytest.mark.parametrize("key", ["id", "code"])
+def test_a_successor_takes_the_place_of_its_entity_and_the_file_means_the_same(path, key):
+    keys = {"resource": "people", "key": key}
+    additions = [Addition("erp", "people", "person_2", keys, is_entity=True, replaces=["person"])]
+    path.write_text(FILE.replace('{ references = "person" }', '"lww"'))
+    editor = FileEditor(path)
+    editor.write_additions(additions)
+    running = extended(editor.config, additions)
+    for config in editor.check(), extended(editor.check(), additions):
+        assert config.entities == running.entities
+        assert {flow.name: flow for flow in config.flows} == {flow.name: flow for flow in running.flows}
+    assert "# People.\n[entities.person_2]\n" in str(editor.toml)

@@ -6,6 +6,9 @@ import tomllib
 import pytest
 
 import crdtsync.hub
+from crdtsync.cli.commands.hub.finding import Migrations
+from crdtsync.hub.config.renames import Followed
+from crdtsync.hub.spec import Addition
 from tests.cli.running import call
 from tests.hub.kinds.conftest import database  # noqa: F401
 from tests.hub.whole_databases.databases import SQLite, has, init
@@ -285,3 +288,13 @@ def test_a_postgresql_copy_that_becomes_two_way_keeps_equal_ids(site, database, 
     query = "SELECT * FROM clashing WHERE name NOT IN ('Di', 'Flo') ORDER BY id"
     has(branch, query, office.run(query))
     running.stop()
+
+
+def test_an_entity_that_another_node_still_runs_stays_in_the_file(site, monkeypatch):
+    site.write()
+    keys = {"resource": "post", "key": "id"}
+    successor = Addition("office", "post", "post_2", keys, is_entity=True, replaces=["post"])
+    monkeypatch.setattr(Migrations, "find", lambda *_: Followed((), [successor], {"post"}))
+    assert "once that node has caught up" in site.refusal("--two-way")
+    site.init("--to", site.depot.url)
+    assert "post" in site.config.entities and "post_2" not in site.config.entities

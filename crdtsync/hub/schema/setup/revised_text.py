@@ -192,18 +192,14 @@ class Revision:
         for subject in subjects.old:
             if self.gaining and can_clash(subject) and "key_clash" not in written[subject.name]:
                 toml.set(("entities", subject.name, "key_clash"), "conflict")
-            if subject.name in changed and subject.ids == "shared":
-                toml.delete(("entities", subject.name, "ids"))
-            elif subject.name in changed:
-                toml.set(("entities", subject.name, "ids"), subject.ids)
             if subject.ask_above is not None and "ask_above" not in written[subject.name]:
                 toml.set(("entities", subject.name, "ask_above"), subject.ask_above)
             self._write_references(toml, subject, written[subject.name].get("foreign_keys", {}), parents)
         if further:
             toml.add_tables("\n\n".join(map(text.entity_text, further)), after=("entities",))
-        for subject in further:
-            if subject.ids == "shared" and subject.name in changed:  # or the ids in the hub's state would count
-                toml.set(("entities", subject.name, "ids"), "shared")
+        for subject in subjects.all:
+            if subject.name in changed:  # also to "shared", or the ids in the hub's state would count
+                toml.set(("entities", subject.name, "ids"), subject.ids)
 
     def _write_references(self, toml: TomlText, subject: Subject, written: Document, parents: set[str]) -> None:
         """Only those to `parents`, which are new or have other ids.  An entry that the user has chosen stays."""

@@ -9,6 +9,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from crdtsync.hub.config.additions import successors_of
 from crdtsync.hub.config.editor import FileEditor
 from crdtsync.hub.config.ids import has_interleaved_ids, is_database
 from crdtsync.hub.config.renames import FindFollowed, Followed, with_namings
@@ -72,7 +75,7 @@ class _Steps:
 
     def __init__(self, editor: FileEditor, request: Request, followed: Followed, find_decisions: FindDecisions) -> None:
         namings = self._namings = followed.namings
-        self._endings, self._find_decisions = followed.endings, find_decisions
+        self._endings, self._unprepared, self._find_decisions = followed.endings, followed.unprepared, find_decisions
         self._editor, self._request, self._notes = editor, request, list[str]()
         self._filled: set[str] = set()  # the targets that a hub has run with
         self._tables: dict[str, Sequence[TableDefinition]] = {}  # by system, as far as they have been read
@@ -97,7 +100,10 @@ class _Steps:
             self._read_again()
         before = self._layout.two_way_targets
         gaining = [each.name for each in self._named if request.two_way and not (each.is_lake or each.name in before)]
-        if gaining or self._added or request.tables:
+        is_revised = gaining or self._added or request.tables
+        if is_revised or request.counters:
+            self._write_successors(gaining)
+        if is_revised:
             with connected(self._layout.config, self._layout.source) as source:
                 self._revise(source, gaining)
         elif request.counters:
@@ -105,6 +111,22 @@ class _Steps:
             self._editor.toml = TomlText(counters.declared_in(str(self._editor.toml)))
             self._notes += [*counters.notes(), *about_counters(self._layout.config, counters.likely())]
         return Outcome([*self._about_directions(), *self._notes], self._passwords)
+
+    def _write_successors(self, gaining: list[str]) -> None:
+        """Put the entities that the hub runs in the place of those that they replace, whose keys no longer count."""
+        successors, written = successors_of(self._endings), self._layout.config.entities
+        present = {successors[name] for name in written if successors.get(name)}
+        due = [each for each in self._endings if each.entity in present]
+        late = [each for each in due if any(name in self._unprepared for name in each.replaces)]
+        if late and gaining:
+            raise Rejected(
+                "Another node has yet to copy these tables again after their migration, so their ids cannot be chosen: "
+                f"{listed([each.table for each in late])}. Run this again once that node has caught up."
+            )
+        if due := [each for each in due if each not in late]:
+            self._editor.write_additions([replace(each, without=[]) for each in due])  # a target may yet become ready
+            self._notes += [f"The hub has copied {e.table} again, so its entity is now called {e.entity}." for e in due]
+            self._read_again()
 
     def _counters(self, config: HubConfig) -> Counters:
         source, options = self._layout.source, self._request.counters
