@@ -43,6 +43,7 @@ from crdtsync.hub.rules.migrations.models import (
     former_names_of_release,
     load_model,
     load_models,
+    model_in,
     store_models,
 )
 from crdtsync.hub.rules.migrations.reading import Reading
@@ -263,6 +264,8 @@ class Tracker:
             return False
         readers = [each for each in self._config.flows_about(flow.entity) if each.inbound]
         found = outcomes.repeated_renames(flow, readers, [column.name for column in table.columns])
+        if found:
+            self._forget_unread_models([flow])
         for first, name in found.items():
             self.note_names(flow, partial(Naming.with_column, first=first, name=name))
         return bool(found)
@@ -271,13 +274,29 @@ class Tracker:
         return any(each.inbound for each in self._config.flows_on(flow.link))
 
     def release_if_unread(self) -> None:
-        """End the holds and the questions of a system that is no longer read, since no look would."""
+        """Drop the holds, questions and copies' models of a system that is no longer read, since no look would."""
+        self._forget_unread_models([flow for flow in self._config.flows_of(self._system) if flow.table_like])
         if self.is_used and not self._flows:
             with self._lock:
                 holds = load_holds(self._store, self._system)
                 if holds.held or holds.questions:
                     questions.still_asked(self._store, holds.questions, {})
                     store_holds(self._store, self._system, replace(holds, held={}, questions=[], losses=[]))
+
+    def _forget_unread_models(self, flows: Sequence[Flow]) -> None:
+        """Forget the models of tables whose migrations the hub follows without a look.
+
+        If the system were read again, its first look would take those migrations for new ones, and follow them twice.
+        While any of its tables is read, the looks keep the models right.
+        """
+        if self._flows:
+            return
+        with self._lock:
+            found = (model_in(self._store.rows.load, self._system, flow.resource) for flow in flows)
+            if models := {model.name: model for model in found if model}:
+                with self._store.bucket.batch():
+                    store_models(self._store, self._system, models, {})
+                    store_holds(self._store, self._system, replace(load_holds(self._store, self._system), mark=None))
 
     def note_reviewed(self, tables: Collection[str]) -> None:
         """`schema/new_tables/` has looked at the new columns of these tables."""
