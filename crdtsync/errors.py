@@ -153,7 +153,7 @@ class QueryTooLarge(Misuse):
 
 
 class SignalMisuse(Misuse):
-    """A signal handler or `__del__` method writes or waits while it interrupts another call on the node."""
+    """A signal handler or `__del__` method has interrupted a call on the node, and then tries to write or to wait."""
 
     hint = "Queue the work (for example in a queue.SimpleQueue) and do it afterwards or in another thread."
 
@@ -592,7 +592,7 @@ class BucketReadOnly(Denied):
 
 
 class Offline(EnvironmentFault):
-    """A node that has to exchange changes cannot reach a server, or no server accepts it."""
+    """A call such as `sync_now` waits to exchange changes, but no other node is reachable or accepts this one."""
 
     hint = "Check the network and the addresses in join, then try again."
     changed = "Local changes are kept, and are sent when a server can be reached."
@@ -600,7 +600,7 @@ class Offline(EnvironmentFault):
 
 
 class ActorsExhausted(EnvironmentFault):
-    """A bucket's version vector is full. It gains an entry whenever a node first writes there after a start."""
+    """A bucket's version vector is full. Each run of a node that writes to the bucket adds one entry."""
 
     hint = (
         "Nodes that have written to it since they started can still write. Raise actors_per_part_max on every member, "

@@ -172,8 +172,9 @@ of errors, a name in parentheses is another class from which the error derives.
 
 A *member* is a node that belongs to the cluster. An *edge node* is a replica on a device, which connects to a member. A
 *bucket* is a namespace of keys. The *row table* is the database file in which a node keeps its data, and a *checkpoint*
-saves recent writes to that file. A *token* is a string that identifies the writes which a node had at some moment,
-except where an error is about logging in. The [glossary](glossary.md#the-store) explains the other terms.
+saves recent writes to that file. A *token* is a string that identifies the writes a node had at some moment. In errors
+about logging in, the word means an access token instead. The [glossary](glossary.md#the-store) explains the other
+terms.
 
 Every error has these attributes:
 

@@ -73,8 +73,8 @@ class Neo4jOptions(Table, kw_only=True):
         list[str],
         Meta(
             description="The names of two references. If you set this, the hub writes each record as a relationship "
-            "instead of a node. The relationship leads from the node that the first reference points to, "
-            "to the node that the second points to."
+            "instead of a node. The first reference gives the relationship's start node, "
+            "and the second gives its end node."
         ),
     ] = []
 
