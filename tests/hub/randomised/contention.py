@@ -103,7 +103,7 @@ class Contention:
         self._weights |= {kind: weight for kind, weight in optional.items() if dice.chance(0.6)}
         if trial.setup.has_incidents:  # without a log, nothing shows a row that was saved again as it was
             self._weights.pop(self._save_sessions, None)
-            self._weights.pop(self._count_visit, None)  # its question would be no part of the incident
+            self._weights.pop(self._count_visit, None)  # a restored hub would forget the answer to its question
         self._worker = dice.choice(trial.writers)
 
     def begin_turn(self, dice):

@@ -1,7 +1,8 @@
 """The operator after a lost log or a restore, who knows the truth from the oracle and uses only the hub's commands.
 
 The operator waits until the hub has compared all systems, and then answers all parts of its question in one sitting.
-The hub may ask nothing after that, and what it has shown beside the chosen answers has to come true.
+The hub may ask nothing about the incident after that, and what it has shown beside the chosen answers has to come true.
+The sites go on writing, so the questions that their writes raise can come at any time, and get their usual answers.
 """
 
 import json
@@ -38,17 +39,22 @@ class Incidents:
     def begin(self, restored=None, *, goes_back=False):
         self.open = self.open or Incident(restored, goes_back)
 
+    def conflicts(self):
+        """Return the open conflicts that only an incident can explain."""
+        return [each for each in self._trial.hub.conflicts() if not self._trial.questions.is_about_writes(each)]
+
     def outstanding(self):
         """The hub asks table by table, so each further part is progress although no row changes."""
-        if self.open and not self.open.is_answered and (parts := self._trial.hub.conflicts()):
+        if self.open and not self.open.is_answered and (parts := self.conflicts()):
             yield f"the question has no answer yet, and {len(parts)} parts"
 
     def attend(self):
         """Answer the hub's question once it is complete."""
-        incident, hub = self.open, self._trial.hub
-        if incident:
-            self._delete_unwanted_rows()
-        if not incident or not (parts := hub.conflicts()):
+        incident, hub, questions = self.open, self._trial.hub, self._trial.questions
+        self._delete_unwanted_rows()
+        for conflict in filter(questions.is_about_writes, hub.conflicts()):
+            questions.answer_about_writes(conflict)
+        if not (parts := self.conflicts()):
             return
         if notices := [each for each in parts if each["kind"] == "gap" and "that no source has" in each["reason"]]:
             self._delete_forgotten_rows(notices)

@@ -202,10 +202,8 @@ class Questions:
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":
                     self._answer_about_rename(conflict)
-                elif conflict["kind"] == "counter":
-                    self._answer_about_number(conflict)
-                elif conflict["kind"] == "repeat":
-                    self._answer_about_repeat(conflict)
+                elif self.is_about_writes(conflict):
+                    self.answer_about_writes(conflict)
                 elif conflict["kind"] in ("deletions", "restore"):
                     self._answer_about_replacement(conflict)
                 elif questions := [each for each in self._expected if self._is_about(conflict, each)]:
@@ -236,19 +234,24 @@ class Questions:
                 each.saved = "" if each.is_drop else next(saved, "")
                 self._always.update([(each.site, each.topic)] * is_always)
 
-    def _answer_about_number(self, conflict):
-        if name := next((each for each in self._numbers if each in conflict["reason"]), None):
-            (side,) = (each for each in conflict["sides"] if each["system"] == ("yes" if IS_COUNTER[name] else "no"))
-            if self._resolve(conflict, side):
-                del self._numbers[name]
+    def is_about_writes(self, conflict):
+        """Return whether the sites' ordinary writes may raise this question, which they also do during an incident.
 
-    def _answer_about_repeat(self, conflict):
-        """Two sites may by chance change one row alike, and each move a counter alike a moment later.
-
-        SQLite's log does not show that those were two transactions.  Sales alone must raise no such question.
+        Two sites may by chance change one row alike, and each move a counter alike a moment before or after.  SQLite's
+        log does not show that those were two transactions.  Sales alone must raise no such question.
         """
-        if re.search("have both (deleted|made the same change to) ", conflict["cause"]):
-            self._resolve(conflict, next(each for each in conflict["sides"] if each["system"] == "both"))
+        if conflict["kind"] == "repeat":
+            return bool(re.search("have both (deleted|made the same change to) ", conflict["cause"]))
+        return conflict["kind"] == "counter" and any(name in conflict["reason"] for name in self._numbers)
+
+    def answer_about_writes(self, conflict):
+        sides = {each["system"]: each for each in conflict["sides"]}
+        if conflict["kind"] == "repeat":
+            self._resolve(conflict, sides["both"])
+            return
+        name = next(each for each in self._numbers if each in conflict["reason"])
+        if self._resolve(conflict, sides["yes" if IS_COUNTER[name] else "no"]):
+            del self._numbers[name]
 
     def _answer_about_rename(self, conflict):
         if conflict["sides"][-1]["system"] == "one-by-one":

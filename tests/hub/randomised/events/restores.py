@@ -89,6 +89,6 @@ def _work_before_the_answer(trial, dice, restored):
     trial.writers = everyone
     if restored in everyone and "accounts" in trial.schema and dice.chance(0.6):
         trial.start_hub()
-        trial.await_none(lambda: [] if trial.hub.conflicts() else ["the hub does not ask about the restore"])
+        trial.await_none(lambda: [] if trial.incidents.conflicts() else ["the hub does not ask about the restore"])
         for _ in range(12):
             trial.contention.sell(dice)

@@ -1,0 +1,65 @@
+"""The simulated operator tells an incident's question from those that the sites' writes raise meanwhile."""
+
+import json
+
+import pytest
+
+from tests.hub.clock import clock
+from tests.hub.randomised import backups
+from tests.hub.randomised.dice import Dice
+from tests.hub.randomised.plan import Plan
+from tests.hub.randomised.setups import SQLITE, Setup
+from tests.hub.randomised.trial import trial_of
+
+pytestmark = pytest.mark.long
+
+END_SESSION = "DELETE FROM sessions WHERE tag = 'hot1'"
+SALE = "UPDATE accounts SET quantity = quantity - 20 WHERE tag = 'hot1'"
+RIVAL_EDIT = "UPDATE accounts SET state = '{site}' WHERE tag = 'hot1'"
+
+
+@pytest.fixture
+def trial(tmp_path):
+    setup = Setup((SQLITE, SQLITE), is_virtual=True, is_contended=True, has_incidents=True)
+    with trial_of(Plan(1, setup, ()), tmp_path, None, 15) as trial:
+        trial._prepare(Dice(1))
+        trial.contention.create_tables(Dice(1))
+        trial.agree()
+        yield trial
+
+
+def lose_log_after_repeat(trial, statements, unlogged=()):
+    """Both sites run the `statements` at once.  Then they run the `unlogged` ones, and lose their logs."""
+
+    def run_in_both(some):
+        trial.hub.stop()
+        for site in trial.sites:
+            for statement in some:
+                site.run(statement.format(site=site.name))
+                trial.oracle.run(statement.format(site=site.name))
+
+    run_in_both(statements)
+    trial.start_hub()
+    clock.sleep(3)
+    assert [each["kind"] for each in trial.hub.conflicts()] == ["repeat"]
+    run_in_both(unlogged)
+    for site in trial.sites:
+        backups.remove_log(site, site.name)
+    trial.incidents.begin()
+
+
+@pytest.mark.parametrize("unlogged", [[], [RIVAL_EDIT]])
+def test_a_chance_repeat_gets_its_usual_answer_during_an_incident(trial, unlogged):
+    lose_log_after_repeat(trial, [END_SESSION, SALE], unlogged)
+    trial.start_hub()
+    assert trial.incidents.conflicts() == []
+    trial.agree()
+    closed = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
+    assert [each["winner"] for each in closed if each["kind"] == "repeat"] == ["both"]
+    assert any(each.get("incident") for each in closed) == bool(unlogged)
+
+
+def test_a_question_about_sales_alone_still_fails_an_incident(trial):
+    lose_log_after_repeat(trial, [SALE])
+    with pytest.raises(AssertionError, match="no part of the incident's question"):
+        trial.agree()
