@@ -183,7 +183,7 @@ Every error has these attributes:
 | `message` | what failed |
 | `changed` | what had already happened; usually "Nothing was changed." |
 | `hint` | what to do next |
-| `counter` | the name under which `status()["counters"]` counts the error, which is its class name in snake_case |
+| `counter` | the name under which `status()["counters"]` counts the error: the error's class name in snake_case |
 | `exit_code` | the exit code of a command that fails with this error |
 """
 
