@@ -162,7 +162,16 @@ class OutdatedEdits:
         rival = model.edits.get(note.field)
         if rival is None or not may_be_part_of(note, rival.time):
             return is_undelivered
-        return edit.after < rival.time and (is_undelivered or rival.after < edit.time < rival.time)
+        return edit.after < rival.time and (is_undelivered or self._is_overtaken(note.field, edit, rival))
+
+    def _is_overtaken(self, name: str, edit: Edit, rival: Edit) -> bool:
+        """Return whether the model has made a later edit without having the value of the copy's.
+
+        The times alone do not prove that, since a restored hub knows its later deliveries only from undated echoes.
+        """
+        has_old_value = rival.old is not None or rival.after > NEVER
+        has_replaced_it = self._is_plain(name) and has_old_value and equal(rival.old, edit.value)
+        return rival.after < edit.time < rival.time and not has_replaced_it
 
     def _is_plain(self, name: str) -> bool:
         """Return whether one edit of the field replaces another, unlike those of a counter."""
