@@ -115,6 +115,7 @@ class Comparison:
         """
         self._is_alone = is_alone
         self._store, self.side, self._connector, self._on_step = store, side, connector, on_step
+        side.begin_pass(connector)
         self._known, self._seen = known or Known(), KeySet()
         self._skipped: list[KnownRange] = []  # their keys are not in `_seen` yet
         self._search: _Search | None = None

@@ -16,7 +16,7 @@ from crdtsync.hub.commerce.orders.elements import ElementMapper
 from crdtsync.hub.commerce.orders.stage import missed_elements
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Event
+from crdtsync.hub.connector import Connector, Event
 from crdtsync.hub.kit import codec, compiled, expressions
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.equality import equal
@@ -25,6 +25,7 @@ from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same, seconds_of
 from crdtsync.hub.mapping.stage import FlowMapping
+from crdtsync.hub.operations.storage_classes import StorageClasses
 from crdtsync.hub.operations.unsent_edits import UnsentEdits
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.places import Places
@@ -108,6 +109,9 @@ class Side:
         self.routes = [route, writer or route]
         self.names = [each.flow.name for each in self.routes]
         self.adapted: set[str] = set()  # the `_adaptations` that a target is known to make, which are no difference
+
+    def begin_pass(self, connector: Connector) -> None:
+        """Take the connector that describes the table whose rows are compared next."""
 
     def key(self, event: Event) -> str:
         """Raises Invalid."""
@@ -399,6 +403,11 @@ def _is_stamped(mapper: ElementMapper, event: Event) -> bool:
 class Target(Side):
     """A system that the hub only writes.  It should have what the flow would write now."""
 
+    _classes: StorageClasses | None = None
+
+    def begin_pass(self, connector: Connector) -> None:
+        self._classes = StorageClasses(connector, self.flow)
+
     def located(self, store: State, records: Records) -> Records:
         """A target does not tell the hub how it spells keys, so what a column's type does to them is undone here."""
         prefix, keys = state.merged_prefix(self.flow.entity), dict(records)
@@ -446,8 +455,9 @@ class Target(Side):
         if data is None:
             must_go = self.flow.deletes or merged.erased or isinstance(merged, Withheld)
             return [Difference("extra")] if must_go or not merged.version else []
-        if self.flow.map and not mapper.transforms_out:
-            getters = {name: expressions.getter(self.flow.map[name]) for name in mapper.select(merged.values)}
+        paths = {} if mapper.transforms_out else self.flow.map
+        if paths:
+            getters = {name: expressions.getter(paths[name]) for name in mapper.select(merged.values)}
             pairs = {name: (get(event.data), get(data)) for name, get in getters.items()}
         else:
             pairs = {name: (event.data.get(name), value) for name, value in data.items()}
@@ -456,9 +466,14 @@ class Target(Side):
         anywhere = bool(personal) and self.flow.pii and mapper.transforms_out  # a transform can move personal data
         differences = []
         for name, (found, expected) in pairs.items():
-            if name in stamps or self.flow.tolerates(name) or same(found, expected):
+            if name in stamps or self.flow.tolerates(name):
                 continue
-            adaptations = self._adaptations(name, found, expected, merged.version / 1e6)
+            if self._classes is not None and self._classes.differ(paths[name] if paths else name, found, expected):
+                adaptations = []
+            elif same(found, expected):
+                continue
+            else:
+                adaptations = self._adaptations(name, found, expected, merged.version / 1e6)
             if self.adapted.isdisjoint(adaptations):
                 shown, is_personal = None if found is expressions.MISSING else found, anywhere or name in personal
                 adaptation = next(iter(adaptations), "")

@@ -1,0 +1,52 @@
+"""Finds the values of a SQLite target that read like the record's, but are of another storage class.
+
+Other systems return a value in the type of its column, so `sameness.same` takes the text '7' for the number 7 and for
+the byte 0x37.  In SQLite these are three values, which one column can hold side by side.  No column turns bytes into
+anything else or the reverse, and only a column with an affinity converts between text and numbers.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import Any
+
+from crdtsync.hub.connector import Connector
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import Column, TableDefinition
+from crdtsync.hub.spec import Flow
+
+CLASSES = {str: "text", bytes: "blob", int: "number", float: "number"}  # SQLite takes 7 and 7.0 for equal
+
+
+class StorageClasses:
+    """It serves one pass over a flow, and reads the table's definition only if two classes differ."""
+
+    def __init__(self, connector: Connector, flow: Flow) -> None:
+        self._connector, self._flow = connector, flow
+
+    def differ(self, name: str, found: Any, written: Any) -> bool:
+        """Return whether a column has a class in which it cannot have stored the written value."""
+        classes = {_class_of(found), _class_of(written)}
+        if len(classes) == 1 or None in classes or self._table is None:
+            return False
+        column = self._table.column(name)
+        if column is None or column.kind == "json" or column.name in sql.key_columns(self._flow):
+            return False  # the hub writes documents and keys as text
+        return "blob" in classes or not _has_affinity(column)
+
+    @cached_property
+    def _table(self) -> TableDefinition | None:
+        """A plan's connector has no catalogue, so a plan compares as leniently as the gate that it predicts."""
+        if self._connector.system.type != "sqlite" or not self._connector.can("catalogue"):
+            return None
+        return self._connector.catalogue().table(self._flow.resource)
+
+
+def _class_of(value: Any) -> str | None:
+    """Return None for a null, and for a value that the connector has to convert, such as a date."""
+    is_too_large = type(value) is int and not -(1 << 63) <= value < 1 << 63
+    return None if is_too_large else CLASSES.get(type(value))
+
+
+def _has_affinity(column: Column) -> bool:
+    return bool(column.declared) and not (column.kind == "bytes" and "BLOB" in column.declared.upper())
