@@ -66,6 +66,18 @@ def test_a_table_leaves_a_running_hub_and_comes_back_without_doubled_rows(databa
     assert not sql_warnings(running, "SELECT name FROM person")
 
 
+def test_a_removal_can_be_repeated_with_the_name_of_the_table(database, write_file, start):
+    (office,), branch = shops(database, "sqlite"), database("sqlite")
+    office.run('CREATE TABLE "price list" (code text PRIMARY KEY)', """INSERT INTO "price list" VALUES ('a')""")
+    write_file(office, branch)
+    running = start()
+    has(branch, 'SELECT * FROM "price list"', [("a",)])
+    remove(running, tables=["price list"])
+    text = running.config.path.read_text()
+    remove(running, tables=["price list"])
+    assert running.config.path.read_text() == text and is_healthy(running)
+
+
 def test_a_table_that_a_migration_has_brought_stays_out(database, write_file, start):
     (office,), branch = shops(database, "sqlite"), database("sqlite")
     write_file(office, branch)

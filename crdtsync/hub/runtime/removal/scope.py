@@ -98,12 +98,11 @@ class Scope:
         tables = [each for usage in self.usages.values() for each in usage.tables if each.entity]
         tables += usages.tables_of(self.config.flows)
         entities = {*self.config.entities, *(each.entity for each in tables)}
-        removed = decisions.entities(self._store) if self._store else []  # so that a request can be repeated
         found = set()
         for name in self._request.tables:
             meant = self._present_entities(name) or {name} & entities
             meant = meant or {each.entity for each in tables if each.resource == name}
-            meant = meant or {name}.intersection(removed)
+            meant = meant or self._removed_entities(name)
             if not meant:
                 raise NotFound(f"The hub has no table or entity {name!r}.", hint=f"It has: {_listed(entities)}.")
             if len(meant) > 1:
@@ -118,6 +117,17 @@ class Scope:
         """They come before former ones: a table that was copied again keeps the name of its earlier entity."""
         flows = self.config.flows
         return {name} & self.config.entities.keys() or {flow.entity for flow in flows if flow.resource == name}
+
+    def _removed_entities(self, name: str) -> set[str]:
+        """Return the one that has had this name or this table, so that a request can be repeated."""
+        if (store := self._store) is None:
+            return set()
+        if name in (entities := decisions.entities(store)):
+            return {name}
+        for entity in entities:
+            if any(link == f"{each.system}.{name}" for link, each in decisions.load(store, entity).holders.items()):
+                return {entity}
+        return set()
 
     def _kept_flows(self) -> list[Flow]:
         """Return the flows that the file has without the entities and systems that go."""
