@@ -154,6 +154,7 @@ class Peer:
         self.paused: dict[str, float] = {}  # bucket -> earliest time of the next push
         self.too_large: dict[str, Clock] = {}  # bucket -> the entries that were too far behind for a push
         self.hold: dict[str, float] = {}  # bucket -> earliest time of the next pull
+        self.unanswered_pulls: dict[str, int] = {}  # bucket -> pulls in a row that timed out before their first chunk
         self.unsure_until = float("-inf")  # until then, do not assume that other nodes' pushes reach it
         self.detector.heard(now)
 

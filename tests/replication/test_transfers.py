@@ -99,8 +99,11 @@ def test_a_join_keeps_a_live_sponsor_if_another_member_answers_first_after_an_ou
     assert joiner.engine.ctx.counters["sponsors_lost"] == sponsor_dies
 
 
-def test_a_large_delta_may_take_long_to_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("crdtsync.replication.sync.transfers.READ_EVENTS_PER_SECOND", 1)
+@pytest.mark.parametrize(("events_per_second", "timeouts"), [(1, 0), (20, 2)])
+def test_a_large_delta_may_take_long_to_read(
+    monkeypatch: pytest.MonkeyPatch, events_per_second: int, timeouts: int
+) -> None:
+    monkeypatch.setattr("crdtsync.replication.sync.transfers.READ_EVENTS_PER_SECOND", events_per_second)
     monkeypatch.setattr("crdtsync.replication.sync.transfers.SLICE_PAUSE", 0.5)
     cluster, server, reader = behind()
     answering = server.engine.ctx.replica.answering
@@ -112,7 +115,7 @@ def test_a_large_delta_may_take_long_to_read(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(server.engine.ctx.replica, "answering", slowly)
     heal(cluster)
     cluster.until(cluster.equal, 60.0)
-    assert not reader.engine.ctx.counters["transfer_timeouts"]
+    assert reader.engine.ctx.counters["transfer_timeouts"] == timeouts
 
 
 def collect_parts(server: Node, link: int) -> list[m.Part]:

@@ -44,8 +44,8 @@ SLICE_DELAY_MAX = 0.005  # maximum seconds that a time slice is delayed in favou
 # equals credit_parts chunks of one transfer. On a slow link, heartbeats and requests queue behind this data.
 IN_FLIGHT_DIVISOR = 32
 # A sender is silent while it reads a delta. A requester that gave up before a busy sender was done would ask for a
-# larger delta each time, and never catch up.
-READ_EVENTS_PER_SECOND, READ_SECONDS_MAX = 5000, 300
+# larger delta each time, and never catch up. No rate holds for an overloaded sender, so each timeout lowers it.
+READ_EVENTS_PER_SECOND, READ_SECONDS_MAX, READ_BACKOFF = 5000, 300, 4
 SNAPSHOT_ROWS = 50_000  # rows in the table above which a peer with no events gets a snapshot, whatever their size
 STAGED_OVER = 4  # multiple of transfer_bytes_max above which an incoming delta is rejected as invalid
 
@@ -100,6 +100,7 @@ class RequestedPull:
         self.scan = False  # whether the sender replied with a snapshot
         self.began = now
         lacking = sum(max(seq - pull.clock.get(actor, 0), 0) for actor, seq in peer.clock.get(pull.bucket, {}).items())
+        lacking *= READ_BACKOFF ** peer.unanswered_pulls.get(pull.bucket, 0)
         self.read_seconds = min(lacking // READ_EVENTS_PER_SECOND, READ_SECONDS_MAX)  # allowed for the first chunk
         self.moved_at = now + self.read_seconds
 
@@ -231,6 +232,7 @@ class Transfers:
             self.abort_pull(asked, "bad")
             raise
         asked.expected, asked.moved_at = part.number + 1, self.ctx.now
+        asked.peer.unanswered_pulls.pop(part.bucket, None)
         self._note_progress(asked, part, verdict)
         if verdict == verdicts.APPLIED:
             if asked.incoming.bytes >= BULK:
@@ -617,6 +619,9 @@ class Transfers:
         now, patience = self.ctx.now, self.patience()  # same sums as in `due`, so they round the same
         for asked in [asked for asked in self.asked.values() if _moved_at(asked) + patience <= now]:
             self.ctx.counters["transfer_timeouts"] += 1
+            if not asked.expected and asked.read_seconds < READ_SECONDS_MAX:
+                unanswered = asked.peer.unanswered_pulls
+                unanswered[asked.pull.bucket] = unanswered.get(asked.pull.bucket, 0) + 1
             self.abort_pull(asked, "gone")
         for served in [served for served in self.served.values() if self._deadline(served) <= now]:
             self.ctx.counters["pulls_put_off" if served.waits else "transfer_timeouts"] += 1
