@@ -88,6 +88,28 @@ def test_background_work_leaves_a_session_for_deliveries(far, connections):
     assert len(holders) == len(others) and far.line.total.most_open == connections - 1
 
 
+def test_a_stream_shares_the_limit_with_one_that_a_stopped_hub_has_left_open(far):
+    def open_stream(db):
+        if far.is_postgres:
+            stack.enter_context(db.replication(is_stream=True))
+        else:
+            db.open_for_log(is_stream=True)
+
+    def hold_all_places():
+        with ExitStack() as holding:
+            for _ in range(3):
+                holding.enter_context(far.connect().held())
+
+    old, new = far.connect(), far.connect()
+    with ExitStack() as stack:
+        hold_all_places()
+        open_stream(old)
+        open_stream(new)
+        old.close()
+        hold_all_places()
+    assert far.line.total.most_open == 4
+
+
 def test_a_connector_whose_session_is_lost_fails_until_it_is_closed(far):
     db = far.connect()
     number = far.session_of(db)

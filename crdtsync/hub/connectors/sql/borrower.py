@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Generic
 
@@ -54,7 +55,7 @@ class Borrower(Generic[S]):
         self._holds = 0  # the `held` blocks that use the loan
         self._last: S | None = None  # the session of the latest loan, until `close`
         self._has_failed = False  # something has, during the latest loan
-        self._apart: list[tuple[S, Loan[S] | None]] = []  # from `_open_apart`
+        self._apart: dict[S, Callable[[], None]] = {}  # from `_open_apart`, each with what closes it
         self._skips_fence = False
 
     def _connect(self) -> S:
@@ -122,17 +123,19 @@ class Borrower(Generic[S]):
         self._give_back()
         self._last, self._has_failed = None, False
         while self._apart:
-            self.close_apart(self._apart[-1][0])
+            self.close_apart(next(reversed(self._apart)))
         self._pool.leave(self)
 
     def _open_apart(self, connect: Callable[[], S], *, is_stream: bool) -> S:
         """Open a session that is never lent.  Unless it is the stream's, it takes a place in the pool."""
         with self.held():  # this ends the last stream's session, which may still have its place on the server
             pass
-        loan = None if is_stream else self._new_loan(connect, needs_new=True)
-        session = connect() if loan is None or loan.session is None else loan.session
+        borrow_new = partial(self._new_loan, connect, needs_new=True)
+        loan = self._pool.open_stream(connect, borrow_new) if is_stream else borrow_new()
+        session = loan.session
+        assert session is not None
         session.is_retired = True
-        self._apart.append((session, loan))
+        self._apart[session] = partial(self._pool.close_stream if is_stream else self._pool.give_back, loan)
         try:
             self._admit(session)
         except BaseException:
@@ -142,13 +145,8 @@ class Borrower(Generic[S]):
 
     def close_apart(self, session: S) -> None:
         """Close a session from `_open_apart`, if it is still open."""
-        for loan in [loan for each, loan in self._apart if each is session]:
-            self._apart.remove((session, loan))
-            if loan is not None:
-                self._pool.give_back(loan)
-            else:
-                session.close()
-                self._pool.abandon(session)
+        if (close := self._apart.pop(session, None)) is not None:
+            close()
 
     def _borrow(self) -> Loan[S]:
         self._require_unbroken()

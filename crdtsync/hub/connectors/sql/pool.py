@@ -1,6 +1,8 @@
 """The few sessions that all connectors of one system share within a process.
 
 - One of a system's `connections` is the stream's.  The pool has the others, and opens them as they are needed.
+- A hub that has stopped may have abandoned a task whose stream is still open.  Until that is closed, the next stream
+  takes one of the other places.
 - The tasks of one duty never hold them all, so background work alone holds up neither a delivery nor the stream.  Those
   two may have to take turns on the last session.  Within that rule, tasks are served in the order of their requests.
 - A thread that already holds a session, in any pool, goes first and may take the last, since others wait for it.
@@ -112,6 +114,7 @@ class Pool(Generic[S]):
         self._idle: list[S] = []  # the one that was used last is at the end
         self._lent: list[Loan[S]] = []
         self._waiting: list[Loan[S]] = []
+        self._streams: list[Loan[S]] = []  # the first has the stream's place, and any other is in `_lent`
         self._users = WeakSet[object]()
         self._stops_pinging: threading.Event | None = None  # while a thread pings
         self._abandoned: deque[S] = deque(maxlen=ABANDONED_MAX)
@@ -151,6 +154,38 @@ class Pool(Generic[S]):
         finally:
             with self._changed:
                 self._free(loan)
+
+    def open_stream(self, connect: Callable[[], S], borrow_new: Callable[[], Loan[S]]) -> Loan[S]:
+        """Open a session in the stream's place, or with `borrow_new` if that is taken.  `close_stream` closes it."""
+        loan: Loan[S] = Loan(None)
+        with self._changed:
+            if is_free := not self._streams:
+                self._streams.append(loan)
+        if is_free:
+            try:
+                loan.session = connect()
+            except BaseException:
+                self.close_stream(loan)
+                raise
+        else:
+            loan = borrow_new()
+            with self._changed:
+                self._streams.append(loan)
+                self._pass_on_streams_place()
+        return loan
+
+    def close_stream(self, loan: Loan[S]) -> None:
+        """Close a stream without waiting for the server.  The next loan ends its session there."""
+        try:
+            if loan.session is not None:
+                loan.session.close()
+                self.abandon(loan.session)
+        finally:
+            with self._changed:
+                self._streams.remove(loan)
+                if loan in self._lent:
+                    self._free(loan)
+                self._pass_on_streams_place()
 
     def leave(self, user: object) -> None:
         with self._changed:
@@ -240,6 +275,10 @@ class Pool(Generic[S]):
         self._lent.remove(loan)
         loan.of_thread.discard(loan)
         self._changed.notify_all()
+
+    def _pass_on_streams_place(self) -> None:
+        if self._streams and self._streams[0] in self._lent:
+            self._free(self._streams[0])
 
     def _start_pinging(self, seconds: float) -> None:
         if seconds < math.inf and self._stops_pinging is None:
