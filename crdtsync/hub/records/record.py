@@ -66,7 +66,7 @@ class Cause(Struct):
     correlation: str = ""
     system: str = ""  # of the last event
     transaction: str = ""
-    transactions: dict[tuple[str, str], None] = {}  # (system, transaction) of all events, in order
+    transactions: dict[tuple[str, str], None] = {}  # (system, transaction or "") of all edits, in order
     traces: list[str] = []  # the contexts of the traced events
     stored_at: float = 0  # when a service last wrote to the map, if that is known
     resolved: list[str] = []  # fields that a person has just decided
@@ -123,8 +123,7 @@ class Record(Struct):
         cause = self.cause
         cause.time = 0 if arrival.origin.baseline else arrival.time
         cause.correlation, cause.system, cause.transaction = arrival.correlation, system, arrival.event.transaction
-        if cause.transaction:
-            cause.transactions[system, cause.transaction] = None
+        cause.transactions[system, cause.transaction] = None
         if arrival.trace and arrival.trace not in cause.traces:
             cause.traces = [*cause.traces, arrival.trace][-HISTORY_MAX:]
         if self.edited:

@@ -53,6 +53,7 @@ def take_remote_edits(work: Work, record: Record, routes: Sequence[Route]) -> Re
         if is_news:
             found.are_found, record.merged_changed, record.edited = True, True, None
             record.cause.correlation = record.cause.correlation or link.correlation
+            record.cause.transactions[route.flow.system, ""] = None  # a counter's change may name another system
             work.remote_systems.add(route.flow.system)
     merged.taken = taken if branches else None
     record.merged_changed |= bool(taken) and taken != before

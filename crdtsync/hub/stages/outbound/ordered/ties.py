@@ -41,8 +41,8 @@ def record_tie(record: RowName) -> Tie:
 
 def transaction_ties(page: LogPage, change: Change, target: str) -> list[Tie]:
     """A change that names no transaction stays with the others of its span.  The target has its own already."""
-    sources = [(change.system, change.transaction or page.stamp.began), *change.other_transactions]
-    return [("transaction", *source) for source in sources if source[0] != target]
+    sources = [(change.system, change.transaction), *change.other_transactions]
+    return [("transaction", system, name or page.stamp.began) for system, name in sources if system != target]
 
 
 def ties_of_lock(tables: Tables, lock: RowLocks) -> list[Tie]:
