@@ -22,6 +22,7 @@ from crdtsync.hub.stages.edits.settled import SettledEdits
 from crdtsync.hub.stages.merge.rename_requests import RenameRequests
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes, refresh_seconds
+from crdtsync.hub.store.logs import merge_requests
 from crdtsync.hub.store.logs.boundaries import OPEN, OPEN_UNMERGED
 from crdtsync.hub.store.logs.site_renames import FOR_OFFICE
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
@@ -85,8 +86,11 @@ class LinkFollower:
         pipeline, news, refresh_at = self._pipeline, Signal(), 0.0
         with ExitStack() as stack:
             feeds = [self._open(entity, news, stack) for entity in pipeline.config.entities]
-            spans = [stack.enter_context(closing(Changes(self._store, each, news))) for each in (OPEN, OPEN_UNMERGED)]
+            prefixes = OPEN, OPEN_UNMERGED, merge_requests.REQUESTS
+            watched = [stack.enter_context(closing(Changes(self._store, each, news))) for each in prefixes]
             renames = stack.enter_context(closing(Changes(self._store, FOR_OFFICE, news)))
+            if any(flow.has_subset for flow in pipeline.config.flows):
+                merge_requests.begin_answering(self._store.rows)
             while not worker.stopping:
                 if pipeline.clock.monotonic() >= refresh_at:
                     refresh_at = pipeline.clock.monotonic() + refresh_seconds(pipeline.config)
@@ -98,7 +102,7 @@ class LinkFollower:
                     news.clear()
                     if renames.take():
                         self._are_renames_due = has_more = True
-                    for each in spans:
+                    for each in watched:
                         each.take()
                 worker.succeeded()
                 yield 0 if has_more else LINGER
@@ -147,6 +151,7 @@ class LinkFollower:
             feeds.append(feeds.pop(0))  # so that a busy entity does not keep the others waiting
             return True
         pipeline.boundaries.end_merging(unfinished)
+        merge_requests.answer(self._store.rows, unfinished)
         return False
 
     def _ready(self, feed: _Feed, unfinished: Set[str]) -> list[str]:

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from crdtsync.hub.runtime.link_follower import LinkFollower
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.boundaries import OPEN_SECONDS
@@ -82,6 +83,49 @@ def test_a_table_without_foreign_keys_waits_with_a_migrated_one_once_a_transacti
     else:
         clock.stall()
         company.assert_right()
+
+
+@pytest.mark.parametrize("target", [OFFICE, LEEDS])
+def test_a_counter_that_several_sites_change_waits_with_a_migrated_table(company, monkeypatch, target):
+    """The merge stage logs a counter's change under the system with the latest edit, which need not have caused it."""
+    monkeypatch.setattr(LinkFollower, "_merge_settled", lambda self, work, entity, prefix, keys: keys)
+    database = company.open().databases[target]
+    clock.stall(f"verify/{NAMES[target]}")
+    database.run("ALTER TABLE sale ADD note text DEFAULT ''")
+    company.cut_off(YORK)
+    for site in (YORK, target):
+        company.tills[site].sell()
+        clock.sleep(1)
+    company.cluster.heal()
+    sold = sum(sale.total for sale in company.journal.sales)
+    clock.until(lambda: company.hubs[target].node.get("company:1")["sold"] == sold, 20)
+    clock.sleep(1)
+    clock.stall()
+    company.assert_right()
+
+
+def test_a_customer_leaves_with_all_her_sales_however_late_the_office_merges_the_last(company):
+    company.open().tills[LEEDS].sell("a1")
+    clock.sleep(2)
+    company.cut_off(LEEDS)
+    company.move("a1", YORK, OFFICE)
+    company.tills[LEEDS].sell("a1")
+    clock.sleep(2)
+    clock.stall("links/all")
+    company.cluster.heal()
+    clock.sleep(30)
+    clock.stall()
+    company.assert_right()
+
+
+def test_a_table_that_only_the_branch_has_does_not_hold_up_its_deliveries_for_ever(company):
+    leeds = company.open().databases[LEEDS]
+    leeds.run("CREATE TABLE memo (id int PRIMARY KEY, customer_id int REFERENCES customer (id))")
+    leeds.run("INSERT INTO memo SELECT 1, id FROM customer WHERE name = 'a1'")
+    company.move("a1", YORK, OFFICE)
+    company.tills[OFFICE].sell("b1")
+    clock.until(lambda: leeds.run("SELECT 1 FROM sale"), 60)
+    assert leeds.run("SELECT 1 FROM customer WHERE name = 'a1'")
 
 
 @pytest.mark.parametrize("seed", long_seeds(range(100)))

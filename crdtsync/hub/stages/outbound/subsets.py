@@ -7,6 +7,8 @@
   it another child.  The next turn waits too, so that a row returns only after the echo of its removal.
 - An edit can still come between that read and the removal.  The log brings it afterwards, and it counts.  If it is a
   new child, the database refuses the removal, and the whole transaction is undone and planned again.
+- Such an attempt counts against the limits only if the edits from before the last one are merged.  Otherwise a slow
+  office would use them up, and a customer would stay behind without her earlier orders.
 """
 
 from __future__ import annotations
@@ -28,6 +30,7 @@ from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import was_ever_read
+from crdtsync.hub.store.logs import merge_requests
 from crdtsync.hub.store.logs.cursors import PageMissing
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import MustWait, Reason
@@ -240,6 +243,12 @@ class Subset:
 
     def call_off_removals(self, attempts_max: int = REFUSED_ATTEMPTS) -> None:
         """Raise MustWait, and so undo the transaction, for as long as unread edits may be in their way."""
-        self._attempts += not self._pipeline.is_cut_off()
+        self._attempts += self._is_fresh_attempt()
         if self._attempts <= attempts_max:
             raise MustWait(conditions.LAST_EDITS.about(self._system))
+
+    def _is_fresh_attempt(self) -> bool:
+        """Return whether the edits that were in the way of the last attempt that counted can have been merged."""
+        if self._pipeline.merging or not merge_requests.are_answered(self._store.rows):
+            return not self._pipeline.is_cut_off()
+        return merge_requests.renew(self._store.rows, self._system)

@@ -12,6 +12,7 @@
 | `dead_letters` | quarantined events and failed deliveries                              |
 | `queues`       | each system's inbox, and operators' requests                          |
 | `site_renames` | the requests and notices by which sites agree on a change of key      |
+| `merge_requests` | the requests by which a site learns that its edits are merged       |
 | `runs`         | when each flow with a `schedule` is due, and how its last run went    |
 | `heartbeats`   | what the hubs that could take a system over have received             |
 | `reloads`      | the request to read the hub file again, and each hub's outcome        |

@@ -1,0 +1,37 @@
+"""Lets a node that does not merge find out when all edits that it has read from a system so far are merged.
+
+The node stores a request after those edits, so the node that merges cannot see the request without them.  That node
+deletes the request when it has merged all links that have arrived.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import Rows
+
+REQUESTS = state.ROOT + "merge-requests/"  # + system
+ANSWERED = state.ROOT + "merge-requests-answered"  # the node that merges is later than 0.6.0, which ignores requests
+
+
+def are_answered(rows: Rows) -> bool:
+    return bool(rows.get(ANSWERED))
+
+
+def renew(rows: Rows, system: str) -> bool:
+    """Make a request unless the system's last one is still open.  Returns whether it has made one."""
+    if is_answered := rows.get(REQUESTS + system) is None:
+        rows.put(REQUESTS + system, True)
+    return is_answered
+
+
+def begin_answering(rows: Rows) -> None:
+    if not are_answered(rows):
+        rows.put(ANSWERED, True)
+
+
+def answer(rows: Rows, unfinished: Set[str]) -> None:
+    """Call it when all links are merged, except those of the `unfinished` systems."""
+    for system in [system for system, _ in rows.items(REQUESTS) if system not in unfinished]:
+        rows.delete(REQUESTS + system)
