@@ -35,6 +35,7 @@ class Followed(NamedTuple):
     namings: Sequence[Naming] = ()
     endings: Sequence[Addition] = ()  # the entities that have ended, and their successors
     unprepared: Collection[str] = ()  # the ended entities that another node still runs; see `store/successors.py`
+    resumable: Collection[str] = ()  # the ended entities that go on with their ids if their tables return
 
 
 FindFollowed = Callable[[HubConfig], Followed]  # for a command, from the hub that has run a file

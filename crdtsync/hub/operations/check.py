@@ -82,7 +82,7 @@ def _findings(config: HubConfig, connect: bool, find_followed: FindFollowed | No
     for name in config.systems:
         found = list(check_system(config, name, connect=connect, answers=answers))
         if connect and find_followed and is_database(config, name) and any(map(_may_be_about_migration, found)):
-            (namings, endings, _), find_followed = find_followed(config), None
+            (namings, endings, *_), find_followed = find_followed(config), None
             if namings or endings:
                 config = extended(config, endings, namings)
                 answers.pop(name, None)

@@ -80,10 +80,12 @@ def _followed_nearby(config: HubConfig) -> Iterator[Followed]:
 def _followed_at(config: HubConfig, directory: Path, *, is_named: bool) -> Followed:
     from crdtsync.hub.config.added import followed_in
     from crdtsync.hub.config.renames import Followed
+    from crdtsync.hub.schema.new_tables.endings import resumable_entities
 
     with ExitStack() as stack:
         stores = _states_at(config, directory, stack)
         followed = followed_in(stores, config)
+        followed = followed._replace(resumable=resumable_entities(stores[0], followed.endings))
         return followed if any(followed) and (is_named or has_run(config, stores[0])) else Followed()
 
 

@@ -13,7 +13,7 @@ once `schema/tables/` has taken the old copies away, or is ready to replace them
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -154,14 +154,8 @@ class Endings:
 
     def _needs_successor(self, entity: str) -> bool:
         ending = self._ended[entity]
-        cases = (case for system in ending.copies for case in load_cases(self._store, system))
-        is_answered = any(
-            case.answer or case.is_done or flow_conflicts.winner_of(self._store, case.conflict)
-            for case in cases
-            if (case.topic, case.entity) == ("table", entity)
-        )
         has_key = ending.key and all(map(self._tables[ending.table].column, ending.key))
-        return ending.can_be_replaced and (is_answered or not has_key)
+        return _is_final(self._store, entity, ending) or (ending.can_be_replaced and not has_key)
 
     def _can_take_new_key(self, name: str) -> bool:
         """Any other target would keep the records under their old keys."""
@@ -246,6 +240,24 @@ class Endings:
 
     def _recopies(self, entities: list[str]) -> list[Recopy]:
         return [each for each in load_recopies(self._store) if each.ready_for in entities and not each.is_switched]
+
+
+def resumable_entities(store: State, additions: Sequence[Addition]) -> set[str]:
+    """Return the ended entities that go on if their tables return, and their predecessors."""
+    replaced = {name for each in additions for name in each.replaces}
+    latest = (each for each in additions if each.entity not in replaced)
+    resumable = (each for each in latest if each.ending and not _is_final(store, each.entity, each.ending))
+    return {name for each in resumable for name in (each.entity, *each.replaces)}
+
+
+def _is_final(store: State, entity: str, ending: Ending) -> bool:
+    """Return whether a table that returns gets a successor, whatever its columns are."""
+    cases = (case for system in ending.copies for case in load_cases(store, system))
+    return ending.can_be_replaced and any(
+        case.answer or case.is_done or flow_conflicts.winner_of(store, case.conflict)
+        for case in cases
+        if (case.topic, case.entity) == ("table", entity)
+    )
 
 
 def _patience(hold: Hold) -> float:

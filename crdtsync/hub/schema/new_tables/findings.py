@@ -22,7 +22,7 @@ from crdtsync.hub.spec import HubConfig
 def check_new_tables(path: str | os.PathLike[str], followed: Followed | None = None) -> Iterator[Row]:
     """Warnings in the form of `check`, which reports a file that is not valid and a system that is down."""
     with suppress(ConfigError):
-        namings, endings, _ = followed or Followed()
+        namings, endings, *_ = followed or Followed()
         config = extended(load(path), endings, namings)
         for system, group in config.followed.items():
             for text in _warnings(config, system) if group.known_tables is not None else ():

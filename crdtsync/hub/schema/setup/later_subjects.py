@@ -3,6 +3,9 @@
 A table that the file knows and has no entity for was taken out, and returns only if it is named.  A table that
 `new_tables` covers is the running hub's, whose entity is in its state.  It is written into the file only if it needs
 something that the hub did not choose for it, such as other ids.
+
+An entity whose table the hub has seen dropped is no subject.  It stays in the file, since a later table of that name
+gets its policies and flows.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Iterator, Sequence
 
 from crdtsync.hub.config.added import KnownTables
+from crdtsync.hub.config.additions import successors_of
 from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
@@ -38,8 +42,12 @@ class LaterSubjects:
         config, tables = layout.config, {table.name: table for table in catalogue.tables()}
         resources = dict.fromkeys(flow.resource for flow in config.flows_of(layout.source))
         found = {name: table for name in resources if (table := tables.get(name) or catalogue.table(name))}
-        self.missing = [name for name, flow in layout.readers.items() if flow.resource not in found]
-        flows = {found[flow.resource].name: flow for flow in layout.readers.values() if flow.resource in found}
+        ended = {name for name, successor in successors_of(endings).items() if not successor}
+        readers = [flow for flow in layout.readers.values() if flow.resource in found]
+        running = {found[flow.resource].name: flow for flow in readers if flow.entity not in ended}
+        flows = {found[flow.resource].name: flow for flow in readers} | running  # one may have taken a dropped name
+        self.missing = [name for name, flow in layout.readers.items() if not (name in ended or flow.resource in found)]
+        self.dropped = [name for name, flow in layout.readers.items() if name in ended and flow not in flows.values()]
         taken = {table.name for table in found.values()}
         free = [table for name, table in tables.items() if name not in taken]
         chosen = [table for table in selection.tables if table.name not in taken]

@@ -50,6 +50,7 @@ class Revision:
         self._write_systems(toml)
         if self.gaining:
             two_way = {subject.name for subject in self.subjects.old if not subject.is_one_way}
+            two_way |= {name for name in self.subjects.dropped if not self.layout.stays_one_way(name)}
             directions.make_two_way(toml, self.layout, self.turned, two_way)
         self._write_source_flows(FlowTables(toml, self.layout.source))
         for target in self.targets:
@@ -142,6 +143,8 @@ class Revision:
         further = subjects.all if address in self.added else [*subjects.followed, *subjects.new]
         flows.let_in(placed)
         flows.extend_wildcard("except", [subject.name for subject in further if subject.name not in placed])
+        if address in self.added:
+            flows.extend_wildcard("except", [name for name in subjects.dropped if self._is_exception(name, direction)])
         for placement in target.placements:
             own = self._own_keys(placement, address.name, has_pii=bool(wildcard and wildcard.get("pii")))
             own |= {"direction": "out"} if placement.subject.is_one_way and direction == "both" else {}
@@ -150,6 +153,10 @@ class Revision:
                 flows.add(
                     {key: each for key, each in flow.items() if flow["direction"] == "both" or key not in text.READING}
                 )
+
+    def _is_exception(self, entity: str, direction: str) -> bool:
+        """Return whether an added target's flow with "*" does not fit an entity."""
+        return self.layout.is_kept_from_all(entity) or (direction == "both" and self.layout.stays_one_way(entity))
 
     def _own_keys(self, placement: Placement, target: str, *, has_pii: bool) -> Document:
         """Return the keys in which a target's flow differs from its flow with "*"."""
@@ -200,6 +207,9 @@ class Revision:
         for subject in subjects.all:
             if subject.name in changed:  # also to "shared", or the ids in the hub's state would count
                 toml.set(("entities", subject.name, "ids"), subject.ids)
+        for name in subjects.dropped if self.gaining else ():
+            if written[name].get("ids") != "local":  # a successor gets its own, and these may not fit the new writer
+                toml.delete(("entities", name, "ids"))
 
     def _write_references(self, toml: TomlText, subject: Subject, written: Document, parents: set[str]) -> None:
         """Only those to `parents`, which are new or have other ids.  An entry that the user has chosen stays."""

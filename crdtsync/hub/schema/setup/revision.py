@@ -76,6 +76,7 @@ class _Steps:
     def __init__(self, editor: FileEditor, request: Request, followed: Followed, find_decisions: FindDecisions) -> None:
         namings = self._namings = followed.namings
         self._endings, self._unprepared, self._find_decisions = followed.endings, followed.unprepared, find_decisions
+        self._resumable = followed.resumable
         self._editor, self._request, self._notes = editor, request, list[str]()
         self._filled: set[str] = set()  # the targets that a hub has run with
         self._tables: dict[str, Sequence[TableDefinition]] = {}  # by system, as far as they have been read
@@ -193,6 +194,15 @@ class _Steps:
             raise Rejected(
                 f"{layout.source} lacks the tables of these entities, so their ids cannot be chosen: "
                 f"{listed(subjects.missing)}. Correct their `resource` in {path}, or take them out. {IF_RENAMED}"
+            )
+        own = (each for each in self._endings if each.system == layout.source)
+        dropped = {*subjects.dropped, *(each.entity for each in own if each.is_entity and not each.replaces)}
+        if gaining and (undecided := sorted(dropped.intersection(self._resumable))):
+            raise Rejected(
+                f"{layout.source} has dropped the tables of these entities, which would go on with unfit ids if the "
+                f"tables returned: {listed(undecided)}. Answer the question about their copies, if `crdtsync hub "
+                f"conflicts` has one. Or list the tables in `known_tables`, and take the entities out "
+                f"of {path}."
             )
         if subjects.new and subjects.missing:
             raise Rejected(
@@ -359,7 +369,8 @@ class _Steps:
         if gaining:
             yield from notes.about_locks([self._source, *(each for each in self._named if each.name in gaining)])
         for name in gaining:
-            if copied := [flow.resource for flow in config.flows_of(name) if not config.two_way(flow)]:
+            flows = (flow for flow in config.flows_of(name) if flow.entity not in subjects.dropped)
+            if copied := [flow.resource for flow in flows if not config.two_way(flow)]:
                 yield f"Changes of these tables in {name} do not reach {layout.source}: {listed(copied)}."
         written = [each.name for each in self._added] + [layout.source] * bool(gaining and not layout.two_way_targets)
         for name in written:
