@@ -9,6 +9,7 @@ from cpython.list cimport PyList_GET_SIZE
 from cpython.long cimport PyLong_AsUnsignedLongLong, PyLong_FromUnsignedLongLong
 from cpython.object cimport PyObject
 from cpython.unicode cimport PyUnicode_DecodeUTF8
+from libc.math cimport NAN, isnan
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.string cimport memchr, memcmp, memcpy, strlen
 
@@ -16,7 +17,7 @@ from buffer cimport Buffer, VARINT_MAX, close_buffer, open_buffer, put, put_byte
 from cursor cimport Cursor, fail, skim, take
 from dicts cimport hint_hash
 
-__all__ = ["Shortcuts", "other_rows", "requests_parse", "use_huge_pages"]
+__all__ = ["Bridge", "Shortcuts", "other_rows", "requests_parse", "use_huge_pages"]
 
 # The store's own routines for one row.
 include "varint.pxi"
@@ -30,3 +31,4 @@ include "redis_text.pxi"
 include "redis_requests.pxi"
 include "redis_rows.pxi"
 include "redis_commands.pxi"
+include "redis_scripts.pxi"

@@ -5,11 +5,14 @@
 
 from msgspec.msgpack import encode as _pack
 
-from crdtsync.datatypes import expiry as _expiry
+from crdtsync.datatypes import expiry as _expiry, sortedset as _sortedset
 from crdtsync.redis import names as _names
+from crdtsync.redis.scripts.cache import digest_of as _digest_of
 from crdtsync.rows import keys as _keys, times as _times
 
-cdef bytes DEADLINES = _expiry.HEAD
+cdef bytes DEADLINES = _expiry.HEAD, NO_CHECKSUM = _pack(-1)
+cdef bytes SCORES = _sortedset.SCORES
+cdef Py_ssize_t MEMBER_BYTES_MAX = _sortedset.MEMBER_BYTES_MAX
 cdef unsigned char MARK_START = _names.MARK_START
 cdef Py_ssize_t ROW_KEY_MAX = _keys.ROW_KEY_MAX
 cdef int64_t SECONDS_MAX = _times.SECONDS_MAX
@@ -17,7 +20,8 @@ cdef uint64_t STAMP_MAX = <uint64_t>1 << 62  # later stamps are near their limit
 
 cdef enum:
     FEW_ROWS = 31
-    REGISTER = 108  # the type bytes "l", "m", "o" and "p"
+    SORTED_SET = 90  # the type bytes "Z", "l", "m", "o" and "p"
+    REGISTER = 108
     HASH = 109
     SET = 111
     COUNTER = 112
@@ -31,7 +35,7 @@ cdef enum Deadlines:
 @cython.final
 @cython.no_gc
 cdef class _Collection:
-    # A hash or set, or an absent key, that needs no care beyond writing its rows.
+    # A hash, set or sorted set, or an absent key, that needs no care beyond writing its rows.
     cdef bytes head, prefix
     cdef unsigned char code
     cdef bint is_timed, is_large  # a large hash has only registers in its fields
@@ -46,8 +50,13 @@ cdef class Shortcuts:
     cdef dict expiring
     cdef set timed
     cdef dict large  # the large collections by key, until a handler runs
+    cdef uint64_t answered_until  # the next event after the last call of `answer`
+    cdef Bridge bridge  # of the server's interpreter, from the first script on
+    cdef bytes script  # the digest of the last one, which was in the cache and had no flags
     cdef dict entities  # by name, whether the keys that begin with it and a colon are a hub's
     cdef bytes own_cell
+    cdef bytes counter  # the head of a key that had only a counter before the event in the next field
+    cdef uint64_t counter_until
     cdef bytes deadline_stem  # the payload of the latest deadline without its checksum, for the next two fields
     cdef int64_t stem_at_us
     cdef uint64_t stem_stamp
@@ -68,25 +77,53 @@ cdef class Shortcuts:
         """Run a request and return its reply, or return None. `null` is the reply for an absent value."""
         if self.rows is None:
             return None
+        if self.large and self.answered_until != self.rows.next_seq():  # a handler has written without asking first
+            self.large.clear()
         reply = self.reply_to(request, null)
+        self.answered_until = self.rows.next_seq() if self.large else 0
         self.rows.publish()
         return reply
 
-    def run(self, requests, Py_ssize_t count, list answered not None, bytes null not None, Py_ssize_t room):
+    def run(self, requests, Py_ssize_t count, list answered not None, bytes null not None, Py_ssize_t room, scripts):
         """Append the replies to those of the first `count` requests that have none yet, up to one that it leaves.
 
         It also ends when the replies have taken more than `room` bytes. Returns the room that is left.
+        `scripts` is the class ScriptCommands, or None to leave all scripts. After a slow script that is not the last
+        request, it ends with `has_read_much` set in the Keyspace.
         """
         cdef bytes reply
+        cdef list request
+        cdef bint is_slow = False
         if self.rows is None:
             return room
-        while room >= 0 and len(answered) < count:
-            if (reply := self.reply_to(requests[len(answered)], null)) is None:
-                break
+        while room >= 0 and len(answered) < count and not is_slow:
+            if (reply := self.reply_to(request := requests[len(answered)], null)) is None:
+                if scripts is None or (reply := self.evaluate(request, null, scripts)) is None:
+                    break
+                if self.space.has_read_much:
+                    self.space.has_read_much = is_slow = len(answered) + 1 < count
             answered.append(reply)
             room -= len(reply)
         self.rows.publish()
         return room
+
+    cdef bytes evaluate(self, list request, bytes null, scripts):
+        """Run an EVALSHA, or an EVAL of a script that is in the cache."""
+        cdef bytes digest, source
+        if len(request) < 3 or not self.stamp or size_of(request) >= UNMEASURED_BYTES_MAX:
+            return None
+        if is_word(request[0], b"EVALSHA"):
+            digest = request[1]
+        elif is_word(request[0], b"EVAL"):
+            digest = _digest_of(request[1])
+        else:
+            return None
+        if digest != self.script:
+            shared = self.space.session.shared
+            if (source := shared.scripts.get(digest)) is None or source.startswith(b"#!"):
+                return None
+            self.bridge, self.script = shared.interpreter.bridge, digest
+        return self.bridge.evaluate(self, self.script, request, null, scripts)
 
     cdef bytes reply_to(self, list request, bytes null):
         cdef bytes name = request[0], reply = None
@@ -112,6 +149,8 @@ cdef class Shortcuts:
             return self.set_strings(request)
         if length == 3 and is_word(name, b"EXPIRE"):
             return self.expire(request[1], self.deadline(request[2], 1000))
+        if length == 3 and is_word(name, b"PEXPIRE"):
+            return self.expire(request[1], self.deadline(request[2], 1))
         if length == 2 and (is_word(name, b"INCR") or is_word(name, b"DECR")):
             return self.add(request[1], 1 if is_word(name, b"INCR") else -1)
         if length == 3 and (is_word(name, b"INCRBY") or is_word(name, b"DECRBY")):
@@ -122,6 +161,8 @@ cdef class Shortcuts:
             return self.set_fields(self.collection(request[1], HASH), request)
         if length >= 3 and is_word(name, b"SADD"):
             return self.add_members(self.collection(request[1], SET), request)
+        if length >= 4 and length % 2 == 0 and is_word(name, b"ZADD"):
+            return self.set_scores(request)
         return None
 
     # -- keys
@@ -164,10 +205,13 @@ cdef class Shortcuts:
 
     cdef bytes expire(self, bytes key, int64_t at_us):
         cdef bytes head = self.head_of(key), rowkey, image, payload = None
-        cdef list rows = None if head is None else self.rows.small(head, head, FEW_ROWS + 1)
-        cdef bint exists = False
         cdef uint64_t stamp = 0
-        if rows is None or len(rows) > FEW_ROWS or at_us < 0 or self.deadlines_in(head) == UNUSUAL:
+        if head is None or at_us < 0:
+            return None
+        # A counter usually gets its deadline right after an increment, which has just read the key.
+        cdef bint exists = self.counter_until == self.rows.next_seq() and head == self.counter
+        cdef list rows = [] if exists else self.rows.small(head, head, FEW_ROWS + 1)
+        if not exists and (rows is None or len(rows) > FEW_ROWS or self.deadlines_in(head) == UNUSUAL):
             return None
         for rowkey, image in rows:
             if is_live(image) and memchr(text_of(rowkey), MARK_START, len(rowkey)) == NULL:  # and so no name row
@@ -198,7 +242,7 @@ cdef class Shortcuts:
             whole = _pack((stamp, at_us, _expiry.BOUND + self.rows.txn.node, 0))
             self.deadline_stem, self.stem_at_us, self.stem_stamp = whole[: len(whole) - 1], at_us, stamp
         if checksum <= 0xFFFF:
-            return joined(self.deadline_stem, _pack(checksum))
+            return joined(self.deadline_stem, NO_CHECKSUM if register is None else _pack(checksum))
         for at in range(4):
             digits[at] = checksum >> (24 - 8 * at) & 0xFF
         return joined(self.deadline_stem, b"\xce", <const char*>digits, 4)  # an unsigned integer of 32 bits
@@ -267,7 +311,7 @@ cdef class Shortcuts:
         cdef bytes head = self.head_of(key), own, before = None, image, rowkey
         cdef list rows = None if head is None else self.rows.small(head, head, FEW_ROWS + 1)
         cdef int64_t number, total = step
-        cdef bint exists = False
+        cdef bint exists = False, has_register = False
         cdef Image row
         if rows is None or len(rows) > FEW_ROWS:
             return None
@@ -279,6 +323,7 @@ cdef class Shortcuts:
             if (number := number_in(&row)) == NO_INTEGER or not NO_INTEGER < total + number < -NO_INTEGER:
                 return None
             total, exists, before = total + number, exists or not dead(&row), image if rowkey == own else before
+            has_register |= row.kind == LATEST
         if not takes_writes(self.deadlines_in(head), exists):
             return None
         try:
@@ -286,18 +331,23 @@ cdef class Shortcuts:
         except OverflowError:
             return None
         self.rows.put(head, own, before, image)
+        self.counter, self.counter_until = None if has_register else head, self.rows.next_seq()
         return line(c":", total, NULL)
 
-    # -- hashes and sets
+    # -- hashes, sets and sorted sets
 
     cdef _Collection collection(self, bytes key, unsigned char code):
         cdef _Collection found = self.large.get(key) if self.large else None
         if found is not None:
             return found if found.code == code else None
-        cdef bytes head = self.head_of(key), tail = b"m" if code == HASH else b"o"
+        cdef bytes head = self.head_of(key), tail = b"m" if code == HASH else b"o" if code == SET else b"Z"
         cdef Deadlines deadlines = UNUSUAL if head is None else self.deadlines_in(head)
         if deadlines == UNUSUAL or (code == HASH and self.is_hubs(head)):
             return None
+        if code == SORTED_SET:
+            self.rows.publish()
+            if self.space.has_cells(joined(head, tail)):
+                return None
         cdef list rows = self.rows.small(head, head, 1)
         cdef bint exists = bool(rows)
         if rows is None or (rows and not (code_in(rows[0][0], head) == code and is_live(first_image(rows)))):
@@ -364,6 +414,25 @@ cdef class Shortcuts:
             image = self.rows.get(rowkey) if rows is None else first_image(rows)
             added += not is_live(image)
             self.rows.put(target.head, rowkey, image, present(image, self.rows.actor, self.rows.next_seq()))
+        return line(c":", added, NULL)
+
+    cdef bytes set_scores(self, list request):
+        cdef bytes rowkey, image
+        cdef list payloads = []
+        cdef Py_ssize_t at, added = 0
+        cdef double score
+        for at in range(2, len(request), 2):  # an option is no number
+            if isnan(score := decimal_of(request[at])) or len(request[at + 1]) > MEMBER_BYTES_MAX:
+                return None
+            payloads.append(_pack((1000 * self.now_ms, score if score else 0.0)))  # as in `sortedset.put_score`
+        cdef _Collection target = self.collection(request[1], SORTED_SET)
+        if target is None:
+            return None
+        for at, payload in enumerate(payloads):
+            rowkey = joined(target.prefix, SCORES, PyBytes_AS_STRING(request[3 + 2 * at]), len(request[3 + 2 * at]))
+            image = self.rows.get(rowkey)
+            added += not is_live(image)
+            self.rows.put(target.head, rowkey, image, values_set(image, self.rows.actor, self.rows.next_seq(), payload))
         return line(c":", added, NULL)
 
 

@@ -9,6 +9,7 @@ cdef int64_t NO_INTEGER = -(<int64_t>1 << 62)  # has more than DIGITS_MAX digits
 
 cdef enum:
     DIGITS_MAX = 18  # any number of so many digits fits in 64 bits
+    DECIMAL_BYTES_MAX = 40  # so few digits cannot leave the range of floats
 
 
 cdef inline const unsigned char* text_of(bytes data) noexcept:
@@ -62,6 +63,18 @@ cdef int64_t integer_at(const unsigned char* text, Py_ssize_t size) noexcept:
     cdef bint is_negative = size and text[0] == c"-"
     cdef int64_t number = natural_at(text + is_negative, size - is_negative)
     return NO_INTEGER if number < is_negative else -number if is_negative else number
+
+
+cdef double decimal_of(bytes data) except? -1:
+    """Return the number that a short text such as 7 or -1.50 spells, or NAN. Reference: `floats.float_of`."""
+    cdef const unsigned char* text = text_of(data)
+    cdef Py_ssize_t at, digits = 0, points = 0
+    if len(data) > DECIMAL_BYTES_MAX:
+        return NAN
+    for at in range(len(data)):
+        digits += c"0" <= text[at] <= c"9"
+        points += text[at] == c"."
+    return float(data) if digits and points <= 1 and digits + points + (text[0] == c"-") == len(data) else NAN
 
 
 cdef inline bint is_binary(const Latest* register) noexcept:

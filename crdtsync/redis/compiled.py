@@ -10,6 +10,7 @@ import os
 import re
 from collections import deque
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from crdtsync import kernels
@@ -31,7 +32,9 @@ class _NoShortcuts:
     def answer(self, request: list[bytes], null: bytes) -> None:
         return None
 
-    def run(self, requests: deque[list[bytes]], count: int, answered: list[bytes], null: bytes, room: int) -> int:
+    def run(
+        self, requests: deque[list[bytes]], count: int, answered: list[bytes], null: bytes, room: int, scripts: object
+    ) -> int:
         return room
 
 
@@ -53,8 +56,9 @@ def _native_loads() -> bool:
 
 AVAILABLE = _native_loads()
 if TYPE_CHECKING or AVAILABLE:
-    from crdtsync.redis._native import Shortcuts, other_rows, requests_parse, use_huge_pages
+    from crdtsync.redis._native import Bridge, Shortcuts, other_rows, requests_parse, use_huge_pages
 else:
     Shortcuts, other_rows, requests_parse, use_huge_pages = _NoShortcuts, _other_rows, _parse_none, lambda: None
+    Bridge = attrgetter("_on_command")  # Lua calls the interpreter directly
 
-__all__ = ["AVAILABLE", "Shortcuts", "other_rows", "requests_parse", "use_huge_pages"]
+__all__ = ["AVAILABLE", "Bridge", "Shortcuts", "other_rows", "requests_parse", "use_huge_pages"]

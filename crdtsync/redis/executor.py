@@ -27,6 +27,7 @@ from crdtsync.redis.blocking import block
 from crdtsync.redis.commands.arguments import wrong_arity
 from crdtsync.redis.commands.channels import WHILE_SUBSCRIBED
 from crdtsync.redis.commands.refused import refusal
+from crdtsync.redis.commands.scripts import ScriptCommands
 from crdtsync.redis.commands.spec import Command, InMulti, Kind, Steps
 from crdtsync.redis.commands.table import COMMANDS
 from crdtsync.redis.commands.transactions import discarded, run_queued
@@ -160,14 +161,17 @@ class Executor:
     def _run_all(self, runs: list[Run], space: Keyspace) -> list[list[bytes]]:
         """Return the replies of each run. They end early when there is no room for more, and after a slow command."""
         answers, room, shortcuts = [], self._room, space.shortcuts(entity_of)
+        run_usual = shortcuts.run
+        scripts = ScriptCommands if self._shared.is_open and self._shared.interpreter is not None else None
         for session, commands in runs:
             answered: list[bytes] = []
             answers.append(answered)
+            space.session = session
             requests, count, null = session.requests, len(commands), session.protocol.null
-            while (room := shortcuts.run(requests, count, answered, null, room)) >= 0 and len(answered) < count:
-                space.session = session
-                answered += _run_next(space, shortcuts, commands, requests, len(answered))
-                room -= len(answered[-1])
+            while (room := run_usual(requests, count, answered, null, room, scripts)) >= 0 and len(answered) < count:
+                if not space.has_read_much:  # which a slow script may have set
+                    answered += _run_next(space, shortcuts, commands, requests, len(answered))
+                    room -= len(answered[-1])
                 if space.has_read_much:
                     space.has_read_much = False
                     break

@@ -15,7 +15,7 @@ from functools import partial
 from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
-from crdtsync.datatypes import expiry, gset, lwwregister, orset, sortedset
+from crdtsync.datatypes import decimalcounter, expiry, gset, lwwregister, orset, sortedset
 from crdtsync.errors import ValueTooLarge
 from crdtsync.kernels import row_dead, rows_size
 from crdtsync.redis import names, text
@@ -284,6 +284,12 @@ class Keyspace:
             rowkey = head + SET + values.encode(number)
             return rowkey if self.has(rowkey) else None
         return None
+
+    def has_cells(self, prefix: bytes) -> bool:
+        """Return whether a sorted set may have increments. Most have none, which saves a scan for each member."""
+        if (known := self.incremented.get(prefix)) is None:
+            known = self.incremented[prefix] = bool(self.scan(prefix + decimalcounter.CELLS, b"", 1))
+        return known
 
     def set_size(self, head: bytes) -> int:
         """Return the number of members of a set that exists."""

@@ -27,6 +27,7 @@ SCRIPT_SECONDS = 30.0  # of processor time
 SCRIPT_STALL_SECONDS = 2.0  # of processor time without progress, which scripts/allowance.py defines
 SCRIPT_MEMORY_MAX = 64 * MIB
 SCRIPT_BYTES_MAX = 256 * KIB  # of a script's source. No limit of time can interrupt the compiler
+UNMEASURED_BYTES_MAX = 10_000  # of the commands that a script may send before the size of its rows is checked
 SCRIPT_CACHE_BYTES_MAX = 16 * MIB  # of all sources. Beyond it, the least recently used are forgotten
 CLAIMS_MAX = 10_000  # locks that the node remembers for one database. Beyond it, the oldest are forgotten
 CLAIM_BYTES_MAX = 256  # of the encoded value of such a lock

@@ -5,7 +5,6 @@ from __future__ import annotations
 from sortedcontainers import SortedList
 
 from crdtsync.datatypes import sortedset
-from crdtsync.datatypes.decimalcounter import CELLS
 from crdtsync.datatypes.sortedset import MEMBER_BYTES_MAX, SCORES, Condition, member_in, score_of
 from crdtsync.redis.indexes import Index
 from crdtsync.redis.keyspace import SORTED_SET, Keyspace
@@ -16,15 +15,8 @@ from crdtsync.rows.txn import remove_below
 Entry = tuple[float, bytes]  # a score and its member, which sort as in Redis
 
 
-def _has_cells(space: Keyspace, prefix: bytes) -> bool:
-    """Most sets are never incremented, which saves a scan for each member."""
-    if (known := space.incremented.get(prefix)) is None:
-        known = space.incremented[prefix] = bool(space.scan(prefix + CELLS, b"", 1))
-    return known
-
-
 def _cells(space: Keyspace, prefix: bytes, member: bytes) -> list[Row]:
-    return space.rows(sortedset.cells_prefix(prefix, member)) if _has_cells(space, prefix) else []
+    return space.rows(sortedset.cells_prefix(prefix, member)) if space.has_cells(prefix) else []
 
 
 def get(space: Keyspace, prefix: bytes, member: bytes) -> float | None:

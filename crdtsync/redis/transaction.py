@@ -70,11 +70,10 @@ class Transaction(Keyspace):
 
     # -- scripts
 
-    def begin_script(self) -> bool:
-        """Return whether nothing has been written yet. The script may then remove more than one batch can hold."""
-        if is_first := not self._txn.keys:
+    def begin_script(self, is_first: bool) -> None:
+        """A script that `is_first` to write may remove more than one batch can hold."""
+        if is_first:
             self.bounded = self._bounded_to(SCRIPT_MEMORY_MAX + self.database.batch_max)
-        return is_first
 
     def end_script(self, was_first: bool) -> None:
         self.tested.clear()

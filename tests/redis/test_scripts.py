@@ -10,6 +10,7 @@ from lupa.lua51 import LuaRuntime
 
 import crdtsync
 from crdtsync.redis import session
+from crdtsync.redis.executor import Executor
 from crdtsync.redis.scripts import allowance, cache, interpreter
 from tests.cli.running import call
 from tests.lengths import cases
@@ -24,6 +25,8 @@ return {redis.status_reply('a'), redis.error_reply('b'), redis.error_reply('-MY 
 redis.replicate_commands() redis.log(redis.LOG_DEBUG, 'x') return #redis.call('TIME')
 redis.set_repl(redis.REPL_ALL) return table.foreach({a=1}, function(name) return name end)
 redis.call('MSET', 'a', 1.7e15, 'b', 0.1) return redis.call('MGET', 'a', 'b', 'absent')
+redis.call('MSET', 'a', 7, 'b', 2^31, 'c', -1, 'd', 0) return {255, 256, -2, -3, redis.call('MGET', 'a', 'b', 'c', 'd')}
+return {redis.pcall('GET', nil), redis.pcall('SET', 'a', nil), redis.pcall('SET', 'a', true), redis.pcall({}, 'a')}
 return {type(redis.call('GET', 'absent')), redis.call('SET', 'a', 1).ok, redis.pcall('HGET', 'a', 'f').err}
 redis.call('INCR', 'kept') redis.call('HGET', 'a', 'f') redis.call('INCR', 'kept')
 return {redis.call('GET', 'kept'), pcall(redis.call, 'HGET', 'a', 'f')}
@@ -83,7 +86,7 @@ def test_scripts_answer_as_in_redis(wire, redis, protocol):
     comparison, count = Comparison(wire, redis), b"return redis.call('INCR', KEYS[1])"
     comparison.check(f"HELLO {protocol}", "SCRIPT FLUSH")
     for script in LIKE_REDIS.splitlines():
-        comparison.check(["EVAL", script, 1, "key", "one", b"\xff\r\n"])
+        comparison.check(*[["EVAL", script, 1, "key", "one", b"\xff\r\n"]] * 2)  # a known script takes a shortcut
     digest = cache.digest_of(count).decode()
     comparison.check(
         f"EVALSHA {digest} 1 n", ["SCRIPT", "LOAD", count], f"EVALSHA {digest.upper()} 1 n", f"EVALSHA_RO {digest} 1 n",
@@ -132,6 +135,40 @@ def test_a_script_that_grows_is_stopped(wire, monkeypatch, script):
     wire("SET", "large", "x" * 500_000)
     assert refused(wire("EVAL", script, 0), "2,000,000 bytes of memory")
     assert wire("EVAL", "for i = 1, 20 do redis.call('GETRANGE', 'large', i, -1) end return 1", 0) == 1
+
+
+@pytest.mark.parametrize(
+    ("ending", "error", "stops"),
+    [
+        ("while true do end", "without progress", {"time": 1}),
+        ("while true do redis.call('INCR', 'n') end", "without progress", {"time": 1}),
+        ("local s = 'a' while true do s = s .. s end", "bytes of memory", {"memory": 1}),
+        ("pcall(redis.call, 'EXPIRE', 'item:1', 1)", "hub", {}),
+        ("local s = ('x'):rep(3e5) s = s:rep(2) redis.call('SET', s, s)", "a command may have", {}),
+    ],
+)
+def test_a_known_script_fails_as_a_new_one_does(node, wire, monkeypatch, ending, error, stops):
+    monkeypatch.setattr(allowance, "SCRIPT_STALL_SECONDS", 0.02)
+    monkeypatch.setattr(interpreter, "SCRIPT_MEMORY_MAX", 4_000_000)
+    monkeypatch.setattr(interpreter, "REQUEST_BYTES_MAX", 1_000_000)
+    node.lwwregister("~hub/links/item").set({})
+    node.map("item:1").update({"name": "lamp"})
+    digest = wire("SCRIPT", "LOAD", f"local n = redis.call('INCR', 'n') if ARGV[1] then {ending} end return n")
+    before, reply, after = wire.pipeline(["EVALSHA", digest, 0], ["EVALSHA", digest, 0, 1], ["EVALSHA", digest, 0])
+    is_undone = error != "a command may have"  # which the script could have caught
+    assert refused(reply, error) and (before, after) == (1, 2 if is_undone else 3)
+    assert node.status()["service"][0]["stopped_scripts"] == stops
+
+
+def test_a_slow_script_lets_other_clients_go_before_the_next_one(server, wire):
+    """Both sessions are served in one round, which real sockets cannot ensure."""
+    wire("SET other 1")
+    digest = wire("SCRIPT", "LOAD", "for _ = 1, ARGV[1] do end return redis.call('INCR', 'n')")
+    slow, other = (session.Session(server._shared, "", Mock()) for _ in range(2))
+    slow.requests += ([b"EVALSHA", digest, b"0", steps] for steps in (b"1e7", b"1"))
+    other.requests += [b"GET", b"n"], [b"STRLEN", b"n"]
+    Executor(server._shared).serve([slow, other])
+    assert slow.replies == [b":1\r\n"] and other.replies == [b"$1\r\n1\r\n", b":1\r\n"]
 
 
 @pytest.mark.parametrize("made", ["part:rep(20)", "table.concat({part:byte(1, 20)}, part)"])
@@ -195,7 +232,8 @@ def test_a_large_script_that_also_writes_is_not_divided(wire):
     wire.pipeline(["SADD", "tag", *members[:2500]], ["SADD", "tag", *members[2500:]])
     assert refused(wire("EVAL", "redis.call('DEL', 'tag') redis.call('SET', 'a', 1)", 0), "Nothing was changed")
     assert wire.pipeline("SCARD tag", "GET a") == [5000, NULL]
-    assert wire.pipeline(["EVAL", "return redis.call('DEL', 'tag')", 0], "DBSIZE") == [1, 0]
+    digest = wire("SCRIPT", "LOAD", "return redis.call('DEL', 'tag')")
+    assert wire.pipeline(["EVALSHA", digest, 0], "DBSIZE") == [1, 0]
 
 
 def test_a_script_cannot_select_another_database(wire):

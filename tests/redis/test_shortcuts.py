@@ -3,6 +3,7 @@
 import gc
 import os
 import random
+import re
 import subprocess
 import sys
 import time
@@ -19,20 +20,32 @@ from crdtsync.redis import compiled, keyspace, transaction
 from crdtsync.rows import values
 from crdtsync.storage.txn import Txn
 from tests.lengths import long_seeds
-from tests.redis.wire import Error
+from tests.redis.wire import Error, refused
 
 TURNS = 120  # of a long seed
 FORMS = """
-GET s; GET n; SET s V; SET n V; SET s V EX T; set n V px T; SETEX s T V; MSET s V s V; EXPIRE s|n|h|z T
+GET s; GET n; SET s V; SET n V; SET s V EX T; set n V px T; SETEX s T V; MSET s V s V; EXPIRE s|n|h|z|r T
 INCR n; DECR n; INCRBY n N; DECRBY n N; HSET h F V; HSET h F V F V; SADD z V; SADD z V V
+ZADD r D V; zadd r D V D V; PEXPIRE s|n|r T
 """
-OTHERS = "DEL s|n|h|z; HDEL h F; SREM z V; HINCRBY h F N; PERSIST s|n|h|z; PEXPIRE s|n|h|z 1; SCARD z; APPEND s V"
+OTHERS = """
+DEL s|n|h|z|r; HDEL h F; SREM z V; HINCRBY h F N; PERSIST s|n|h|z|r; PEXPIRE s|n|h|z|r 1; SCARD z; APPEND s V
+ZREM r V; ZINCRBY r D V; ZADD r NX|GT|CH D V D V; ZRANK r V; ZSCORE r V
+"""
+# It runs the commands in ARGV, each of which follows its length.
+SCRIPT = b"""local at, replies = 1, {}
+while ARGV[at] do
+    replies[#replies + 1], at = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])), at + ARGV[at] + 1
+end
+return replies"""
 KEYS = {"s": ["s1", "s:2", "é"], "n": ["n1", "n:2"], "h": ["h1", "h:2", "packed", "large"], "z": ["z1", "many"]}
+KEYS["r"] = ["r:1", "r:2", "ranking"]
 ODD_KEYS = [b"", b"\xff", b"a\0", "␛", "~x", "k" * 256, "typed", "record", "numbers", "brief", "item:1", "s1", "h1"]
 VALUES = [b"1", b"-5", b"0", b"-0", b"07", b"x", b"\xfe", b"\x80.", b"", "é", b"v" * 40, b"\x80" * 300, 2**63 - 1]
 POOLS = {
     "V": VALUES,
     "F": ["f", "g", "", "é", b"\xff", "field1"],
+    "D": [0, 7, "-0", "007", "-2.50", ".1", "3.", 2**63, "1e3", "inf", "+1", ".", "-", "", "1.2.3", "1-", "1_0"],
     "N": [0, 1, 3, -7, 10**15, 2**63, "x"],
     "T": [10**8, 10**9, 10**9, 0, -1, "x", 2 * 10**11, 10**17],
 }
@@ -40,7 +53,7 @@ POOLS = {
 
 def filled(node):
     """Make the unusual keys, or restore them."""
-    for key in "packed", "typed", "record", "numbers", "brief", "large", "many":
+    for key in "packed", "typed", "record", "numbers", "brief", "large", "many", "ranking":
         node.delete(key)
     node.update_many({"packed": {"f": "1", "g": b"2"}, **{f"r{number}": {"f": "1"} for number in range(70)}})
     node.lwwregister("typed").set(5)
@@ -49,6 +62,9 @@ def filled(node):
     node.map("brief").lwwregister("f").set("1", ttl=10**7)
     node.map("large").update({f"field{number}": "1" for number in range(600)})
     node.orset("many").update([*range(-5, 300), *map(str, range(300, 600))])
+    ranking = node.sortedset("ranking")
+    for number in range(-5, 600):
+        ranking.add(str(number), number)
     node.lwwregister("~hub/links/item").set({})
     return node
 
@@ -76,8 +92,8 @@ class Noting:
     def __init__(self, shortcuts, taken):
         self.answer, self._run, self._taken = shortcuts.answer, shortcuts.run, taken
 
-    def run(self, requests, count, answered, null, room):
-        first, room = len(answered), self._run(requests, count, answered, null, room)
+    def run(self, requests, count, answered, null, room, scripts):
+        first, room = len(answered), self._run(requests, count, answered, null, room, scripts)
         self._taken.update(requests[at][0].upper().decode() for at in range(first, len(answered)))
         return room
 
@@ -96,11 +112,12 @@ def test_shortcuts_equal_handlers(crdtsync_cluster, node, wire_to, monkeypatch, 
     for module in keyspace, transaction:
         monkeypatch.setattr(module, "Shortcuts", shortcuts)
     fast, slow = wire_to(filled(cluster[0])), wire_to(filled(node))
+    digest, _ = fast("SCRIPT", "LOAD", SCRIPT), slow("SCRIPT", "LOAD", SCRIPT)
     for turn in range(TURNS if seed else TURNS // 3):
         commands = [draw(chance, FORMS if chance.random() < 0.8 else OTHERS) for _ in range(chance.randrange(1, 20))]
         for part in parts_of(commands):
-            part = ["MULTI", *part, "EXEC"] if turn % 5 == 4 else part
-            assert fast.pipeline(*part) == slow.pipeline(*part), part
+            sent = ["MULTI", *part, "EXEC"] if turn % 5 == 4 else in_scripts(digest, part) if turn % 5 == 2 else part
+            assert fast.pipeline(*sent) == slow.pipeline(*sent), sent
             time.sleep(0.002 * any(command[0] == "PEXPIRE" for command in part))
         if turn % 17 == 16:
             cluster[0].local.store.checkpoint()
@@ -110,7 +127,13 @@ def test_shortcuts_equal_handlers(crdtsync_cluster, node, wire_to, monkeypatch, 
             filled(node)
     cluster.wait_converged(60)
     assert list(cluster[0].items()) == list(cluster[1].items()) == list(node.items())
-    assert taken.keys() == {form.split()[0].upper() for form in FORMS.replace("\n", ";").split(";") if form}
+    assert taken.keys() == {"EVALSHA", *(form.split()[0].upper() for form in re.split("[;\n]", FORMS) if form)}
+
+
+def in_scripts(digest, commands):
+    """Return calls of SCRIPT that run the commands, three at a time."""
+    parts = (commands[at : at + 3] for at in range(0, len(commands), 3))
+    return [["EVALSHA", digest, 0, *(word for each in part for word in (len(each), *each))] for part in parts]
 
 
 def parts_of(commands):
@@ -138,6 +161,23 @@ def test_each_deadline_of_a_pipeline_has_its_own_time_and_checksum(node, wire):
     wire.pipeline("SET a old EX 5000000", *(f"SET {key} {text} EX {ttl}" for key, (text, ttl) in writes.items()))
     assert deadlines(node) == {f"{key}\0".encode(): (ttl, True, True) for key, (_, ttl) in writes.items()}
     assert all(expiry.is_plain_row(*row) for row in node.local.store.buckets.get("default").scan(expiry.HEAD))
+
+
+@pytest.mark.parametrize("before", ["", "INCR k", "SET k 5", "SET k 5 EX 7000000", "SET k 5; DEL k"])
+@pytest.mark.parametrize("between", ["", "INCR other", "SET k 1", "DEL k"])
+def test_a_deadline_after_an_increment_belongs_to_the_key_as_it_is_then(node, wire, before, between):
+    wire.pipeline("SET other 1", *filter(None, before.split(";")))
+    exists = between != "DEL k"
+    assert wire.pipeline(*filter(None, ["INCR k", between, "EXPIRE k 1000000"]))[-1] == exists
+    assert deadlines(node) == ({b"k\0": (10**6, True, True)} if exists else {})
+
+
+def test_a_script_notices_that_it_has_replaced_a_large_key(crdtsync_cluster, wire_to):
+    """In a cluster, the SET of a tested key goes to its handler without being offered to the shortcuts."""
+    wire = wire_to(crdtsync_cluster(2)[0])
+    wire("ZADD", "z", *range(1200))
+    add = "redis.call('ZADD', 'z', 1, 'a')"
+    assert refused(wire("EVAL", f"{add} redis.call('EXISTS', 'z') redis.call('SET', 'z', 1) {add}", 0), "WRONGTYPE")
 
 
 def test_a_large_hash_notices_a_counter_from_another_writer(node, wire):

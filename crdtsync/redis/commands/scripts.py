@@ -18,7 +18,7 @@ from crdtsync.redis.commands.spec import NO_KEY, Command, Group, InMulti
 from crdtsync.redis.commands.transactions import run_inside
 from crdtsync.redis.hub_records import entity_of
 from crdtsync.redis.keyspace import Keyspace
-from crdtsync.redis.limits import TURN_SECONDS, WATCHED_MAX
+from crdtsync.redis.limits import TURN_SECONDS, UNMEASURED_BYTES_MAX, WATCHED_MAX
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ONE, RESP2, RESP3, ZERO, ErrorReply, Protocol, array, bulk, error_of, shown
 from crdtsync.redis.scripts.allowance import Allowance
@@ -29,7 +29,6 @@ from crdtsync.redis.transaction import Transaction
 
 SCRIPTS = Group("Scripts")
 FLAGS = {b"", b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"}
-UNMEASURED_BYTES_MAX = 10_000
 KEY_COUNTS = {b"%d" % count: count for count in range(1, 10)}  # which saves parsing the usual ones
 EARLIER_WRITES_STAY = "This command changed nothing, but the script's earlier writes stay in effect."
 TESTS = {b"GET", b"EXISTS"}  # with which the scripts of locks look at a key
@@ -52,16 +51,13 @@ def eval_(space: Keyspace, request: Request) -> bytes:
         raise ErrorReply("No matching script. Please use EVAL.", "NOSCRIPT")
     code, flags = _split(source)
     interpreter.compile(digest, code)
-    protocol, may_write = session.protocol, not name.endswith(b"_RO") and b"no-writes" not in flags
-    is_first = isinstance(space, Transaction) and space.begin_script()
+    may_write = not name.endswith(b"_RO") and b"no-writes" not in flags
+    is_first = isinstance(space, Transaction) and not space.rows_written
+    commands = ScriptCommands(space, request, may_write, is_first, started)
     try:
-        commands = _Commands(space, interpreter, may_write, request)
-        return interpreter.run(digest, request, key_count, protocol.version, commands.run)
+        return interpreter.run(digest, request, key_count, session.protocol.version, commands.run)
     finally:
-        session.protocol = protocol
-        if isinstance(space, Transaction):
-            space.end_script(is_first)
-        space.has_read_much |= time.monotonic() - started > TURN_SECONDS
+        commands.end()
 
 
 @SCRIPTS.session(
@@ -123,16 +119,28 @@ def _may_be_for_lock(space: Transaction, request: Request) -> bool:
     return name in TESTS or (name in SETS and request[1] in space.tested)
 
 
-class _Commands:
+class ScriptCommands:
     """Runs the commands of one script, each with the checks that it would get from the client itself."""
 
-    def __init__(self, space: Keyspace, interpreter: Interpreter, may_write: bool, script: Request) -> None:
-        self._interpreter, self._script = interpreter, script
+    def __init__(self, space: Keyspace, script: Request, may_write: bool, is_first: bool, started: float) -> None:
+        """`is_first` says that the transaction had no writes when the script `started`, by time.monotonic()."""
+        self._interpreter, self._script = _interpreter(space.session.shared, script[0]), script
+        self._is_first, self._started, self._protocol = is_first, started, space.session.protocol
         self._shared_txn = space if may_write and isinstance(space, Transaction) and space.is_shared else None
         self._space, self._session, self._may_write = space, space.session, may_write
         self._answer = space.shortcuts(entity_of).answer
         self._is_checked = self._needs_audit = not space.session.shared.is_open
         self._unmeasured = 0  # bytes of the requests since the last `check_size`
+        space.is_divisible = False
+        if isinstance(space, Transaction):
+            space.begin_script(is_first)
+
+    def end(self) -> None:
+        """Restore the session and the transaction after the script, even if it has failed."""
+        space, self._session.protocol = self._space, self._protocol
+        if isinstance(space, Transaction):
+            space.end_script(self._is_first)
+        space.has_read_much |= time.monotonic() - self._started > TURN_SECONDS
 
     def run(self, version: int, request: Request) -> bytes:
         if version == ONLY_CHECK:

@@ -40,10 +40,13 @@ local function field(value, name, kind)
   return type(found) == kind and found
 end
 
+local small_integers = {} -- their replies, since formatting is slow
+for number = -2, 255 do small_integers[number] = format(":%d\r\n", number) end
+
 -- Return the reply for a value. `client` and `script` are the versions of the protocol that these two have chosen.
 local function encode(value, client, script, depth)
   local kind = type(value)
-  if kind == "number" then return format(":%d\r\n", value) end
+  if kind == "number" then return small_integers[value] or format(":%d\r\n", value) end
   if kind == "string" then return "$" .. #value .. "\r\n" .. value .. "\r\n" end
   if kind == "boolean" and script == 3 and client == 3 then return value and "#t\r\n" or "#f\r\n" end
   if kind == "boolean" and (value or script == 3) then return value and ":1\r\n" or ":0\r\n" end

@@ -106,26 +106,35 @@ local tables = with(table, "getn maxn", {
 
 local function failure(text) return { err = "ERR " .. text } end
 
+-- Run a command whose arguments have not been checked. Return the encoded reply, a number, or nil to stop the script.
+local function run_checked(mode, ...)
+  local request, size = { ... }, 0
+  for index = 1, select("#", ...) do
+    local argument = request[index]
+    if type(argument) == "string" then
+      size = size + #argument -- Python gets a copy of each, even if they are one string here
+    elseif type(argument) == "number" then
+      local is_small_integer = argument % 1 == 0 and argument > 0 and argument < 2 ^ 31 -- which prints much faster
+      request[index] = string.format(is_small_integer and "%d" or "%.17g", argument)
+    else
+      return "-ERR Lua redis lib command arguments must be strings or integers\r\n"
+    end
+  end
+  if size > COMMAND_BYTES_MAX then return "-ERR a command may have " .. COMMAND_BYTES_MAX .. " bytes\r\n" end
+  return run_command(mode, unpack(request))
+end
+
 -- Make redis.call if it `raises` errors, or else redis.pcall. A `mode` replaces the version of the protocol.
 local function caller(raises, mode)
   return function(...)
-    local request, size, reply = { ... }, 0, nil
-    for index = 1, select("#", ...) do
-      local argument = request[index]
-      if type(argument) == "string" then
-        size = size + #argument -- Python gets a copy of each, even if they are one string here
-      elseif type(argument) == "number" then
-        request[index] = string.format("%.17g", argument)
-      else
-        reply = failure("Lua redis lib command arguments must be strings or integers")
-      end
-    end
-    if size > COMMAND_BYTES_MAX then reply = failure("a command may have " .. COMMAND_BYTES_MAX .. " bytes") end
-    if not reply then
-      reply = run_command(mode or version, unpack(request)) or stop()
-      if type(reply) == "number" then return reply end
-      reply = noted(decode(reply, 1))
-    end
+    local count, name, key, value = select("#", ...), ...
+    if count == 2 then value = "" end
+    -- Most commands are two or three strings, which need no table.
+    local is_plain = count <= 3 and type(name) == "string" and type(key) == "string" and type(value) == "string"
+    local run = is_plain and #name + #key + #value <= COMMAND_BYTES_MAX and run_command or run_checked
+    local reply = run(mode or version, ...) or stop()
+    if type(reply) == "number" then return reply end
+    reply = noted(decode(reply, 1))
     if raises and type(reply) == "table" and reply.err then error(reply) end
     return reply
   end
@@ -242,7 +251,8 @@ end
 local function run(digest, protocol, key_count, ...)
   running, client_version, version, is_timed, stopped, outcome = digest, protocol, 2, nil, nil, nil
   if key_count then
-    globals.KEYS, globals.ARGV = { unpack({ ... }, 1, key_count) }, { select(key_count + 1, ...) }
+    globals.KEYS = key_count == 1 and { (...) } or { unpack({ ... }, 1, key_count) }
+    globals.ARGV = { select(key_count + 1, ...) }
   else
     globals.KEYS, globals.ARGV = ...
   end
