@@ -50,7 +50,7 @@ cdef class Shortcuts:
     cdef dict expiring
     cdef set timed
     cdef dict large  # the large collections by key, until a handler runs
-    cdef uint64_t answered_until  # the next event after the last call of `answer`
+    cdef uint64_t answered_until  # the next event after the last call of `reply_to`
     cdef Bridge bridge  # of the server's interpreter, from the first script on
     cdef bytes script  # the digest of the last one, which was in the cache and had no flags
     cdef dict entities  # by name, whether the keys that begin with it and a colon are a hub's
@@ -77,10 +77,7 @@ cdef class Shortcuts:
         """Run a request and return its reply, or return None. `null` is the reply for an absent value."""
         if self.rows is None:
             return None
-        if self.large and self.answered_until != self.rows.next_seq():  # a handler has written without asking first
-            self.large.clear()
         reply = self.reply_to(request, null)
-        self.answered_until = self.rows.next_seq() if self.large else 0
         self.rows.publish()
         return reply
 
@@ -89,7 +86,7 @@ cdef class Shortcuts:
 
         It also ends when the replies have taken more than `room` bytes. Returns the room that is left.
         `scripts` is the class ScriptCommands, or None to leave all scripts. After a slow script that is not the last
-        request, it ends with `has_read_much` set in the Keyspace.
+        request, it ends with `should_yield` set in the Keyspace.
         """
         cdef bytes reply
         cdef list request
@@ -100,8 +97,8 @@ cdef class Shortcuts:
             if (reply := self.reply_to(request := requests[len(answered)], null)) is None:
                 if scripts is None or (reply := self.evaluate(request, null, scripts)) is None:
                     break
-                if self.space.has_read_much:
-                    self.space.has_read_much = is_slow = len(answered) + 1 < count
+                if self.space.should_yield:
+                    self.space.should_yield = is_slow = len(answered) + 1 < count
             answered.append(reply)
             room -= len(reply)
         self.rows.publish()
@@ -127,12 +124,15 @@ cdef class Shortcuts:
 
     cdef bytes reply_to(self, list request, bytes null):
         cdef bytes name = request[0], reply = None
+        if self.large and self.answered_until != self.rows.next_seq():  # a handler has written without asking first
+            self.large.clear()
         if is_word(name, b"GET"):
             reply = self.get(request[1], null) if len(request) == 2 else None
         elif 0 < self.stamp < STAMP_MAX:
             reply = self.write(name, request, len(request))
         if reply is None and self.large:
             self.large.clear()
+        self.answered_until = self.rows.next_seq() if self.large else 0
         return reply
 
     cdef bytes write(self, bytes name, list request, Py_ssize_t length):

@@ -70,7 +70,6 @@ cdef class Bridge:
     cdef int hand_over(self) except -1:
         if self.commands is None:
             self.shortcuts.rows.publish()
-            self.shortcuts.large.clear()
             self.commands = self.commands_type(self.shortcuts.space, self.request, True, self.is_first, self.started)
             self.interpreter._call = self.commands.run
         return 0

@@ -124,7 +124,7 @@ def _read(space: Keyspace, kind: type[ACopy], head: bytes, code: bytes) -> ACopy
     rows, is_complete = space.some_rows(head + code, b"", DIRECT_ROWS_MAX)
     if is_complete:
         return space.visible(rows)
-    space.has_read_much = True
+    space.should_yield = True
     copy = space.index(kind, head, code)
     space.database.indexes.trim()
     if copy.is_too_large:

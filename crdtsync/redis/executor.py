@@ -169,11 +169,11 @@ class Executor:
             space.session = session
             requests, count, null = session.requests, len(commands), session.protocol.null
             while (room := run_usual(requests, count, answered, null, room, scripts)) >= 0 and len(answered) < count:
-                if not space.has_read_much:  # which a slow script may have set
+                if not space.should_yield:  # which a slow script may have set
                     answered += _run_next(space, shortcuts, commands, requests, len(answered))
                     room -= len(answered[-1])
-                if space.has_read_much:
-                    space.has_read_much = False
+                if space.should_yield:
+                    space.should_yield = False
                     break
             if room < 0:
                 break

@@ -86,7 +86,7 @@ class Keyspace:
         self.get: Callable[[bytes], bytes | None] = (lambda rowkey: None) if bucket is None else bucket.get
         self.scan: Callable[[bytes, bytes, int], list[Row]] = partial(_scan_bucket, bucket)
         self.now_ms = database.now_ms()  # time stands still, so that no key expires in the middle of a command
-        self.has_read_much = False  # if so, the store's lock should be released soon
+        self.should_yield = False  # if so, the store's lock should be released soon
         self.is_divisible = False  # whether the present command would run in steps after BatchTooLarge
         self.incremented: dict[bytes, bool] = {}  # by prefix, whether a sorted set may have cells
         self._name_max = database.name_max
@@ -178,7 +178,7 @@ class Keyspace:
             if not is_complete:
                 raise too_large_to_read()
             rows += more
-            self.has_read_much |= len(rows) > SLICE
+            self.should_yield |= len(rows) > SLICE
         return self.visible(rows) if rows else rows
 
     def some_rows(self, prefix: bytes, after: bytes, count: int) -> tuple[list[Row], bool]:

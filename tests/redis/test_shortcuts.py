@@ -180,6 +180,14 @@ def test_a_script_notices_that_it_has_replaced_a_large_key(crdtsync_cluster, wir
     assert refused(wire("EVAL", f"{add} redis.call('EXISTS', 'z') redis.call('SET', 'z', 1) {add}", 0), "WRONGTYPE")
 
 
+def test_the_next_command_notices_that_a_script_has_replaced_a_large_key(crdtsync_cluster, wire_to):
+    wire = wire_to(crdtsync_cluster(2)[0])
+    script = "redis.call('EXISTS', KEYS[1]) redis.call('SADD', KEYS[1], 'a') return redis.call('SET', KEYS[1], 1)"
+    for key in (f"s{number}" for number in range(8)):  # the two commands must happen to share a transaction
+        wire("SADD", key, *range(600))
+        assert refused(wire.pipeline(["EVAL", script, 1, key], ["SADD", key, "a"])[1], "WRONGTYPE")
+
+
 def test_a_large_hash_notices_a_counter_from_another_writer(node, wire):
     node.map("h").update({f"f{number}": "1" for number in range(600)})
     for _ in range(5):  # until all its rows are known to be registers

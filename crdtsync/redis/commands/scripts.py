@@ -140,7 +140,7 @@ class ScriptCommands:
         space, self._session.protocol = self._space, self._protocol
         if isinstance(space, Transaction):
             space.end_script(self._is_first)
-        space.has_read_much |= time.monotonic() - self._started > TURN_SECONDS
+        space.should_yield |= time.monotonic() - self._started > TURN_SECONDS
 
     def run(self, version: int, request: Request) -> bytes:
         if version == ONLY_CHECK:

@@ -36,6 +36,8 @@ def why_scripts_are_off() -> str:
 class Interpreter:
     """Only the server's thread uses it. It makes its Lua state when that is first needed.
 
+    The compiled `Bridge` of `native/redis_scripts.pxi` is a part of this class, and uses its private members.
+
     RULE: Lua never runs out of memory while lupa hands it a value, since Lua's error would jump over Python's frames.
     So Lua's own limit is twice that of a script, and Python hands over only what fits within the latter.
     """
