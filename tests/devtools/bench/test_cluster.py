@@ -18,6 +18,7 @@ import crdtsync
 from crdtsync.devtools.bench import runner
 from crdtsync.devtools.bench.adapters.clusters import LoroCluster
 from crdtsync.devtools.bench.cluster.members import Member
+from crdtsync.devtools.bench.cluster.running import borrowed
 from crdtsync.devtools.bench.cluster.workloads import LORO, NODES, workload_of
 from crdtsync.devtools.bench.cluster.writes import Load, checks
 from crdtsync.devtools.bench.drivers import cluster
@@ -202,11 +203,17 @@ def test_bucket_is_emptied_after_a_signal(number: int, running: Running, tmp_pat
     assert running.keys() == [["theirs"]] * 2
 
 
+def test_a_key_that_an_application_writes_to_the_bucket_meanwhile_stays(running: Running) -> None:
+    with crdtsync.connect(running.options[0].removeprefix("--node=")) as client, borrowed([client], "jobs", print):
+        client.bucket("jobs").lwwregister("job:1").set("due")
+    assert sorted(running.keys()[0]) == ["job:1", "theirs"]
+
+
 @pytest.mark.long
 def test_wrong_bucket_or_nodes_are_refused_and_nothing_is_left(running: Running, tmp_path: Path) -> None:
     with crdtsync.open(tmp_path / "stranger") as stranger, crdtsync.serve(stranger) as server:
         for options, complaint in (
-            (["--bucket", "default"], "the benchmark would delete them"),
+            (["--bucket", "default"], "something else uses it"),
             (running.options[:1], "Name each node once"),
             ([f"--node={server.address}", "--timeout", "1"], "did not reach"),
         ):

@@ -1,6 +1,6 @@
-"""The bucket that a benchmark borrows in a running cluster. It is empty before the benchmark and after it.
+"""The bucket that a benchmark borrows in a running cluster. It writes and deletes only keys under `PREFIX` there.
 
-The command's own process empties it, because the processes of a sample are killed when it is interrupted.
+The command's own process deletes them, because the processes of a sample are killed when it is interrupted.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from crdtsync.errors import ConfigError, CrdtsyncError, EnvironmentFault, Invali
 if TYPE_CHECKING:
     from crdtsync.client import Client
 
+PREFIX = "crdtsync-bench:"  # an application may begin to use a bucket that was empty
 PASSES_MAX = 5
 PASS_PAUSE = 0.2  # seconds before each pass, in which a node finishes the last request of a killed client
 
@@ -28,13 +29,13 @@ def new_bucket_name() -> str:
 
 @contextmanager
 def borrowed(clients: Sequence[Client], bucket: str, say: Callable[[str], None]) -> Iterator[None]:
-    """Check that the nodes replicate a bucket that is empty, and empty it again however the block ends.
+    """Check that the nodes replicate a bucket that is empty, and delete the benchmark's keys however the block ends.
 
     Each client is connected to one node. Raises ConfigError, the errors of a write, and EnvironmentFault if keys may
     be left.
     """
     _check_unused(clients, bucket)
-    say(f"Writing to the bucket {bucket}, which will be emptied afterwards.")
+    say(f"Writing to the bucket {bucket}. Its keys that begin with {PREFIX} will be deleted afterwards.")
     try:
         _check_replication(clients, bucket)
         yield
@@ -44,7 +45,7 @@ def borrowed(clients: Sequence[Client], bucket: str, say: Callable[[str], None])
         except KeyboardInterrupt:
             say(f"The bucket {bucket} may still have keys. {_advice(bucket)}")
             raise
-        say(f"The bucket {bucket} is empty.")
+        say(f"The benchmark's keys are deleted from the bucket {bucket}.")
 
 
 def _check_unused(clients: Sequence[Client], bucket: str) -> None:
@@ -53,18 +54,18 @@ def _check_unused(clients: Sequence[Client], bucket: str) -> None:
         if names.count(client.name) > 1:
             raise ConfigError(f"Several addresses lead to the node {client.name}.", hint="Name each node once.")
         if _has_keys(client, bucket):
-            text = f"The bucket {bucket} has keys at {client.address}, and the benchmark would delete them."
+            text = f"The bucket {bucket} has keys at {client.address}, so something else uses it."
             raise ConfigError(text, hint="Name an empty bucket, or leave out --bucket.")
 
 
-def _has_keys(client: Client, bucket: str) -> bool:
-    return next(client.bucket(bucket).keys(), None) is not None
+def _has_keys(client: Client, bucket: str, prefix: str = "") -> bool:
+    return next(client.bucket(bucket).keys(prefix), None) is not None
 
 
 def _check_replication(clients: Sequence[Client], bucket: str) -> None:
     """Send one write from the first node to all others, so that a wrong address is found before the load begins."""
     first, *others = clients
-    first.bucket(bucket).lwwregister("begun").set(True)
+    first.bucket(bucket).lwwregister(f"{PREFIX}begun").set(True)
     token = first.bucket(bucket).token()
     for client in others:
         try:
@@ -83,8 +84,8 @@ def _empty(clients: Sequence[Client], bucket: str) -> None:
         for client in left.copy():
             try:
                 _catch_up(client, left, bucket)
-                if _has_keys(client, bucket):
-                    deleted += client.bucket(bucket).delete_prefix("", everything=True)
+                if _has_keys(client, bucket, PREFIX):
+                    deleted += client.bucket(bucket).delete_prefix(PREFIX)
             except CrdtsyncError as error:  # the other nodes are still emptied
                 left.remove(client)
                 faults.append(f"{client.address}: {error.message}")
@@ -106,4 +107,5 @@ def _catch_up(client: Client, clients: Sequence[Client], bucket: str) -> None:
 
 
 def _advice(bucket: str) -> str:
-    return f"When all nodes are up, run: crdtsync delete --all --bucket {shlex.quote(bucket)} --node ADDRESS"
+    command = f"crdtsync delete --prefix {PREFIX} --bucket {shlex.quote(bucket)} --node ADDRESS"
+    return f"When all nodes are up, run: {command}"

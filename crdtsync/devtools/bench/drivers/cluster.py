@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from crdtsync.devtools.bench import histograms
 from crdtsync.devtools.bench.adapters import open_adapter
 from crdtsync.devtools.bench.adapters.clusters import Cluster
+from crdtsync.devtools.bench.cluster.running import PREFIX
 from crdtsync.devtools.bench.cluster.writes import Load, checks
 from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
@@ -90,7 +91,7 @@ def _measure_type(task: Task, params: Params) -> Sample:
 
 
 def _measure_cluster(task: Task, params: Params, count: int) -> Sample:
-    prefix = f"{secrets.token_hex(4)}:" if task.running else ""  # the samples share a running cluster's bucket
+    prefix = f"{PREFIX}{secrets.token_hex(4)}:" if task.running else ""  # the samples share a running cluster's bucket
     load = Load(params.type, params.writes, params.keys, params.skew, task.seed, prefix)
     with closing(open_adapter(task.system, task.place / f"{params.type}-{count}")) as cluster:
         if task.running:
