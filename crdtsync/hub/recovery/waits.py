@@ -8,13 +8,15 @@ from typing import Literal
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.flow_conflicts import open_conflicts_of
 from crdtsync.hub.recovery.cascades import has_unread_cascade
-from crdtsync.hub.recovery.open_gaps import is_compared, open_gap
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.verifications import load_report
 from crdtsync.hub.store.state import State
-from crdtsync.hub.tasks.lifecycle.conditions import GAP, Reason
+from crdtsync.hub.tasks.lifecycle.conditions import CHILD_ROWS, GAP, Reason
 
 Step = Literal["rely on records", "compute", "delete parent", "disown rows", "follow drop", "drop key"]
-MOVE_SECONDS_MAX = 300  # after a gap, for which it holds moves up.  Its database may be out of reach for days
+MOVE_SECONDS_MAX = 300  # after a gap or an answer, for which moves await a pass.  Its database may be away for days
 
 
 def reason_to_wait(store: State, step: Step, flows: Iterable[Flow]) -> Reason | None:
@@ -25,13 +27,20 @@ def reason_to_wait(store: State, step: Step, flows: Iterable[Flow]) -> Reason | 
 def reason_to_hold_moves(store: State, readers: Iterable[Route]) -> Reason | None:
     """Return None if a change of key may now cascade to the rows of these tables, which have no key.
 
-    The cascade makes a new record of each row.  So it would bring back a row whose deletion a gap still hides.
+    The cascade makes a new record of each row, which is an edit that no question covers.  So it would bring back a row
+    whose deletion a gap hides, and keep a row that an answer is to remove.  A row is in doubt until its gap has closed.
     """
     for route in readers:
-        name, gap = route.flow.name, open_gap(store, route.flow.name)
-        if gap is None or store.clock.time() >= max(gap.since, gap.lost_at) + MOVE_SECONDS_MAX:
+        name = route.flow.name
+        if (gap := open_gap(store, name)) is None:
             continue
-        if gap.hides_edits and not is_compared(store, name, route.fingerprint, gap):
+        report = load_report(store, name, route.fingerprint)
+        conflict = report.question.conflict if report and report.question else ""
+        if conflict and store.rows.get(state.OPEN_CONFLICTS + conflict):
+            return CHILD_ROWS.about(name)
+        answered_at = store.rows.get(state.CLOSED_CONFLICTS + conflict, {}).get("closed", 0) if conflict else 0
+        is_recent = store.clock.time() < max(gap.since, gap.lost_at, answered_at) + MOVE_SECONDS_MAX
+        if is_recent and (gap.hides_edits or answered_at):
             return GAP.about(name)
     return None
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.recovery import waits
 from tests.hub.clock import clock
 from tests.hub.randomised import backups, commands
 from tests.hub.randomised.test_findings import rows_of, start
@@ -9,6 +10,7 @@ from tests.hub.randomised.test_findings import rows_of, start
 __all__ = ["start"]
 pytestmark = pytest.mark.long
 
+SHORT_WAIT = 5  # s
 SHOP = (
     "CREATE TABLE item (name text PRIMARY KEY, title text UNIQUE)",
     "CREATE TABLE remark (item text REFERENCES item (name) ON UPDATE CASCADE, words text)",
@@ -32,3 +34,64 @@ def test_the_cascade_of_a_recovered_key_does_not_bring_former_rows_back(start, e
     clock.sleep(3)
     assert rows_of(trial, "SELECT * FROM remark") == [[("desk", "kept"), ("light", "kept"), ("light", "new")]] * 2
     assert not trial.hub.conflicts()
+
+
+def answer_much_later(trial, answer):
+    """Return each site's remarks after the answer.  It comes later than a database that is out of reach is awaited."""
+    clock.sleep(3 * SHORT_WAIT)
+    for question in trial.hub.conflicts():
+        done = trial.hub.command("conflicts", "resolve", question["id"], f"--side={answer}", "--reason", "test")
+        assert done.code == 0, done
+    found = rows_of(trial, "SELECT * FROM remark")
+    assert not trial.hub.conflicts()
+    return found
+
+
+@pytest.fixture
+def short_wait(monkeypatch):
+    monkeypatch.setattr(waits, "MOVE_SECONDS_MAX", SHORT_WAIT)
+
+
+@pytest.mark.parametrize("has_nodes", [False, True])
+@pytest.mark.parametrize("is_asked_first", [False, True])
+def test_a_cascade_does_not_take_restored_rows_out_of_the_question(start, short_wait, is_asked_first, has_nodes):
+    trial = start(*SHOP, has_nodes=has_nodes)
+    clock.sleep(5)  # for the second node to finish the first copy
+    source, copy = trial.sites
+    backup = backups.dump(copy)
+    source.run("DELETE FROM remark WHERE words = 'deleted'")
+    source.run("UPDATE remark SET words = 'new' WHERE words = 'old'")
+    clock.sleep(3)
+    backups.restore(copy, backup, in_place=False)
+    clock.sleep(5 if is_asked_first else 0)
+    source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
+    assert answer_much_later(trial, "hub") == [[("desk", "kept"), ("light", "kept"), ("light", "new")]] * 2
+
+
+@pytest.mark.parametrize("loses_log", [False, True])
+@pytest.mark.parametrize("answer", ["source", "hub"])
+def test_a_cascade_does_not_take_missing_rows_out_of_the_question(start, short_wait, answer, loses_log):
+    many = [("lamp", f"remark {number:03}") for number in range(150)]
+    trial = start(*SHOP[:3], f"INSERT INTO remark VALUES ('desk', 'kept'), {str(many)[1:-1]}")
+    source = trial.source
+    trial.hub.stop()
+    source.run("DELETE FROM remark WHERE item = 'lamp'")
+    if loses_log:
+        backups.remove_log(source, "source")
+    trial.start_hub()
+    clock.virtual.run_until(trial.hub.conflicts, 30)
+    source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
+    kept = [("light", words) for _, words in many if answer == "hub"]
+    assert answer_much_later(trial, answer) == [[("desk", "kept"), *kept]] * 2
+
+
+def test_following_a_restore_brings_rows_back_under_the_new_key_of_their_parent(start, short_wait):
+    trial = start(*SHOP)
+    source, copy = trial.sites
+    backup, everything = backups.dump(copy), copy.run("SELECT * FROM remark")
+    source.run("DELETE FROM remark WHERE words = 'deleted'")
+    clock.sleep(3)
+    backups.restore(copy, backup, in_place=False)
+    source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
+    expected = sorted((item.replace("lamp", "light"), words) for item, words in everything)
+    assert answer_much_later(trial, "copy") == [expected] * 2

@@ -235,6 +235,14 @@ GAP = _define(
     None,
     Phase.RECOVERING,
 )
+CHILD_ROWS = _define(
+    "child_rows",
+    "A change of key could cascade to rows of {subject}, whose table has no key. Answer the open conflict about "
+    "those rows first.",
+    Awaited.PERSON,
+    None,
+    Phase.NEEDS_PERSON,
+)
 SCHEDULED_POLL = _define(
     "scheduled_poll", "The scheduled run has to read {subject} before it writes there.", Awaited.SYSTEM, HOUR
 )

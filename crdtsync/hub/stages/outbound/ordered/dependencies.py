@@ -70,7 +70,7 @@ class Dependencies:
         return waiting
 
     def for_children(self, flows: Sequence[Delivery]) -> Reasons:
-        """Return the flows whose moves would cascade to a table without a key that some database has yet to compare."""
+        """Return the flows whose moves would cascade to a table without a key whose rows a gap leaves in doubt."""
         pipeline, reasons = self._pipeline, Reasons()
         for child in self._keyless:
             readers = (pipeline.routes[each.name] for each in pipeline.config.flows_about(child.entity) if each.inbound)
@@ -91,7 +91,8 @@ class Dependencies:
         for each in (each for each in waiting if each.first_copy.is_done and each not in paused):
             if (name := each.flow.name) in whole_families:
                 continue
-            if _waits_for_person(each):  # that can take days, so a parent rather has a deletion refused
+            if waiting[each].condition is conditions.CHILD_ROWS or _waits_for_person(each):
+                # That can take days, so a parent rather has a deletion refused.
                 family = self._tables().dependents([name])
             else:
                 whole_families |= (family := self._tables().relatives([name]))
