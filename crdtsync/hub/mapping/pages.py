@@ -10,7 +10,7 @@ from msgspec import Struct
 from crdtsync.hub.connector import Event, Write
 from crdtsync.hub.kit.batching import chunks as chunks
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store.links.edit import Snapshot, Version
+from crdtsync.hub.store.links.edit import EXISTS, REMOVED, Snapshot, Version
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
@@ -119,6 +119,11 @@ class Item(Struct, gc=False):
     digest: str = ""  # one-way: of its content
     intent: Intent | None = None  # two-way
     renamed_to: str = ""  # two-way: the record's key, if that has changed since the write was planned
+
+    @property
+    def is_removal(self) -> bool:
+        """Return whether a two-way flow deletes the row only because its system may not have the record."""
+        return self.intent is not None and self.intent.times.get(EXISTS) == REMOVED
 
 
 class PackedItem(Item, gc=False):

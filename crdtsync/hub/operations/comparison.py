@@ -289,7 +289,11 @@ class Comparison:
         """After `listed`: yield the keys of the deleted records whose rows are gone, although no event has said so."""
         for unlisted in self.unlisted_records():
             states = zip(unlisted, self.side.states(self._store, unlisted), strict=True)
-            due = {key: link for key, (merged, link) in states if merged.version and not merged.exists}
+            due = {
+                key: link
+                for key, (merged, link) in states
+                if merged.version and not (merged.exists or self.side.expects(merged, link))
+            }
             yield self._in_place([key for key, link in due.items() if link.claims_row and link.synced < self.started])
 
     def repeated_keys(self) -> Counter[str]:

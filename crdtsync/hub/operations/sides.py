@@ -33,7 +33,7 @@ from crdtsync.hub.records.shared_links import SharedLinks
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.stored import load_published, read_published
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.rules.privacy.screen import Screen, Withheld
+from crdtsync.hub.rules.privacy.screen import Outside, Screen, Withheld
 from crdtsync.hub.stages.outbound.ignored_values import has_false_form
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot
@@ -206,7 +206,12 @@ class Side:
             return None
 
     def expects(self, merged: Merged, link: Link) -> bool:
-        """Whether the system should have the record."""
+        """Return whether the system should have the record.
+
+        A row that has left the subset stays until the hub removes it.  If it is gone earlier, somebody has deleted it.
+        """
+        if isinstance(merged, Outside):
+            return self.route.exact and link.exists and not link.was_deleted_by_hub
         if not merged.version and merged.moved is not None:  # parked: a shop may have deleted it without a webhook
             return merged.moved.link == self.route.link_prefix and self.route.rules.history and link.ref is not None
         if not merged.exists or link.exists or self.writer is None:

@@ -55,6 +55,10 @@ class Withheld(Merged):
     """A record that exists, as a flow sees it that may not have it: with `exists` false."""
 
 
+class Outside(Withheld):
+    """A record that is withheld only because it is not in the system's subset.  That system's edits still count."""
+
+
 class Screen:
     """Screens the records for one flow, or for one source of a derived entity."""
 
@@ -157,7 +161,8 @@ class Screen:
         seen = replace(record, values=self.blanked(key, record.values))
         if not verdict.hides:
             return seen
-        return replace(Withheld(*astuple(seen)), exists=False, winners={EXISTS: Winner("", REMOVED)})
+        kind = Outside if verdict.level == Level.OUTSIDE else Withheld
+        return replace(kind(*astuple(seen)), exists=False, winners={EXISTS: Winner("", REMOVED)})
 
     def view_in(self, route: Route, key: str, merged: Merged, link: Link, verdict: Verdict | None = None) -> Merged:
         """For a two-way flow.  Without an exact log, a row that somebody else has deleted there stays deleted."""

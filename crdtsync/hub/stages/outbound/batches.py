@@ -20,7 +20,6 @@ from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.giving_way import GivingWay
 from crdtsync.hub.stages.outbound.one_way import RowSource
 from crdtsync.hub.stages.outbound.retries import Retries
-from crdtsync.hub.store.links.edit import EXISTS, REMOVED
 from crdtsync.hub.tasks.lifecycle.conditions import MustWait, Reason, reason_behind
 
 Dues = dict[Delivery, Due]
@@ -72,7 +71,7 @@ class Part:
     def removals(self) -> list[str]:
         """The keys of the rows that it takes out of a two-way system's subset."""
         items = self.items if self.delivery.flow.has_subset else ()
-        return [item.write.key for item in items if item.intent and item.intent.times.get(EXISTS) == REMOVED]
+        return [item.write.key for item in items if item.is_removal]
 
     @property
     def replacements(self) -> dict[str, str]:

@@ -22,7 +22,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.reverted import is_lost_row, note_unseen_fields
 from crdtsync.hub.rules.extension import Levels, extension_of
 from crdtsync.hub.rules.privacy.dependents import Dependents
-from crdtsync.hub.rules.privacy.screen import Level, Withheld
+from crdtsync.hub.rules.privacy.screen import Level, Outside, Withheld
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.aliases import note_aliases
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
@@ -269,6 +269,9 @@ class TwoWay:
     def _differences(self, merged: Merged, link: Link, levels: Levels) -> Snapshot:
         """Return what the system lacks of a record, as far as the flow may write it."""
         flow, is_withheld = self._flow, isinstance(merged, Withheld)
+        is_alive = merged.exists or isinstance(merged, Outside)
+        if is_alive and link.exists and link.is_absent and self._has_open_question():
+            return {}  # an update would bring the row back, and a removal would hide that somebody has deleted it
         if not merged.exists:
             may_delete = (flow.deletes and not merged.open_conflict(EXISTS)) or merged.erased or is_withheld
             return {EXISTS: False} if link.exists and may_delete else {}
@@ -276,8 +279,6 @@ class TwoWay:
         if not link.exists:
             may_return = flow.deletes or not link.known or (flow.restriction and link.was_deleted_by_hub)
             return {**values, EXISTS: True} if flow.creates and may_return and not merged.open_conflict(EXISTS) else {}
-        if link.is_absent and self._has_open_question():
-            return {}
         if merged.former and link.created_at <= merged.deleted_at:  # the system has never got the deletion
             values |= self._mapper.select(dict.fromkeys(merged.dropped_fields))
         lacking = {name: value for name, value in values.items() if name not in levels and not link.has(name, value)}
@@ -330,8 +331,11 @@ class TwoWay:
         return self._snapshot(record.key, Event("", item.write.data), link.known | item.values) or {}
 
     def sending(self, items: list[Item]) -> None:
-        """Store what has to survive a crash during the write."""
-        if self._route.rules.history:
+        """Store what has to survive a crash during the write.
+
+        A removal from a subset would otherwise pass for the application's deletion if the log is lost too.
+        """
+        if self._route.rules.history or (self._members and any(item.is_removal for item in items)):
             self._pipeline.state.node.sync()  # the intents
 
     # -- confirm
