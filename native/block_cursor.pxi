@@ -33,26 +33,38 @@ cdef class BlockCursor:
     def key(self):
         return self.full_key() if self.current() else b""
 
-    def rows(self, Py_ssize_t most, Py_ssize_t size, Py_ssize_t key_max, bint packed=False):
+    def rows(self, Py_ssize_t most, Py_ssize_t size, Py_ssize_t key_max, bint packed=False, dict clock=None):
         cdef list found = []
         cdef unsigned char[BLOCK_KEY_MAX] room
         cdef BlockItem item
         cdef bytes image
+        cdef Py_ssize_t passed = 0
+        cdef bint may_pass
+        cdef Known known
+        open_known(&known, clock)
         while PyList_GET_SIZE(found) < most and size > 0 and self.current():
             if packed and (record := self.take_record(key_max)) is not None:
                 size -= unpacked_size(record)
                 found.append(record)
                 continue
+            may_pass, image = clock is not None and passed + 1 < PASSED_MAX, None
             if self.is_packed():
                 item.key = self.inner_key(room)
-                image = field_image(&self.opened, self.inner) if has_intact_rows(&self.opened) else None
-            elif self.read_stored(room, &item) and is_plain_row(item.key, item.value):
-                image = block_bytes(text_from(item.value.data + 5, item.value.size - 5))
-            else:
+                if not has_intact_rows(&self.opened):
+                    break
+                if not (may_pass and knows(&known, self.opened.actor, self.opened.fields[self.inner].seq)):
+                    image = field_image(&self.opened, self.inner)
+            elif not (self.read_stored(room, &item) and is_plain_row(item.key, item.value)):
                 break
-            if image is None or <Py_ssize_t>item.key.size >= key_max:
+            elif not may_pass or is_newer(&known, item.value.data + 5, item.value.size - 5):
+                image = block_bytes(text_from(item.value.data + 5, item.value.size - 5))
+            if <Py_ssize_t>item.key.size >= key_max:
                 break
             self.advance()
+            if image is None:
+                passed += 1
+                continue
+            passed = 0
             size -= <Py_ssize_t>item.key.size + 5 + PyBytes_GET_SIZE(image)
             found.append(row_pair(block_bytes(text_from(item.key.data + PREFIX, item.key.size - PREFIX)), image))
         return found

@@ -307,7 +307,7 @@ def part_rows(Py_ssize_t count, bytes keys not None, bytes images not None, list
     cdef uint64_t length
     cdef Py_ssize_t number, start
     cdef bytes key = b""
-    cdef list local_keys = [], local_images = []
+    cdef list local_keys = untracked([]), local_images = untracked([])
     open_buffer(&moved)
     try:
         for number in range(count):

@@ -2,6 +2,7 @@
 
 cdef enum:
     STACK_DOTS = 16  # contexts up to this length are sorted without touching the heap
+    ROWS_AHEAD = 8  # prefetch distance of `hint_pairs`
 
 
 cdef struct Dot:
@@ -17,16 +18,29 @@ cdef struct Dots:
     Dot stack[16]
 
 
+cdef inline void hint_pairs(list rows, Py_ssize_t number) noexcept:
+    """Prefetch the (key, row) pairs that follow one. A sorted list has them scattered all over the heap."""
+    cdef PyObject* pair
+    if number + 2 * ROWS_AHEAD < PyList_GET_SIZE(rows):
+        hint_object(PyList_GET_ITEM(rows, number + 2 * ROWS_AHEAD))
+        pair = PyList_GET_ITEM(rows, number + ROWS_AHEAD)
+        if type(<object>pair) is tuple and len(<tuple><object>pair) == 2:
+            hint_object(PyTuple_GET_ITEM(<object>pair, 0))
+            hint_object(PyTuple_GET_ITEM(<object>pair, 1))
+
+
 def rows_pack(list rows not None, dict positions not None):
     """Return the (keys, images) columns, with actors mapped to positions. Raises ValueError if one has none."""
     cdef Buffer keys, images, moved
     cdef bytes key, image, previous = b""
     cdef Image row
+    cdef Py_ssize_t number
     open_buffer(&keys)
     open_buffer(&images)
     open_buffer(&moved)
     try:
-        for key, image in rows:
+        for number, (key, image) in enumerate(rows):
+            hint_pairs(rows, number)
             move_row(&moved, image, &row)
             key = moved_key(key, row.kind == CELL, positions)
             move_image(&moved, &row, positions)
@@ -96,7 +110,9 @@ def rows_actors(list rows not None):
     cdef bytes image
     cdef set actors = set()
     cdef uint64_t added = ACTOR_MAX + 1
-    for _, image in rows:
+    cdef Py_ssize_t number
+    for number, (_, image) in enumerate(rows):
+        hint_pairs(rows, number)
         if image is None:
             raise TypeError("image must be bytes")
         parse_context(image, &row)
@@ -110,9 +126,10 @@ def rows_actors(list rows not None):
 
 def rows_size(list rows not None):
     """Return the bytes of all keys and encoded rows."""
-    cdef Py_ssize_t size = 0
+    cdef Py_ssize_t size = 0, number
     cdef bytes key, image
-    for key, image in rows:
+    for number, (key, image) in enumerate(rows):
+        hint_pairs(rows, number)
         size += len(key) + len(image)
     return size
 
@@ -133,20 +150,15 @@ def rows_beyond(list rows not None, dict clock not None):
 
 
 def rows_newer(list rows not None, dict clock not None):
-    cdef Image row
-    cdef uint64_t seq
+    cdef Known known
     cdef bytes image
     cdef list found = []
+    open_known(&known, clock)
     for pair in rows:
         _, image = pair
         if image is None:
             raise TypeError("image must be bytes")
-        parse_register(<const unsigned char*>PyBytes_AS_STRING(image), PyBytes_GET_SIZE(image), &row)
-        if row.kind == LATEST:
-            seq_at(clock, row.latest.actor, &seq)
-            if seq < row.latest.seq:
-                found.append(pair)
-        elif not clock_covers(clock, &row):
+        if is_newer(&known, text_of(image), PyBytes_GET_SIZE(image)):
             found.append(pair)
     return found
 
@@ -191,6 +203,12 @@ cdef int move_image(Buffer* out, Image* row, object positions) except -1:
         if place < 0x80:  # the common case: only two bytes change
             put_bytes(out, row.data, row.size)
             copy[row.context - row.data] = copy[row.body - row.data] = <unsigned char>place
+            return 0
+    elif row.kind == PRESENCE and row.events == 1 and row.lives == 1 and row.context[0] < 0x80:
+        position(positions, row.context[0], &place)
+        if place < 0x80:  # likewise
+            put_bytes(out, row.data, row.size)
+            copy[row.context - row.data] = copy[row.live - row.data] = <unsigned char>place
             return 0
     put_byte(out, <unsigned char>row.kind)
     move_dots(out, walk_context(row), positions)

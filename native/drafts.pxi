@@ -205,7 +205,7 @@ cdef class Draft:
             found = PyDict_GetItemWithError(self.bucket.active.rows_of(rowkey), rowkey)
         if found != NULL:
             return <object>found
-        if (self.bucket.frozen is None and not self.bucket.table_dirty) or self.bucket.objects.is_new(self.bucket, rowkey):
+        if (self.bucket.frozen is None and not self.bucket.table_dirty) or self.bucket.objects.lacks(self.bucket, rowkey):
             return None
         found = below_in_memory(self.bucket, rowkey)
         return (<object>self.bucket).below(rowkey) if found == NULL else <object>found

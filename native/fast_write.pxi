@@ -109,7 +109,7 @@ cdef class Writer:
     # and only a write under the lock opens one.
     cdef uint64_t epoch
     cdef int held  # recursion depth of the store's lock, whichever thread holds it
-    cdef bint loading  # the last row that was looked up had a new key
+    cdef bint loading  # the last row that was looked up was known to be new
     # The last record, if it was a counter step.
     cdef BucketState last_bucket
     cdef bytes last_row
@@ -448,13 +448,13 @@ cdef class Writer:
         cdef PyObject* found
         if self.loading:  # the filter probably answers, and the memtable's cache miss can overlap with the WAL's append
             hint_hash(<PyObject*>bucket.active.loose, hash(rowkey))
-            if bucket.objects.is_new(bucket, rowkey):
+            if bucket.objects.lacks(bucket, rowkey):
                 return None
             self.loading = False
         found = PyDict_GetItemWithError(bucket.active.rows_of(rowkey), rowkey)
         if found != NULL:
             return <object>found
-        if bucket.objects.is_new(bucket, rowkey):
+        if bucket.objects.lacks(bucket, rowkey):
             self.loading = True
             return None
         if bucket.frozen is not None:
@@ -653,6 +653,7 @@ cdef class Writer:
         cdef bint fresh
         if before is None:
             bucket.objects.note_name(rowkey)
+            bucket.objects.note_element(rowkey)
         if layer.pending is not None:
             PyDict_SetDefault(layer.pending, rowkey, before)
         layer.loose[rowkey] = image

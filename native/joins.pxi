@@ -71,10 +71,18 @@ cdef object join_parsed(bytes current, bytes incoming, dict clock, object ids, I
             seq_at(clock, inc.cell.owner, &seen)
             return None if seen >= inc.cell.seq else incoming
         empty_image(cur, inc.kind)
+        if inc.events == 1 and inc.lives == 1 and has_last_dot(inc):  # `clock` does not cover it, so it survives
+            return incoming
     else:
         parse(current, cur)
     joined = join_images(current, cur, inc, clock, ids)
     return None if joined is current else joined
+
+
+cdef inline bint has_last_dot(const Image* row) noexcept nogil:
+    """Return whether the live dot of a row with one actor is that actor's last event in the row."""
+    cdef Walk live = walk_live(row), context = walk_context(row)
+    return step(&live) and step(&context) and live.seq == context.seq
 
 
 cdef bytes join_images(bytes current, const Image* cur, const Image* inc, dict clock, object ids):

@@ -115,17 +115,26 @@ def layer_find(BucketState bucket not None, list keys not None):
     cdef dict rows = bucket.active.loose
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys)
     cdef PyObject* found
-    cdef list images = [None] * count, missing = [], places = []
+    cdef list images = untracked([None] * count), missing = [], places = []
+    cdef ObjectCache objects = bucket.objects
+    cdef bint has_below = bucket.frozen is not None or bucket.table_dirty, has_asked_filter = False
+    cdef bytes key
     for number in range(count):
         if number % DICT_PROBES == 0:
             hint_rows(rows, keys, number, min(number + DICT_PROBES, count))
-        found = PyDict_GetItemWithError(bucket.active.rows_of(keys[number]), keys[number])
+            if has_asked_filter:
+                hint_filters(objects, keys, number, min(number + DICT_PROBES, count))
+                has_asked_filter = False
+        key = keys[number]
+        found = PyDict_GetItemWithError(bucket.active.rows_of(key), key)
         if found != NULL:
             images[number] = <object>found
-        else:
-            missing.append(keys[number])
-            places.append(number)
-    if missing and (bucket.frozen is not None or bucket.table_dirty):
+        elif has_below:
+            has_asked_filter = True
+            if objects is None or key is None or not objects.lacks(bucket, key):
+                missing.append(key)
+                places.append(number)
+    if missing:
         for place, image in zip(places, (<object>bucket).below_many(missing)):
             images[place] = image
     return images
@@ -146,6 +155,84 @@ def layer_rows(LayerState layer not None, list keys not None):
             raise KeyError(key)
         out.append(row_pair(key, <object>found))
     return out
+
+
+def layers_newer(BucketState bucket not None, list keys not None, dict clock not None, size_max):
+    cdef LayerState active = bucket.active, frozen = bucket.frozen
+    cdef Py_ssize_t number, last, count = PyList_GET_SIZE(keys)
+    cdef uint64_t size = 0, most = min(size_max, COUNT_MAX)
+    cdef PyObject* found
+    cdef bytes key, image
+    cdef list out = untracked([])
+    cdef set seen = set()
+    cdef bint was_frozen = False
+    cdef Known known
+    open_known(&known, clock)
+    for number in range(count):
+        if number % DICT_PROBES == 0:
+            last = min(number + DICT_PROBES, count)
+            hint_rows(active.loose, keys, number, last)
+            if was_frozen:
+                hint_rows(frozen.loose, keys, number, last)
+                was_frozen = False
+        key = keys[number]
+        found = PyDict_GetItemWithError(active.rows_of(key), key)
+        if found == NULL and frozen is not None:
+            found, was_frozen = PyDict_GetItemWithError(frozen.rows_of(key), key), True
+        if found == NULL:
+            raise KeyError(key)
+        image = <object>found
+        if image is None or not is_newer(&known, text_of(image), PyBytes_GET_SIZE(image)):
+            continue
+        seen.add(key)
+        if len(seen) > PyList_GET_SIZE(out):
+            out.append(row_pair(key, image))
+            size += len(key) + len(image)
+            if size > most:
+                break
+    return out
+
+
+def layer_scan(dict rows not None, dict clock not None, Py_ssize_t most):
+    cdef _LayerScan scan = _LayerScan.__new__(_LayerScan)
+    scan.rows, scan.clock, scan.most = rows, clock, most
+    return scan
+
+
+@cython.final
+@cython.internal
+cdef class _LayerScan:
+    cdef dict rows, clock
+    cdef Py_ssize_t most, position
+
+    def __iter__(self):
+        return self
+
+    def __next__(self):
+        cdef PyObject* key
+        cdef PyObject* value
+        cdef Py_ssize_t ahead = self.position, at, examined = 0
+        cdef bytes image
+        cdef list found = untracked([])
+        cdef bint takes_all = PyDict_GET_SIZE(self.clock) == 0
+        cdef Known known
+        open_known(&known, self.clock)
+        for at in range(-DICT_PROBES, self.most * PASSED_MAX):
+            if PyDict_Next(self.rows, &ahead, &key, &value):  # so that the cache misses overlap
+                hint_object(value)
+                if PyList_GET_SIZE(found):
+                    hint(key)
+            if at < 0:
+                continue
+            if PyList_GET_SIZE(found) == self.most or not PyDict_Next(self.rows, &self.position, &key, &value):
+                break
+            examined += 1
+            image = <object>value
+            if image is not None and (takes_all or is_newer(&known, text_of(image), PyBytes_GET_SIZE(image))):
+                found.append(row_pair(<object>key, image))
+        if examined == 0:
+            raise StopIteration
+        return found
 
 
 def layer_put(
@@ -169,7 +256,7 @@ def layer_put(
                 hint_rows(origin, keys, number, min(number + DICT_PROBES, count))
                 is_origin_growing = False
             if before[number] is None:
-                hint_names(objects, keys, number, min(number + DICT_PROBES, count))
+                hint_filters(objects, keys, number, min(number + DICT_PROBES, count))
             if cached:
                 objects.find_uncached(keys, number, min(number + DICT_PROBES, count), uncached)
         same_name = key is not None and has_name_of(keys[number], key)  # a record's rows are adjacent
@@ -188,9 +275,11 @@ def layer_put(
                 old = <object>found
             if pending is not None:
                 PyDict_SetDefault(pending, key, old)
-        if old is None and objects is not None and not noted:
-            objects.note_name(key)
-            noted = text_of(key)[0] != 0  # system rows share the empty name, but `name_hash` tells deadlines apart
+        if old is None and objects is not None:
+            objects.note_element(key)
+            if not noted:
+                objects.note_name(key)
+                noted = text_of(key)[0] != 0  # system rows share the empty name, but `name_hash` tells deadlines apart
         held = PyDict_Size(rows)
         rows[key] = image
         if PyDict_Size(rows) != held:
@@ -219,7 +308,7 @@ def layer_put_records(LayerState layer not None, dict records not None, ObjectCa
         if number % DICT_PROBES == 0:
             last = min(number + DICT_PROBES, len(prefixes))
             hint_rows(layer.records, prefixes, number, last)
-            hint_names(objects, prefixes, number, last)
+            hint_filters(objects, prefixes, number, last)
             if cached:
                 objects.find_uncached(prefixes, number, last, uncached)
         if objects is not None:
@@ -231,12 +320,12 @@ def layer_put_records(LayerState layer not None, dict records not None, ObjectCa
             layer.packed_rows += <Py_ssize_t>walk.left
 
 
-cdef int hint_names(ObjectCache objects, list keys, Py_ssize_t first, Py_ssize_t last) except -1:
-    """Prefetch the name filter's words for row keys that are probably new."""
+cdef int hint_filters(ObjectCache objects, list keys, Py_ssize_t first, Py_ssize_t last) except -1:
+    """Prefetch the filters' words for row keys that are probably new."""
     cdef Py_ssize_t number
     for number in range(first, last if objects is not None else first):
         if type(keys[number]) is bytes:
-            objects.hint_name(keys[number])
+            objects.hint_row(keys[number])
     return 0
 
 
@@ -329,7 +418,7 @@ cdef int log_dot(LayerState layer, LogEnd* end, uint64_t actor, uint64_t seq, by
     if end.log == NULL or end.actor != actor:
         who = actor
         layer._ragged.add(who)
-        log = layer.complete_log().setdefault(who, {})
+        log = (layer.complete_log() if actor == layer.recent_actor else layer.logged).setdefault(who, {})
         end.log = <PyObject*>log
         end.actor = actor
     (<dict><object>end.log)[seq] = key

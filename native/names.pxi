@@ -5,6 +5,7 @@
 # from the name.
 #
 # The name filter is a Bloom filter of every key name that a bucket has had. It saves looking up the rows of a new key.
+# The element filter is another one, of the row keys of set elements, since a set mostly grows under a known name.
 
 cdef enum:
     FILTER_LEVELS = 8
@@ -214,6 +215,20 @@ cdef inline uint64_t name_hash(bytes rowkey) noexcept:
     """
     cdef const unsigned char* name = text_of(rowkey) + (DEADLINE_HEAD_SIZE if has_deadline_head(rowkey) else 0)
     return hash_of_name(name, strlen(<const char*>name))
+
+
+cdef inline bint is_element(bytes rowkey) noexcept:
+    """Return whether a row belongs in the element filter. The rare element that ends like a field's register does not."""
+    cdef const unsigned char* text = text_of(rowkey)
+    cdef Py_ssize_t size = PyBytes_GET_SIZE(rowkey), at
+    if size < 3 or (text[size - 1] == c"l" and text[size - 2] == 0):
+        return False
+    at = type_offset(rowkey)
+    return at + 1 < size and (text[at] == c"o" or text[at] == c"s")
+
+
+cdef inline uint64_t element_hash(bytes rowkey) noexcept:
+    return hash_of_name(text_of(rowkey), PyBytes_GET_SIZE(rowkey))
 
 
 cdef inline uint64_t hash_of_name(const unsigned char* at, size_t size) noexcept:

@@ -224,12 +224,13 @@ cdef class ObjectCache:
     cdef object cursor
     cdef bint loading  # the cursor is in use: a finalizer that reads meanwhile must not move it
     cdef _NameFilter names  # None: the bucket may have any key
+    cdef _NameFilter elements  # None: its sets may have any element
 
     def __init__(self, open_cursor, table_error):
         self.open_cursor = open_cursor
         self.table_error = table_error
         self.entries, self.ring, self.set_sizes = {}, [], {}
-        self.names = _NameFilter.__new__(_NameFilter)
+        self.names, self.elements = _NameFilter.__new__(_NameFilter), _NameFilter.__new__(_NameFilter)
 
     def scan(self, BucketState bucket not None, bytes prefix not None, bytes after not None, Py_ssize_t limit):
         cdef str name = name_of(prefix)
@@ -246,18 +247,15 @@ cdef class ObjectCache:
         del self.ring[:]
         self.size = 0
 
-    # -- the name filter
+    # -- the filters
 
     def limit_names(self, Py_ssize_t bytes_max):
-        if self.names is not None:
-            self.names.bytes_max = bytes_max
-            if bytes_max == 0 or self.names.size > bytes_max:
-                self.names = None
+        self.names, self.elements = limited(self.names, bytes_max), limited(self.elements, bytes_max // 2)
 
     def possible(self, BucketState bucket not None, list rowkeys not None):
-        if self.names is None:
+        if self.names is None and self.elements is None:
             return rowkeys
-        return [rowkey for rowkey in rowkeys if not self.is_new(bucket, <bytes?>rowkey)]
+        return [rowkey for rowkey in rowkeys if not self.lacks(bucket, <bytes?>rowkey)]
 
     def possible_names(self, BucketState bucket not None, offsets, data, Py_ssize_t first, Py_ssize_t last):
         cdef _Column names = _Column(offsets, data)
@@ -283,14 +281,34 @@ cdef class ObjectCache:
         if self.names is not None:
             self.names.prefetch(name_hash(rowkey))
 
+    cdef inline void hint_row(self, bytes rowkey) noexcept:
+        """Prefetch what `lacks` reads."""
+        if self.elements is not None and is_element(rowkey):
+            self.elements.prefetch(element_hash(rowkey))
+        else:
+            self.hint_name(rowkey)
+
     cdef inline bint is_new(self, BucketState bucket, bytes rowkey) noexcept:
         """Return True only if the bucket has never had a row of this key."""
         if self.names is None or self.names.holds(name_hash(rowkey)):
             return False
         return bucket.damaged is None or PyDict_GET_SIZE(bucket.damaged) == 0
 
+    cdef inline bint lacks(self, BucketState bucket, bytes rowkey) noexcept:
+        """Return True only if the bucket has never had this row."""
+        if self.elements is None or not is_element(rowkey):
+            return self.is_new(bucket, rowkey)
+        if self.elements.holds(element_hash(rowkey)):
+            return False
+        return bucket.damaged is None or PyDict_GET_SIZE(bucket.damaged) == 0
+
+    cdef inline void note_element(self, bytes rowkey) noexcept:
+        """Must be called before a row that did not exist enters the active memtable, whatever its type."""
+        if self.elements is not None and is_element(rowkey) and not self.elements.add(element_hash(rowkey)):
+            self.elements = None
+
     cdef inline void note_name(self, bytes rowkey) noexcept:
-        """Must be called before a row that did not exist enters the active memtable."""
+        """Like `note_element`, but one call is enough for all rows of a key."""
         if self.names is not None and not self.names.add(name_hash(rowkey)):
             self.names = None
 
@@ -559,6 +577,14 @@ cdef class ObjectCache:
             if size is not None and (size.start is None or compare_keys(rowkey, size.start) < 0):
                 size.live += is_live(image) - is_live(before)
         return 0
+
+
+cdef _NameFilter limited(_NameFilter names, Py_ssize_t bytes_max):
+    """Set a filter's size limit and return the filter, or None if it has to be given up."""
+    if names is None or bytes_max == 0 or names.size > bytes_max:
+        return None
+    names.bytes_max = bytes_max
+    return names
 
 
 cdef struct Merge:

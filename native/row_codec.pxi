@@ -131,6 +131,8 @@ cdef int parse_context(bytes data, Image* image) except -1:
 
 cdef int parse_at(const unsigned char* data, Py_ssize_t size, Image* image) except -1 nogil:
     cdef Cursor cursor
+    if size >= 7 and data[0] == PRESENCE and plain_presence(data, size, image):
+        return 0
     cursor.data = data
     cursor.at = 0
     cursor.end = size
@@ -144,6 +146,25 @@ cdef int parse_at(const unsigned char* data, Py_ssize_t size, Image* image) exce
     if cursor.at != cursor.end:
         return fail(b"trailing bytes", cursor.at)
     return 0
+
+
+cdef inline bint plain_presence(const unsigned char* data, Py_ssize_t size, Image* image) noexcept nogil:
+    """Parse the common kind of presence row, of 7 bytes or more: its only event is its live dot. False: it is another."""
+    cdef const unsigned char* at = data + 3
+    cdef const unsigned char* end = data + size
+    cdef Py_ssize_t dot, number
+    cdef uint64_t seq
+    if data[1] != 1 or data[2] >= 0x80 or not try_varint(&at, end, &seq) or seq == 0:
+        return False
+    dot = at - (data + 2)
+    if end - at != 1 + dot or at[0] != 1:
+        return False
+    for number in range(dot):
+        if at[1 + number] != data[2 + number]:
+            return False
+    image.data, image.size, image.kind, image.events, image.lives = data, size, PRESENCE, 1, 1
+    image.context, image.body, image.live = data + 2, at, at + 1
+    return True
 
 
 cdef int fail_unknown(const char* what, int value, Py_ssize_t offset) except -1 with gil:
@@ -409,6 +430,43 @@ cdef inline int seq_at(dict clock, uint64_t actor, uint64_t* seq) except -1:
     cdef PyObject* entry = PyDict_GetItemWithError(clock, PyLong_FromUnsignedLongLong(actor))
     seq[0] = 0 if entry == NULL else u64(<object>entry)
     return 0
+
+
+cdef struct Known:
+    # A version vector that many rows are compared with. It remembers the entries of the first 64 actors.
+    PyObject* clock  # a dict, which the caller holds and does not change
+    uint64_t loaded  # one bit for each entry of `seqs`
+    uint64_t seqs[64]
+
+
+cdef inline void open_known(Known* known, dict clock) noexcept:
+    known.clock, known.loaded = <PyObject*>clock, 0
+
+
+cdef inline int knows(Known* known, uint64_t actor, uint64_t seq) except -1:
+    """Return whether the vector covers an event."""
+    cdef uint64_t covered
+    if actor < 64 and known.loaded >> actor & 1:
+        return seq <= known.seqs[actor]
+    seq_at(<dict><object>known.clock, actor, &covered)
+    if actor < 64:
+        known.seqs[actor] = covered
+        known.loaded |= <uint64_t>1 << actor
+    return seq <= covered
+
+
+cdef inline int is_newer(Known* known, const unsigned char* data, Py_ssize_t size) except -1:
+    """Return whether an encoded row has a maximal event that the vector does not cover."""
+    cdef Image row
+    cdef Walk walk
+    parse_register(data, size, &row)
+    if row.kind == LATEST:
+        return not knows(known, row.latest.actor, row.latest.seq)
+    walk = walk_context(&row)
+    while step(&walk):
+        if not knows(known, walk.actor, walk.seq):
+            return True
+    return False
 
 
 cdef int clock_covers(dict clock, const Image* image) except -1:

@@ -36,6 +36,7 @@ cdef class Sorter:
             self.items = held
             self.room = room
         for number in range(count):
+            hint_pairs(items, number)
             item = items[number]
             key = item[0] if type(item) is tuple else item
             if key is None:
@@ -77,6 +78,8 @@ cdef class Sorter:
     def take(self, Py_ssize_t most):
         cdef list found = []
         while self.given < self.size and most > 0:
+            if self.given + DICT_PROBES < self.size:
+                hint(self.items[self.given + DICT_PROBES].item)
             item = <object>self.items[self.given].item
             found.append(item)
             Py_DECREF(item)
@@ -123,10 +126,28 @@ cdef void sort_all(Sortable* items, Sortable* spare, Py_ssize_t count) noexcept 
         memcpy(items, held, <size_t>count * sizeof(Sortable))
     first = 0
     for number in range(1, count + 1):
+        if number + DICT_PROBES < count and items[number + DICT_PROBES].head == items[number + DICT_PROBES - 1].head:
+            hint(items[number + DICT_PROBES - 1].data)
+            hint(items[number + DICT_PROBES].data)
         if number == count or items[number].head != items[first].head:
             if number - first > 1:
-                qsort(items + first, <size_t>(number - first), sizeof(Sortable), by_key)
+                sort_tied(items + first, number - first)
             first = number
+
+
+cdef void sort_tied(Sortable* items, Py_ssize_t count) noexcept nogil:
+    """Sort items with equal heads. They are often few, such as the new elements of one set."""
+    cdef Py_ssize_t number, at
+    cdef Sortable item
+    if count > INSERTED_MAX:
+        qsort(items, <size_t>count, sizeof(Sortable), by_key)
+        return
+    for number in range(1, count):
+        item, at = items[number], number
+        while at and by_key(&items[at - 1], &item) > 0:
+            items[at] = items[at - 1]
+            at -= 1
+        items[at] = item
 
 
 cdef int by_key(const void* x, const void* y) noexcept nogil:

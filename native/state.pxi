@@ -8,7 +8,7 @@ cdef class LayerState:
     cdef public bint is_shared
     cdef public dict origin
     cdef public dict pending
-    cdef dict logged
+    cdef readonly dict logged
     cdef public list arrived
     cdef public list runs
     cdef public Py_ssize_t size
@@ -89,6 +89,17 @@ cdef class LayerState:
             for seq in range(max(after + 1, self.recent_first), min(until + 1, self.recent_first + len(self.recent))):
                 if (rowkey := self.recent[seq - self.recent_first]) is not None:
                     found[seq] = rowkey
+        return found
+
+    def latest_beyond(self, uint64_t actor, uint64_t seq, Py_ssize_t most):
+        cdef list found = untracked([])
+        cdef Py_ssize_t at = 0 if self.recent is None or actor != self.recent_actor else PyList_GET_SIZE(self.recent)
+        while at and self.recent_first + <uint64_t>(at - 1) > seq and PyList_GET_SIZE(found) < most:
+            at -= 1
+            if at >= DICT_PROBES:
+                hint(PyList_GET_ITEM(self.recent, at - DICT_PROBES))
+            if (rowkey := self.recent[at]) is not None:
+                found.append(rowkey)
         return found
 
     cdef dict complete_log(self):

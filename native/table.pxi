@@ -384,6 +384,12 @@ cdef inline tuple row_pair(bytes key, bytes image):
     return pair
 
 
+cdef inline list untracked(list items):
+    """Hide a long list of bytes or of `row_pair`s from the garbage collector, which would read every item."""
+    PyObject_GC_UnTrack(<void*>items)
+    return items
+
+
 def row_read(uint32_t number, bytes rowkey not None, bytes value not None):
     return checked_image(number, rowkey, value)
 

@@ -113,6 +113,8 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         layer_put,
         layer_put_records,
         layer_rows,
+        layer_scan,
+        layers_newer,
     )
     from crdtsync.kernels.pure.objects import ObjectCache, SetSize
     from crdtsync.kernels.pure.operations import (
@@ -245,6 +247,8 @@ else:
         layer_put,
         layer_put_records,
         layer_rows,
+        layer_scan,
+        layers_newer,
         listing_gather,
         listing_reach,
         listing_rows,
@@ -426,6 +430,8 @@ __all__ = [
     "layer_put",
     "layer_put_records",
     "layer_rows",
+    "layer_scan",
+    "layers_newer",
     "listing_gather",
     "listing_reach",
     "listing_rows",

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from itertools import islice
 from operator import countOf
-from typing import Any, cast
+from typing import Any
 
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.datatypes import expiry, retirement
@@ -25,12 +25,12 @@ from crdtsync.kernels import (
     keys_named,
     layer_put,
     layer_rows,
+    layers_newer,
     listings_merge,
     log_read,
     pairs_take,
     row_covered,
     row_log_dots,
-    rows_newer,
     rows_size,
 )
 from crdtsync.rows.keys import SYSTEM
@@ -179,7 +179,7 @@ class Bucket(BucketState):
     def fetch(self, rowkeys: list[bytes]) -> dict[bytes, bytes | None]:
         """Like `below`, for many rows that are in neither the memtables nor the cache.
 
-        Caches them. Those that the name filter rules out are neither cached nor returned.
+        Caches them. Those that the filters rule out are neither cached nor returned.
         """
         found: dict[bytes, bytes | None] = dict.fromkeys(self.objects.possible(self, rowkeys))
         found.update(self._read_table(list(found)))
@@ -399,27 +399,34 @@ class Bucket(BucketState):
 
     # -- the event log
 
-    def small_delta(self, clock: Clock, most: int, bytes_max: int, among: Iterable[int] = ()) -> list[Row] | None:
+    def small_delta(
+        self, clock: Clock, most: int, bytes_max: int, among: Iterable[int] = (), in_memory: int = 0
+    ) -> list[Row] | None:
         """Like `rows_beyond`, but return None unless `most` event log entries suffice. Raises RowDamaged.
 
-        Once the rows exceed `bytes_max` bytes, it reads no more of the table. `among` limits the search to the events
-        of these actors. The caller holds the lock.
+        It takes `in_memory` more entries from the memtables, where they are much cheaper. Once the rows exceed
+        `bytes_max` bytes, it reads no more. `among` limits the search to the events of these actors. The caller holds
+        the lock.
         """
-        behind, reaches_table = self._behind(clock, among), False
-        recent: list[bytes] = []
+        behind = self._behind(clock, among)
+        stored: list[bytes | None] = []
         for actor, known in behind:
-            reaches_table |= self.table_clock.get(actor, 0) > known
-            recent += self.active.some_beyond(actor, known, most + 1 - len(recent))
+            if self.table_clock.get(actor, 0) > known:
+                stored += islice(self.table_beyond(self._snapshot(), actor, known), most + 1 - len(stored))
+                if len(stored) > most or None in stored:
+                    return None
+        recent: list[bytes] = []
+        room = most + in_memory - len(stored)
+        for actor, known in behind:
+            recent += self.active.some_beyond(actor, known, room + 1 - len(recent))
             if self.frozen is not None:
-                recent += self.frozen.some_beyond(actor, known, most + 1 - len(recent))
-        stored = list(islice(self._table_entries(behind), most + 1 - len(recent))) if reaches_table else []
-        if len(recent) + len(stored) > most or None in stored:
-            return None
-        distinct = dict.fromkeys(recent)
-        rows = rows_newer(self._recent_rows(list(distinct)), clock)
+                recent += self.frozen.some_beyond(actor, known, room + 1 - len(recent))
+            if len(recent) > room:
+                return None
+        rows = layers_newer(self, recent, clock, bytes_max)
         if not stored:
             return rows
-        size = rows_size(rows)
+        size, distinct = rows_size(rows), set(recent)
         for key in dict.fromkeys(key for key in stored if key and key not in distinct):
             if size > bytes_max:
                 break
@@ -430,14 +437,6 @@ class Bucket(BucketState):
                 rows.append((key, image))
                 size += len(key) + len(image)
         return rows
-
-    def _recent_rows(self, rowkeys: list[bytes]) -> list[Row]:
-        """Return the rows of keys that are in the memtables, except for garbage-collected ones."""
-        active, older = self.active.rows_among(rowkeys), []
-        if self.frozen is not None:
-            older = layer_rows(self.frozen, [key for key in rowkeys if key not in active])
-            rowkeys = [key for key in rowkeys if key in active]
-        return cast("list[Row]", [row for row in older + layer_rows(self.active, rowkeys) if row[1] is not None])
 
     def _in_memtables(self, rowkey: bytes) -> bool:
         """Return whether a memtable has the row, which makes the table's copy stale."""
@@ -479,17 +478,14 @@ class Bucket(BucketState):
         for layer in filter(None, (self.active, self.frozen)):
             for actor, known in behind:
                 yield from layer.beyond(actor, known)
-        yield from self._table_entries(behind)
+        for actor, known in behind:
+            if self.table_clock.get(actor, 0) > known:
+                yield from self.table_beyond(self._snapshot(), actor, known)
 
     def _behind(self, clock: Clock, among: Iterable[int] = ()) -> list[tuple[int, int]]:
         """Return the entries of `clock` that are behind this bucket's, for all actors or those `among`."""
         mine = self.clock
         return [(actor, clock.get(actor, 0)) for actor in among or mine if mine[actor] > clock.get(actor, 0)]
-
-    def _table_entries(self, behind: list[tuple[int, int]]) -> Iterator[bytes | None]:
-        for actor, known in behind:
-            if self.table_clock.get(actor, 0) > known:
-                yield from self.table_beyond(self._snapshot(), actor, known)
 
     def table_beyond(self, snapshot: Snapshot, actor: int, known: int) -> Iterator[bytes | None]:
         """Yield row keys from the table's event log. Ends with None at a corrupt entry or a corrupt long-key row."""
@@ -688,7 +684,7 @@ class Bucket(BucketState):
         self._digest = None if digest is None else int.from_bytes(digest, "big")
         self.damaged = dict(zip(damaged[::2], damaged[1::2], strict=True))
         self.table_dirty = True
-        self.objects.limit_names(0)  # the filter lacks the names in the table
+        self.objects.limit_names(0)  # the filters lack what is in the table
 
 
 def _ignore(bucket: Bucket) -> None:

@@ -44,6 +44,7 @@ PLAIN_RANGES = 3  # ranges that are searched without zones, which cost about tha
 ZONE = 128  # consecutive new keys whose least and greatest are noted, so that most searches can skip them
 ZONE_COST = 4  # looking at a zone's bounds costs as much as looking at this many keys
 MANY = 1000  # above this many keys it pays to use Sorter, which releases the GIL
+LARGE_BATCH = 1000  # from this many received rows on, a peer is offered their whole batch rather than logged events
 RUNS_SEARCHED = 256  # above this many batches, it pays to add their events to the event log
 Run = tuple[int, int, Sequence[bytes]]  # actor, seq of the first of consecutive local events, row key of each
 Arrived = tuple[list[bytes], list[bytes | None], list[bytes | None]]  # keys, encoded rows, their previous encodings
@@ -89,6 +90,8 @@ class Memtable(LayerState):
         "_arrived_last",
         "_arrived_seen",
         "_is_sealed",
+        "_large",
+        "_large_last",
         "_packed",
         "_ranges",
         "_received",
@@ -111,6 +114,8 @@ class Memtable(LayerState):
         self.arrived: list[Arrived] = []  # non-local rows that are not in the event log yet
         self._arrived_last: dict[int, int] = {}  # covers the events in the first `_arrived_seen` items of `arrived`
         self._arrived_seen = 0
+        self._large: list[Arrived] = []  # like `arrived`, for batches that `some_beyond` does not log
+        self._large_last: list[dict[int, int]] = []  # a version vector of each, as far as they have been computed
         self._received: list[dict[bytes, bytes]] = []  # packed records from a peer whose rows are not in `arrived` yet
         self.has_received_records = False
         self.runs: list[Run] = []  # events of local batches that are not in the event log yet
@@ -142,9 +147,10 @@ class Memtable(LayerState):
     ) -> None:
         """Add rows that no local event produced. Their events are added to the event log lazily."""
         has_events = any(images)  # collected rows have none.  An interrupt must not part the rows from their events
+        batches = self.arrived if len(keys) < LARGE_BATCH else self._large
         self.replaced += layer_put(self, keys, images, before, objects)
         if has_events:
-            self.arrived.append((keys, images, before))
+            batches.append((keys, images, before))
 
     def add_records(self, records: dict[bytes, bytes], objects: ObjectCache) -> None:
         """Add at least one packed record of a new key."""
@@ -165,16 +171,24 @@ class Memtable(LayerState):
 
     def beyond(self, actor: int, seq: int) -> Iterator[bytes]:
         """Iterate over the row keys of an actor's events after `seq`, newest first, including superseded events."""
-        self._log_arrived(actor, seq)
+        self._log_all_arrived(actor, seq)
         self._log_runs()
-        return self._logged_beyond(actor, seq)
+        return self._logged_beyond(self.log, actor, seq)
 
     def some_beyond(self, actor: int, seq: int, most: int) -> list[bytes]:
-        """Return up to `most` of the keys of `beyond`, in any order, without logging the events of local batches."""
+        """Return up to `most` of the keys of `beyond`, in any order, without logging the events of local batches.
+
+        Of a large received batch with such an event, it returns all keys. A peer mostly lacks all of them or none, and
+        logging a row costs several times as much as finding that the peer has it.
+        """
         self._log_arrived(actor, seq)
         if len(self.runs) > RUNS_SEARCHED:
             self._log_runs()
-        found = list(islice(self._logged_beyond(actor, seq), most))
+        found = self.latest_beyond(actor, seq, most)
+        found += islice(self._logged_beyond(self.logged, actor, seq), most - len(found))
+        if self._large:
+            for batch in self._large_beyond(actor, seq):
+                found += batch[: most - len(found)]
         for writer, first, keys in reversed(self.runs):
             if writer == actor:
                 if first + len(keys) <= seq + 1 or len(found) == most:
@@ -183,12 +197,21 @@ class Memtable(LayerState):
                 found += keys[start : start + most - len(found)]
         return found
 
-    def _logged_beyond(self, actor: int, seq: int) -> Iterator[bytes]:
-        log = self.log.get(actor)
+    def _large_beyond(self, actor: int, seq: int) -> list[list[bytes]]:
+        """Return the keys of each large received batch that has an event of an actor after `seq`."""
+        known = list(self._large_last)
+        for _, images, _ in self._large[len(known) :]:
+            known.append({})
+            layer_last(images, known[-1])
+        self._large_last = known  # only at the end: an interrupted vector is too low
+        return [keys for (keys, _, _), last in zip(self._large, known, strict=False) if last.get(actor, 0) > seq]
+
+    def _logged_beyond(self, logs: dict[int, dict[int, bytes]], actor: int, seq: int) -> Iterator[bytes]:
+        log = logs.get(actor)
         if log is None:
             return
         if actor in self._ragged:
-            log = self.log[actor] = dict(sorted(log.items()))
+            log = logs[actor] = {number: log[number] for number in sorted(log)}
             self._ragged.discard(actor)  # only after the sort, which may raise MemoryError
         for number in reversed(log):
             if number <= seq:
@@ -200,7 +223,7 @@ class Memtable(LayerState):
 
         It is meant for a short range. Unlike `beyond`, it spends nothing on the events of large batches outside it.
         """
-        self._log_arrived(actor, after)
+        self._log_all_arrived(actor, after)
         if len(self.runs) > RUNS_SEARCHED:
             self._log_runs()
         found = self.logged_between(actor, after, until)
@@ -209,6 +232,13 @@ class Memtable(LayerState):
                 start = max(after + 1, first)
                 found.update(enumerate(keys[start - first : until + 1 - first], start))
         return found
+
+    def _log_all_arrived(self, actor: int, seq: int) -> None:
+        """Like `_log_arrived`, for the large batches too."""
+        if self._large and self._large_beyond(actor, seq):
+            self.arrived += self._large
+            self._large_last, self._large = [], []
+        self._log_arrived(actor, seq)
 
     def _log_arrived(self, actor: int, seq: int) -> None:
         """Add the events in `arrived` to the event log, unless none of them is one of `actor` after `seq`.

@@ -10,11 +10,11 @@ from bisect import bisect_right
 from collections.abc import Generator, Iterable, Iterator
 from itertools import chain, islice
 from operator import itemgetter
-from typing import TypeVar, cast
+from typing import TypeVar
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.errors import RowDamaged
-from crdtsync.kernels import LOG_KEY, pairs_take, rows_newer, rows_size
+from crdtsync.kernels import LOG_KEY, layer_scan, pairs_take, rows_newer, rows_size
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.table.encoding import LOG, LOOKUP_BATCH, read_many, read_rows, rowkey_of
@@ -23,9 +23,11 @@ from crdtsync.storage.util.timeslice import Sliced, sort_in_slices
 
 T = TypeVar("T")
 SLICE = 1000  # rows per slice
+MEMTABLE_SLICE = 4000  # the same for a memtable, whose rows need no decoding
 ESTIMATED_FROM = 50_000  # rows in the table; any delta of a smaller one is read quickly
 SORTED_LOOKUPS = 65_536  # rows that are looked up in key order, so that neighbours share the read of their block
-LOOKUP_COST = 4  # looking up a row costs at least as much as scanning this many
+# Looking up a row costs as much as scanning from 4 large rows to 32 small ones, since it reads a whole block.
+LOOKUP_COST_MIN, LOOKUP_COST_MAX, BLOCK_BYTES = 4, 32, 4096
 PROBES, PROBE_EVENTS = 64, 16  # the places at which an estimate reads the event log, and the events at each
 
 
@@ -62,6 +64,7 @@ class View:
         self._active = bucket.active.rows.copy()
         self._frozen = {} if bucket.frozen is None else bucket.frozen.rows
         self._table_count = bucket.rows
+        self._estimate: tuple[Clock, int] | None = None  # the last one, with the version vector that it is for
         self.closed = False
 
     def close(self) -> None:
@@ -80,18 +83,25 @@ class View:
 
         The number of events says little, since a few rows may have them all. So this samples the event log.
         """
+        if self._estimate is None or self._estimate[0] != clock:
+            self._estimate = clock, self._sample(clock)
+        return self._estimate[1]
+
+    def _sample(self, clock: Clock) -> int:
         spans = {actor: range(clock.get(actor, 0), last) for actor, last in self._table_clock.items()}
         events = sum(map(len, spans.values()))
-        if self._table_count < ESTIMATED_FROM or LOOKUP_COST * events < self._table_count:
+        if self._table_count < ESTIMATED_FROM or LOOKUP_COST_MAX * events < self._table_count:
             return 0
         stride, keys = max(events // PROBES, PROBE_EVENTS), set[bytes]()
         for actor, span in spans.items():
             for after in span[stride // 2 :: stride]:
                 keys.update(self._probe(actor, after))
         scale = stride / PROBE_EVENTS
-        if LOOKUP_COST * scale * len(keys) < self._table_count:
+        if LOOKUP_COST_MAX * scale * len(keys) < self._table_count:
             return 0
         size = sum(map(rows_size, in_pages(self._look_up(sorted(keys)))))
+        if max(BLOCK_BYTES * len(keys) / (size + 1), LOOKUP_COST_MIN) * scale * len(keys) < self._table_count:
+            return 0
         return int(size * min(scale, self._table_count / len(keys)))
 
     def _probe(self, actor: int, after: int) -> Iterator[bytes]:
@@ -123,16 +133,11 @@ class View:
         yield from in_slices(recent[at:])
 
     def _memtable_rows(self, clock: Clock) -> Iterator[list[Row]]:
-        """Yield slices of the memtables' rows beyond `clock`.
-
-        The newest keys come first for a peer that has some rows, so that a delta that is too large shows that early.
-        """
+        """Yield slices of the memtables' rows beyond `clock`."""
         active = self._active
-        for layer in (active, self._frozen):
-            for items in in_slices(reversed(layer.items()) if clock else layer.items()):
-                rows = cast("list[Row]", list(filter(itemgetter(1), items)))  # without the collected ones
-                rows = rows_newer(rows, clock) if clock else rows
-                yield rows if layer is active else [row for row in rows if row[0] not in active]
+        yield from layer_scan(active, clock, MEMTABLE_SLICE)
+        for rows in layer_scan(self._frozen, clock, MEMTABLE_SLICE):
+            yield [row for row in rows if row[0] not in active]
 
     def _table_rows(self, clock: Clock) -> Iterator[list[Row]]:
         """Yield the table rows that the event log refers to and that no memtable shadows.
@@ -144,7 +149,7 @@ class View:
         active, frozen = self._active, self._frozen
         full_scan = not any(clock.get(actor) for actor in self._table_clock) or self.estimate_if_many(clock) > 0
         if full_scan or not (yield from self._logged_rows(clock, seen)):
-            for rows in in_pages(read_rows(snapshot, number, b"", None, self._on_corrupt_row)):
+            for rows in in_pages(read_rows(snapshot, number, b"", None, self._on_corrupt_row, clock=clock or None)):
                 for shadowed in (active, frozen, seen):
                     rows = [row for row in rows if row[0] not in shadowed] if shadowed else rows
                 yield rows

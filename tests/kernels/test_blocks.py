@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtsync.kernels import encode_row
+from crdtsync.kernels import encode_row, latest_set, presence_add
 from crdtsync.kernels.pure.block_writer import SCATTERED_RUNS
 from crdtsync.kernels.pure.blocks import Block
 from tests.laws import implementations
@@ -234,3 +234,20 @@ def test_rows_are_decoded_up_to_a_limit_a_long_key_or_a_corrupt_row(implementati
     assert cursor.rows(99, 1000, 51) == rows[20:30] and cursor.key() == pairs[30][0]
     cursor.set_range(pairs[31][0], pairs[38][0])
     assert cursor.rows(99, 1000, 50) == rows[31:38] and cursor.key() == b""
+
+
+@pytest.mark.parametrize("implementation", implementations())
+@pytest.mark.parametrize("are_packed", [False, True])
+def test_known_rows_are_passed_over_but_still_verified(implementation: str, are_packed: bool) -> None:
+    if are_packed:
+        rows = [(b"k\0m%03d\0l" % seq, latest_set(None, 1, seq, 7, b"\1")) for seq in range(1, 101)]
+    else:
+        rows = [(b"k\0o%03d" % seq, presence_add(None, 1, seq)) for seq in range(1, 101)]
+    pairs = [(b"\0\0\0\1" + key, encode_row(b"\0\0\0\1" + key, key, image)) for key, image in rows]
+    pairs[9] = pairs[9][0], pairs[9][1][:-1] + b"?"
+    cursor = cursor_of(implementation, merge(implementation, [], pairs, []))
+    cursor.set_range(b"")
+    assert cursor.rows(99, 1000, 50, clock={1: 97}) == [] and cursor.key() == pairs[9][0]
+    cursor.set_range(pairs[10][0])
+    assert cursor.rows(1, 1000, 50, clock={1: 97}) == [rows[41]]
+    assert cursor.rows(99, 1000, 50, clock={1: 97}) == [rows[73], *rows[97:]]

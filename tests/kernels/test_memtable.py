@@ -9,17 +9,26 @@ from typing import Any
 import pytest
 
 from crdtsync.kernels.pure.keys import keys_between, keys_bounds
-from crdtsync.kernels.pure.memtable import layer_find, layer_last, layer_log, layer_put, layer_rows
-from crdtsync.kernels.pure.state import LayerState
+from crdtsync.kernels.pure.memtable import (
+    layer_find,
+    layer_last,
+    layer_log,
+    layer_put,
+    layer_rows,
+    layer_scan,
+    layers_newer,
+)
+from crdtsync.kernels.pure.state import BucketState, LayerState
 from crdtsync.storage import memtable
 from tests.kernels.golden import IDS, images
 from tests.laws import implementations, load
 
 IMPLEMENTATIONS: dict[str, Any] = {
     "pure": SimpleNamespace(
-        layer_put=layer_put, layer_find=layer_find, layer_log=layer_log, layer_rows=layer_rows, LayerState=LayerState
+        layer_put=layer_put, layer_find=layer_find, layer_log=layer_log, layer_rows=layer_rows, layer_scan=layer_scan,
+        layers_newer=layers_newer, LayerState=LayerState, BucketState=BucketState,
     )
-}
+}  # fmt: skip
 if "native" in implementations():
     IMPLEMENTATIONS["native"] = load("native")
 
@@ -90,6 +99,28 @@ def test_rows_are_returned_in_key_order() -> None:
         assert impl.layer_rows(layer, keys) == [(key, layer.rows[key]) for key in keys]
         with pytest.raises(KeyError, match="elsewhere"):
             impl.layer_rows(layer, [keys[0], b"elsewhere"])
+
+
+@pytest.mark.parametrize("impl", IMPLEMENTATIONS.values(), ids=IMPLEMENTATIONS)
+def test_a_scan_returns_the_newer_rows_in_bounded_steps(impl: Any) -> None:
+    k = load("pure")
+    rows = {b"%d" % seq: k.presence_add(None, (1, 70)[seq % 2], seq) for seq in range(1, 201)} | {b"gone": None}
+    steps = list(impl.layer_scan(rows, {1: 196, 70: 195}, 2))
+    assert [[key for key, _ in step] for step in steps] == [[], [], [], [b"197", b"198"], [b"199", b"200"], []]
+    assert [row for step in impl.layer_scan(rows, {}, 7) for row in step] == list(rows.items())[:-1]
+
+
+@pytest.mark.parametrize("impl", IMPLEMENTATIONS.values(), ids=IMPLEMENTATIONS)
+def test_newer_rows_come_once_from_the_upper_memtable(impl: Any) -> None:
+    bucket, (old, new, newer) = impl.BucketState(), (load("pure").presence_add(None, 1, seq) for seq in (1, 2, 3))
+    bucket.active, bucket.frozen = empty(impl), empty(impl)
+    bucket.active.loose = {b"both": newer, b"known": old, b"gone": None}
+    bucket.frozen.loose = {b"both": new, b"gone": new, b"frozen": new}
+    keys = [b"both", b"known", b"gone", b"both", b"frozen"] * 20
+    assert impl.layers_newer(bucket, keys, {1: 1}, 2**64 - 1) == [(b"both", newer), (b"frozen", new)]
+    assert impl.layers_newer(bucket, keys, {1: 1}, 3) == [(b"both", newer)]
+    with pytest.raises(KeyError, match="elsewhere"):
+        impl.layers_newer(bucket, [b"elsewhere"], {}, 99)
 
 
 def test_columns_of_unequal_length_are_refused() -> None:

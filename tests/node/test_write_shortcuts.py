@@ -1,4 +1,4 @@
-"""The name filter, record operations and lock-free steps of several counters give the results of the slow path."""
+"""The Bloom filters, record operations and lock-free steps of several counters give the results of the slow path."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from tests.storage.helpers import (
     NOW,
     bucket_of,
     check_invariants,
+    element,
     open_store,
     open_store_on,
     publish,
@@ -102,7 +103,7 @@ def test_counters_in_turn_keep_their_buckets_limits_and_watchers(node: crdtsync.
     assert [counter.value for counter in counters] == [5, 4, 4, 4, 4, 4]
 
 
-# -- the name filter
+# -- the Bloom filters
 
 
 @COMPILED
@@ -142,6 +143,52 @@ def test_rows_from_every_source_are_found_in_the_table(tmp_path: Path, cache: in
         store.close()
         bucket = bucket_on(store := open_store(tmp_path, cache_bytes_max=cache))
     store.close()
+
+
+@COMPILED
+def test_new_elements_are_not_looked_up_in_the_table() -> None:
+    store, peer = open_store(segment_bytes=1 << 20), open_store(seed=2, now=NOW + 1)
+    publish(store, peer)
+    tags = bucket_on(store).orset("tags")
+    tags.update(f"old{number}" for number in range(3000))
+    store.checkpoint()
+    rows, old = bucket_of(store), [element("tags", f"old{number}") for number in range(3000)]
+    assert rows.objects.possible(rows, old) == old
+    assert len(rows.objects.possible(rows, [element("tags", f"new{number}") for number in range(3000)])) < 60
+    bucket_on(peer).orset("tags").add("remote")
+    with mock.patch.object(rows, "below_many") as merged, mock.patch.object(store.core, "reader") as reader:
+        tags.add("local")
+        pull(store, peer)
+    assert not merged.called and not reader.called
+    assert "local" in tags and "remote" in tags
+
+
+@pytest.mark.parametrize("cache", [0, 256, 1 << 20], ids=["no filter", "a filter that overflows", "a filter"])
+def test_elements_from_every_source_are_found_in_the_table(cache: int) -> None:
+    store, peer = open_store(cache_bytes_max=cache), open_store(seed=2, now=NOW + 1)
+    publish(store, peer)
+    mine, theirs = bucket_on(store), bucket_on(peer)
+    items: list[Any] = [*range(40), "ends like a field\0l", b""]
+    for item in items:
+        theirs.orset("remote").add(item)
+        mine.orset("single").add(item)
+        mine.map("nested").orset("field").add(item)
+        with mine.batch():
+            mine.orset("batched").add(item)
+    mine.orset("updated").update(items)
+    pull(store, peer)
+    pull(peer, store)
+    store.checkpoint()
+    bucket_of(store).cache.clear()
+    for name in ("remote", "single", "batched", "updated"):
+        for item in items:
+            theirs.orset(name).remove(item)
+    for item in items:
+        theirs.map("nested").orset("field").remove(item)
+    pull(store, peer)  # a removal that missed its row would leave the row's event in the log and in the digest
+    check_invariants(store)
+    assert bucket_of(store).digest() == bucket_of(peer).digest() == 0
+    assert bucket_of(store).count() == 5 * len(items)
 
 
 # -- record operations

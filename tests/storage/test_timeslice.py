@@ -17,6 +17,7 @@ from crdtsync.rows.packed import Row
 from crdtsync.storage import view
 from crdtsync.storage.bucket import is_beyond
 from crdtsync.storage.store import Store
+from crdtsync.storage.sync import delta_reader
 from crdtsync.storage.table.encoding import ROWS, physical
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.util.timeslice import SORT_SLICE, sort_by_key
@@ -43,6 +44,12 @@ from tests.storage.helpers import (
 
 SLICE = 10
 TIMEOUT = 30  # seconds until a writer waiting for the lock counts as blocked
+
+
+@pytest.fixture(autouse=True)
+def small_deltas_need_a_view(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the few rows of these tests be read in slices, even from a memtable."""
+    monkeypatch.setattr(delta_reader, "MEMTABLE_GAIN", 1)
 
 
 def in_thread(run: Any) -> None:
@@ -158,6 +165,7 @@ def test_delta_is_read_from_one_state_while_writes_continue(monkeypatch: pytest.
             yield rows
 
     monkeypatch.setattr(view, "SLICE", 50)
+    monkeypatch.setattr(view, "MEMTABLE_SLICE", 50)
     monkeypatch.setattr(View, "rows_beyond", slow)
     answer = server.deltas.read("default", {}, 500, NO_BOUND)
     assert answer is not None
@@ -175,6 +183,7 @@ def test_sliced_delta_is_read_from_the_state_of_its_first_slice(monkeypatch: pyt
     publish(server, open_store(seed=2, name="r"))
     fill_half(server, "s")
     monkeypatch.setattr(view, "SLICE", 50)
+    monkeypatch.setattr(view, "MEMTABLE_SLICE", 50)
     before, unsliced = server.buckets.clock("default"), server.deltas.read("default", {}, 500, NO_BOUND)
     turns, count = server.deltas.read_sliced("default", {}, 500, NO_BOUND), 0
     try:

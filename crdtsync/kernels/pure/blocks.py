@@ -24,6 +24,7 @@ from itertools import accumulate, pairwise
 from operator import itemgetter
 from typing import Any
 
+from crdtsync.kernels.pure.columns import PASSED_MAX, rows_newer
 from crdtsync.kernels.pure.entries import Entries
 from crdtsync.kernels.pure.packed_entries import (
     KEY_MAX,
@@ -244,13 +245,18 @@ class BlockCursor:
         pair = self._current()
         return b"" if pair is None else pair[0]
 
-    def rows(self, most: int, size: int, key_max: int, packed: bool = False) -> list[Pair]:
+    def rows(
+        self, most: int, size: int, key_max: int, packed: bool = False, clock: dict[int, int] | None = None
+    ) -> list[Pair]:
         """Move over up to `most` entries, stopping once they total `size` bytes, and return them decoded as rows.
 
         Like `table_read`, it stops at an entry that is corrupt, or whose key has `key_max` bytes or more.
         With `packed`, it returns a listing (see record_chunks.py), with a packed record for each entry that allows it.
+        With `clock`, it passes over the rows that `rows_newer` would drop, which count for neither limit. It still
+        returns the last of every PASSED_MAX consecutive ones, which bounds the time of a call.
         """
         rows: list[Pair] = []
+        passed = 0
         while len(rows) < most and size > 0 and (pair := self._current()) is not None:
             if packed and (record := self._take_record(key_max)) is not None:
                 size -= listing_reach([record], size)[1]
@@ -259,7 +265,11 @@ class BlockCursor:
             if not table_read([pair], min(key_max, KEY_MAX + 1), rows):
                 break
             self._advance()
-            size -= len(pair[0]) + len(pair[1])
+            if clock is not None and passed + 1 < PASSED_MAX and not rows_newer(rows[-1:], clock):
+                rows.pop()
+                passed += 1
+            else:
+                size, passed = size - len(pair[0]) - len(pair[1]), 0
         return rows
 
     def _take_record(self, key_max: int) -> Pair | None:

@@ -10,6 +10,7 @@ from crdtsync.kernels.pure.keys import Positions, append_key, cell_tail, check_k
 from crdtsync.kernels.pure.row_codec import CELL, LATEST, Image, decode, decode_context, decode_kind, encode
 from crdtsync.kernels.pure.varint import varint_decode, varint_encode
 
+PASSED_MAX = 32  # a scan for newer rows examines up to this many for each that it may return
 Clock = dict[int, int]
 Rows = list[tuple[bytes, bytes]]
 

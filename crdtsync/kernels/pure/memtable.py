@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
+from crdtsync.kernels.pure.columns import PASSED_MAX, Rows, rows_newer
 from crdtsync.kernels.pure.objects import ObjectCache, size_change
 from crdtsync.kernels.pure.packed_records import Records, records_size
 from crdtsync.kernels.pure.rows import row_context, row_log_dots
@@ -28,6 +30,41 @@ def layer_find(bucket: Any, keys: list[bytes]) -> Images:
 def layer_rows(layer: LayerState, keys: list[bytes]) -> list[tuple[bytes, bytes | None]]:
     """Return (key, row) pairs from a memtable that contains all of `keys`."""
     return [(key, layer.rows_for(key)[key]) for key in keys]
+
+
+def layers_newer(bucket: Any, keys: list[bytes], clock: dict[int, int], size_max: int) -> Rows:
+    """Return the distinct rows of `keys` that `rows_newer` keeps, from a BucketState's memtables, which have them all.
+
+    It omits garbage-collected rows, and stops once the keys and rows exceed `size_max` bytes.
+    """
+    found: dict[bytes, bytes] = {}
+    for key in keys:
+        rows = bucket.active.rows_for(key)
+        image = (rows if key in rows or bucket.frozen is None else bucket.frozen.rows_for(key))[key]
+        if image is not None and key not in found and rows_newer([(key, image)], clock):
+            found[key] = image
+            size_max -= len(key) + len(image)
+            if size_max < 0:
+                break
+    return list(found.items())
+
+
+def layer_scan(rows: dict[bytes, bytes | None], clock: dict[int, int], most: int) -> Iterator[Rows]:
+    """Yield the rows of a dict that `rows_newer` keeps, in lists of up to `most`. The dict must not change meanwhile.
+
+    It omits garbage-collected rows. A list ends after PASSED_MAX times `most` examined rows, so it may be empty.
+    """
+    found: Rows = []
+    examined = 0
+    for key, image in rows.items():
+        examined += 1
+        if image is not None and (not clock or rows_newer([(key, image)], clock)):
+            found.append((key, image))
+        if len(found) == most or examined == PASSED_MAX * most:
+            yield found
+            found, examined = [], 0
+    if examined:
+        yield found
 
 
 def layer_put(

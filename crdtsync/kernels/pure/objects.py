@@ -10,9 +10,10 @@ pure cache holds only the sizes of sets.
 
 The compiled cache also has the *name filter*, a Bloom filter of the key names of all rows that have entered the
 bucket's memtables. It shows that a key is new without a lookup, so it is valid only for a bucket that began empty.
-A deadline counts there as a row of the key that it is for.
+A deadline counts there as a row of the key that it is for. The *element filter* does the same for the row keys of set
+elements. It is separate so that large sets do not crowd out the names.
 
-Rows change in only three functions, which all update the caches and the name filter with no Python code in between:
+Rows change in only three functions, which all update the caches and the filters with no Python code in between:
 `Writer.install_logged` for compiled writes, `layer_put_records` for packed records, and `layer_put` for all others.
 A batch of 500 operations or more caches only those of its records that were also written recently.
 """
@@ -54,10 +55,13 @@ class ObjectCache:
         self.bytes_max = bytes_max
 
     def limit_names(self, bytes_max: int) -> None:
-        """Set the size limit of the name filter. A limit of 0, or one below its size, disables it for good."""
+        """Set the size limit of the name filter, and half of it for the element filter.
+
+        A limit of 0, or one below a filter's size, disables that filter for good.
+        """
 
     def possible(self, bucket: Any, rowkeys: list[bytes]) -> list[bytes]:
-        """Return the row keys in order, except for some or all of those whose key the bucket has never had."""
+        """Return the row keys in order, except for some or all of those that the bucket has never had."""
         return rowkeys
 
     def possible_names(self, bucket: Any, offsets: Any, data: Any, first: int, last: int) -> list[int] | None:
@@ -65,7 +69,7 @@ class ObjectCache:
         return None
 
     def clear(self) -> None:
-        """Remove all entries. The name filter stays."""
+        """Remove all entries. The filters stay."""
         self.set_sizes.clear()
 
 

@@ -67,6 +67,15 @@ class LayerState:
         log = self.log.get(actor, {})
         return {seq: log[seq] for seq in range(after + 1, until + 1) if seq in log}
 
+    @property
+    def logged(self) -> dict[int, dict[int, bytes]]:
+        """`log` without the latest events, which the compiled version keeps in a list until `log` is read."""
+        return self.log
+
+    def latest_beyond(self, actor: int, seq: int, most: int) -> list[bytes]:
+        """Return the row keys of up to `most` of an actor's events after `seq` that `logged` lacks, newest first."""
+        return []
+
 
 class CacheState:
     """A bucket's cache of clean rows; see crdtsync.storage.cache.Cache."""

@@ -21,6 +21,7 @@ from crdtsync.storage.util.timeslice import Sliced, run_to_end, sort_in_slices
 from crdtsync.storage.view import View
 
 LOCKED_SLICES = 8  # a delta of up to this many slices is read under the lock, without a view: pushes are small
+MEMTABLE_GAIN = 8  # so is one of this many times as many rows from the memtables, which take about as long
 FEW_EVENTS = 64  # a delta of up to this many events is also packed under the lock
 STREAMED_ROWS = 10_000  # a replica with nothing is sent more table rows than this without collecting them first
 PACKED_PER_SLICE = 192 << 10  # bytes of such rows in a time slice: a millisecond or two. A pause follows each slice.
@@ -52,7 +53,7 @@ class DeltaReader:
 
     def __init__(self, core: Core, catalog: Catalog, packer: Packer) -> None:
         self._core, self._catalog, self._packer = core, catalog, packer
-        self.large_reads = 0  # deltas that needed a view, for replicas that have a part of the bucket
+        self.large_reads = 0  # deltas of more than LOCKED_SLICES, for replicas that have a part of the bucket
 
     def read(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Delta | None:
         """Return the rows with a maximal event beyond `clock`, and the version vectors of the same state.
@@ -85,12 +86,13 @@ class DeltaReader:
                 if held is None:
                     return Delta([], {}, {}, 0, {})
                 refuse_damaged(held)
-                few = self._small_delta(held, clock, bytes_max, LOCKED_SLICES * core.config.slice_rows)
+                most = LOCKED_SLICES * core.config.slice_rows
+                few = self._small_delta(held, clock, bytes_max, most, (MEMTABLE_GAIN - 1) * most)
                 refuse_damaged(held)
                 view = View(held, core.table.snapshot()) if few is None else None
                 versions = self._versions(held)
                 known = {} if view is None else core.actors.to_indexes(catalog.expand(bucket, clock))
-                self.large_reads += bool(known)
+                self.large_reads += bool(known if few is None else clock and len(few) > most)
             if view is not None and not known and held.rows > STREAMED_ROWS:
                 with closing(view):
                     packed = yield from self._pack_sorted(view.sorted_rows(), part_bytes, bytes_max)
@@ -152,7 +154,7 @@ class DeltaReader:
         catalog, name = self._catalog, held.name
         return catalog.clock(name), catalog.floor(name), held.stamp_floor, catalog.synced_clock(name)
 
-    def _small_delta(self, held: Bucket, clock: Clock, bytes_max: int, most: int) -> list[Row] | None:
+    def _small_delta(self, held: Bucket, clock: Clock, bytes_max: int, most: int, more: int = 0) -> list[Row] | None:
         """Call `Bucket.small_delta`, without looking at retired actors if `clock` implies all of them."""
         among: dict[int, int] = {}
         if held.retired.rows:
@@ -160,7 +162,7 @@ class DeltaReader:
             if retired.heads and retired.heads <= clock.keys():
                 among = self._catalog.listed(held)
             clock = retired.expand(clock, among.values() if among else None)
-        return held.small_delta(self._core.actors.to_indexes(clock), most, bytes_max, among)
+        return held.small_delta(self._core.actors.to_indexes(clock), most, bytes_max, among, more)
 
     def read_sorted(self, bucket: str, clock: Clock, bytes_max: int) -> Sliced[SortedDelta | None]:
         """Like `read_sliced`, but leave the rows unpacked. The state that they are from may not be durable yet."""

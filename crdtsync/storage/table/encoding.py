@@ -187,14 +187,16 @@ def seeker(snapshot: Snapshot, database: str) -> Callable[[bytes], Iterator[tupl
 
 
 def read_rows(
-    snapshot: Snapshot, bucket: int, start: bytes, stop: bytes | None, damage: Damage, wanted: int = DECODE_BATCH
-) -> Iterator[Row]:
+    snapshot: Snapshot, bucket: int, start: bytes, stop: bytes | None, damage: Damage, wanted: int = DECODE_BATCH,
+    clock: dict[int, int] | None = None,
+) -> Iterator[Row]:  # fmt: skip
     """Iterate over the rows with start <= row key < stop in key order. Corrupt ones go to `damage` instead.
 
     Keys of up to 490 bytes are already in order in the table. Longer ones are read in groups that share their first 491
-    bytes, and sorted here. `wanted` limits the read-ahead for callers that need only a few rows.
+    bytes, and sorted here. `wanted` limits the read-ahead for callers that need only a few rows. With `clock`, it
+    may leave out rows that have no event beyond that version vector.
     """
-    return chain.from_iterable(_read_pages(snapshot, bucket, start, stop, damage, min(wanted, DECODE_BATCH)))
+    return chain.from_iterable(_read_pages(snapshot, bucket, start, stop, damage, min(wanted, DECODE_BATCH), clock))
 
 
 def read_listing(snapshot: Snapshot, bucket: int, start: bytes, most: int, size: int) -> list[Row]:
@@ -213,15 +215,16 @@ def read_listing(snapshot: Snapshot, bucket: int, start: bytes, most: int, size:
 
 
 def _read_pages(
-    snapshot: Snapshot, bucket: int, start: bytes, stop: bytes | None, damage: Damage, most: int
-) -> Iterator[Iterable[Row]]:
+    snapshot: Snapshot, bucket: int, start: bytes, stop: bytes | None, damage: Damage, most: int,
+    clock: dict[int, int] | None,
+) -> Iterator[Iterable[Row]]:  # fmt: skip
     """Implement `read_rows`, without a Python frame for each row."""
     head = NUMBER.pack(bucket)
     first: bytes | None = head + start[:STEM]
     last = NUMBER.pack(bucket + 1) if stop is None else head + stop if len(stop) < STEM else after(head + stop[:STEM])
     plain_rows = getattr(snapshot, "plain_rows", None)  # only LMDB's snapshots have it
     if plain_rows is not None:
-        first = yield from plain_rows(first, last, most)
+        first = yield from plain_rows(first, last, most, clock)
     if first is None:
         return
     pairs = snapshot.range(ROWS, first, last)

@@ -458,17 +458,20 @@ class LmdbSnapshot:
         except lmdb.Error as error:
             raise unreadable(self._owner.path, error) from error
 
-    def plain_rows(self, start: bytes, stop: bytes | None, most: int) -> Generator[list[Row], None, bytes | None]:
+    def plain_rows(
+        self, start: bytes, stop: bytes | None, most: int, clock: dict[int, int] | None = None
+    ) -> Generator[list[Row], None, bytes | None]:
         """Yield the rows with start <= physical key < stop, decoded straight from their blocks, in lists of `most`.
 
         It ends before a long key or a corrupt row, and returns the key at which `range` has to continue, if any.
+        With `clock`, it leaves out most rows that have no event beyond that version vector.
         """
         try:
             blocks = None if ROWS in self._databases else self._blocks(ROWS)
             if blocks is None:
                 return start
             blocks.set_range(start, stop)
-            while rows := blocks.rows(most, READ_BYTES_MAX, PREFIX + STEM):
+            while rows := blocks.rows(most, READ_BYTES_MAX, PREFIX + STEM, clock=clock):
                 yield rows
             return blocks.key() or None
         except lmdb.Error as error:
