@@ -66,6 +66,42 @@ def test_the_collected_rows_may_fill_a_window_of_chunks() -> None:
     assert [part.rows.count for part in pushes(cluster, "n0", "n1")] == [ROWS, 3 * ROWS]
 
 
+@pytest.mark.parametrize(("delay", "idle", "is_pushed"), [(DELAY, 0, True), (FAR, 0, False), (DELAY, 2.5, False)])
+def test_only_a_peer_that_has_just_proved_fast_gets_a_larger_push(delay: float, idle: float, is_pushed: bool) -> None:
+    cluster, (writer, _) = mesh(2, part_bytes=3 * SMALL)
+    cluster.delay = delay
+    write_many(writer)
+    cluster.run(4 * delay + idle)
+    write_many(writer, "backlog", 10 * ROWS)
+    cluster.until(cluster.equal, 5.0)
+    assert [part.rows.count for part in pushes(cluster, "n0", "n1")] == [ROWS, 10 * ROWS][: 1 + is_pushed]
+
+
+def test_a_push_that_does_not_fit_behind_another_waits_instead_of_being_pulled() -> None:
+    cluster, (writer, _) = mesh(2, part_bytes=3 * SMALL)
+    cluster.delay = FAR
+    writer.engine.transfers.bytes_in_flight_max = lambda: 12 * SMALL  # type: ignore[method-assign]
+    writer.engine.gossip.busy_until["default"] = float("inf")
+    write_many(writer, "first", 4 * ROWS)
+    cluster.run(DELAY)
+    keys = [row_key("second", str(number).ljust(SMALL // 8)) for number in range(40)]  # few events, so not collected
+    writer.write(lambda txn: [txn.put(key, kernels.presence_add(None, *txn.next_event())) for key in keys])
+    cluster.until(cluster.equal, 4 * FAR)
+    assert [part.rows.count for part in pushes(cluster, "n0", "n1")] == [4 * ROWS, 40] and not sent(cluster, m.Pull)
+
+
+def test_distant_busy_writers_are_not_pulled_from_once_their_pushes_have_been_timed() -> None:
+    cluster, nodes = mesh(2, heartbeat_interval=0.5, pull_interval=0.5)
+    cluster.delay = 0.3
+    for turn in range(60):
+        for node in nodes:
+            write_many(node, node.name)
+        cluster.run(0.1)
+        if turn == 20:
+            cluster.sent.clear()
+    assert not sent(cluster, m.Pull)
+
+
 def test_busy_writers_are_not_pulled_from_and_read_each_push_once() -> None:
     cluster, nodes = mesh(3, heartbeat_interval=0.2, pull_interval=0.2)
     cluster.delay = FAR

@@ -17,11 +17,14 @@ is in flight to a peer, small pushes continue, and larger ones wait until half o
 
 A busy writer is paced by its fastest peer, as in Nagle's algorithm: while every peer has a large push to acknowledge,
 the next large one waits. A row that is overwritten meanwhile is then read, sent and merged only once.
+Such a push may be larger for a peer that has just proved fast, since a pull would be read for that peer alone, and
+would repeat what other nodes are pushing to it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from crdtsync.clocks.vector import capped, covers, events_missing, missing
 from crdtsync.membership.placement import by_priority, priority
@@ -40,7 +43,10 @@ PUSH_SLACK = 0.0005  # seconds by which a late push lets the next one follow soo
 GRACE_MESH = 0.02  # seconds to wait for a push before pulling its events; in a full mesh it is probably in flight
 GRACE_FAN_OUT = 0.002  # the same in a large cluster, where most events arrive by pull
 GRACE_BUSY = 0.5  # the same in a full mesh for a busy bucket, whose pushes are collected and take long to arrive
-BUSY_SECONDS = 2.0  # how long a bucket counts as busy after this node has sent, collected or received a large push
+BUSY_SECONDS = 2.0  # how long a bucket counts as busy after this node has dealt with a large push
+GRACE_DELIVERIES = 3  # or this many times as long as a large push to the peer has just taken, up to BUSY_SECONDS
+# The limits on pushes grow, by up to this factor, to what a peer takes in this time at the rate it has just shown.
+WINDOW_GROWTH_MAX, WINDOW_SECONDS = 4, 5.0
 PUSH_TIMEOUT = 3.0  # seconds after which an unacknowledged push counts as lost
 # The minimum time between pulls of a bucket, and between advertisements, is PACE * pull_interval in clusters of PACED
 # or more members. It is proportionally less in smaller clusters, and zero in a full mesh.
@@ -54,6 +60,14 @@ LIGHT_PAIRS = 16  # pairs of a changed bucket and a peer in a light push
 LIGHT_EVENTS = 64  # events that a peer may lack in a light push
 SPOKE_PACE = 0.002  # seconds between two rounds of pushes to spokes, for each spoke but the first
 BULK_PAUSE = 0.5  # seconds without pushes to a peer that should pull instead
+
+
+class Delivery(NamedTuple):
+    """An acknowledged large push, which shows how fast a peer and its link are."""
+
+    size: int  # bytes of its rows
+    seconds: float  # until the acknowledgement
+    ended_at: float
 
 
 class Gossip:
@@ -73,6 +87,7 @@ class Gossip:
         self.all_dirty = False  # whether the next push also covers the buckets that are created until then
         self.push_at, self.last_push = NEVER, float("-inf")
         self.busy_until: dict[str, float] = {}  # by bucket
+        self.deliveries: dict[str, Delivery] = {}  # the latest, by node
         self.for_spokes: set[str] = set()  # buckets with something to push to the spokes
         self.spokes_at = float("-inf")  # the earliest time for that
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
@@ -175,12 +190,12 @@ class Gossip:
         """Read and send each peer's push. Peers with the same base share one chunk."""
         ctx, is_busy = self.ctx, self._is_busy(bucket)
         made: list[tuple[Clock, int, Part | None]] = []
-        for peer, base in ready:
+        for peer, base in sorted(ready, key=lambda each: each[0].in_flight_bytes):  # the highest limit is likely first
             limit = self._push_limit(peer)
             most = limit or (self._busy_push_limit(peer) if is_busy else ctx.settings.part_bytes)
             for other, bound, shared in made:
-                if other == base and bound == most:
-                    part = shared
+                if other == base and (bound >= most or shared is not None):
+                    part = shared if shared is None or bound <= most or shared.rows.size() <= most else None
                     break
             else:
                 is_futile = bucket in peer.too_large and peer.too_large[bucket].items() <= _behind(base, clock).items()
@@ -200,16 +215,28 @@ class Gossip:
 
     def _busy_push_limit(self, peer: Peer) -> int:
         """Return the size limit in bytes for a push of a busy bucket, which may stand for a whole window of pushes."""
-        settings, transfers = self.ctx.settings, self.transfers
-        if 2 * transfers.bytes_in_flight(peer) > transfers.bytes_in_flight_max():
-            return settings.part_bytes
-        window = min(settings.credit_parts * settings.part_bytes, transfers.bytes_in_flight_max())
-        return max(window, settings.part_bytes)
+        settings = self.ctx.settings
+        window = min(settings.credit_parts * settings.part_bytes, self.transfers.bytes_in_flight_max())
+        return max(min(int(self._growth(peer) * window), settings.cluster.part_bytes_max), settings.part_bytes)
 
     def _push_limit(self, peer: Peer) -> int:
         """Return the size limit in bytes for a push to a congested peer, or 0 if it is not congested."""
         under_way, bound = self.transfers.bytes_in_flight(peer), self.transfers.bytes_in_flight_max()
-        return 0 if under_way < bound else SMALL if under_way < 2 * bound else 1
+        if 2 * under_way <= bound or 2 * under_way <= (bound := int(self._growth(peer) * bound)):
+            return 0
+        return self.ctx.settings.part_bytes if under_way < bound else SMALL if under_way < 2 * bound else 1
+
+    def _growth(self, peer: Peer) -> float:
+        """Return the factor by which the limits on pushes to a peer exceed those that suit any link."""
+        delivery = self._recent_delivery(peer.node)
+        if delivery is None:
+            return 1
+        taken = WINDOW_SECONDS * delivery.size / max(delivery.seconds, PUSH_SLACK)
+        return min(max(taken / self.transfers.bytes_in_flight_max(), 1), WINDOW_GROWTH_MAX)
+
+    def _recent_delivery(self, node: str) -> Delivery | None:
+        delivery = self.deliveries.get(node)
+        return delivery if delivery is not None and delivery.ended_at + BUSY_SECONDS > self.ctx.now else None
 
     def _more_than_own(self, believed: Clock, clock: Clock) -> bool:
         """Return whether a peer also lacks events that other nodes wrote."""
@@ -248,6 +275,10 @@ class Gossip:
         self.transfers.note_link_progress(peer)
         for bucket, in_flight in peer.in_flight.items():
             if credit.transfer in in_flight:
+                push, now = in_flight[credit.transfer], self.ctx.now
+                if push.size > SMALL:
+                    self.deliveries[peer.node] = Delivery(push.size, now - push.sent_at, now)
+                    self.busy_until[bucket] = now + BUSY_SECONDS
                 peer.acknowledged(bucket, credit.transfer)
                 if bucket in peer.waiting:
                     peer.waiting.discard(bucket)
@@ -328,6 +359,8 @@ class Gossip:
             ctx.send(link, Credit(transfer=part.transfer, push=True, number=0, window=ctx.settings.credit_parts))
             self.credits_unsent += 1
             self.credited_bytes += part.rows.size()
+        if self.behind.get(part.bucket, (NEVER, ""))[1] == peer.node and part.rows.size() > SMALL:
+            del self.behind[part.bucket]  # its pushes do arrive, so the wait for the next one begins again
         self._advanced(part, peer, by_push=True)
 
     def credits_can_wait(self) -> bool:
@@ -341,7 +374,7 @@ class Gossip:
         for gone in self.parked.add(BufferedPush(link, peer, part, staged)):
             self.ctx.counters["pushes_parked_refused"] += 1
             self._refuse(gone.link, gone.part, verdicts.STALE_BASE)
-        self.schedule_pull(part.bucket, peer, self._grace(part.bucket))
+        self.schedule_pull(part.bucket, peer, self._grace(part.bucket, peer))
 
     def _unpark(self, bucket: str) -> None:
         """Retry the buffered pushes of a bucket whose version vector has advanced."""
@@ -404,16 +437,20 @@ class Gossip:
         listening = len(ctx.replica.roster().listening)
         return 0.0 if ctx.full_mesh() else PACE * ctx.settings.pull_interval * min(1, listening / PACED)
 
-    def _grace(self, bucket: str) -> float:
-        """Return the seconds to wait for a push before pulling its events."""
+    def _grace(self, bucket: str, peer: Peer) -> float:
+        """Return the seconds to wait for a peer's push before pulling its events."""
         if not self.ctx.full_mesh():
             return self.ctx.jitter(GRACE_FAN_OUT)
-        return self.ctx.jitter(GRACE_BUSY if self._is_busy(bucket) else GRACE_MESH)
+        if not self._is_busy(bucket):
+            return self.ctx.jitter(GRACE_MESH)
+        delivery = self._recent_delivery(peer.node)
+        taken = 0.0 if delivery is None else delivery.seconds
+        return self.ctx.jitter(min(max(GRACE_DELIVERIES * taken, GRACE_BUSY), BUSY_SECONDS))
 
     def on_peer_clock(self, peer: Peer, bucket: str) -> None:
         """Schedule a pull if a peer's heartbeat shows it ahead, after a grace period for pushes in flight."""
         if not self.ctx.replica.has(bucket, peer.clock.get(bucket, {})):
-            self.schedule_pull(bucket, peer, self._grace(bucket))
+            self.schedule_pull(bucket, peer, self._grace(bucket, peer))
 
     def schedule_pull(self, bucket: str, peer: Peer, delay: float) -> None:
         """Schedule a pull from `peer` in `delay` seconds. It is skipped if the events arrive before then."""
@@ -433,7 +470,7 @@ class Gossip:
         """Schedule another pull after a transfer, if some peer is still ahead."""
         ahead = self._ahead(bucket)
         for peer in ahead:
-            self.schedule_pull(bucket, peer, self._grace(bucket))
+            self.schedule_pull(bucket, peer, self._grace(bucket, peer))
         if not ahead and not self.parked.of(bucket):
             self.behind.pop(bucket, None)  # the events have arrived by another route
 
@@ -550,6 +587,7 @@ class Gossip:
     def _anti_entropy(self) -> None:
         """Run a periodic anti-entropy round: detect lost pushes, and pull from one random peer if it is ahead."""
         ctx = self.ctx
+        self.deliveries = {node: each for node, each in self.deliveries.items() if self._recent_delivery(node)}
         for peer in ctx.partners():
             self._expire_pushes(peer)
             self.resume_deferred(peer)
@@ -558,7 +596,7 @@ class Gossip:
         for peer in ctx.sample(ctx.partners(), 1):
             for bucket, clock in peer.clock.items():
                 if not ctx.replica.has(bucket, clock):
-                    self.schedule_pull(bucket, peer, self._grace(bucket) if self._is_busy(bucket) else 0.0)
+                    self.schedule_pull(bucket, peer, self._grace(bucket, peer) if self._is_busy(bucket) else 0.0)
 
     def _expire_pushes(self, peer: Peer) -> None:
         """Treat long-unacknowledged pushes as lost. The timeout is longer while bulk data is in flight."""
