@@ -43,8 +43,8 @@ PUSH_SLACK = 0.0005  # seconds by which a late push lets the next one follow soo
 GRACE_MESH = 0.02  # seconds to wait for a push before pulling its events; in a full mesh it is probably in flight
 GRACE_FAN_OUT = 0.002  # the same in a large cluster, where most events arrive by pull
 GRACE_BUSY = 0.5  # the same in a full mesh for a busy bucket, whose pushes are collected and take long to arrive
-BUSY_SECONDS = 2.0  # how long a bucket counts as busy after this node has dealt with a large push
 GRACE_DELIVERIES = 3  # or this many times as long as a large push to the peer has just taken, up to BUSY_SECONDS
+BUSY_SECONDS = 2.0  # how long a bucket counts as busy after this node has dealt with a large push
 # The limits on pushes grow, by up to this factor, to what a peer takes in this time at the rate it has just shown.
 WINDOW_GROWTH_MAX, WINDOW_SECONDS = 4, 5.0
 PUSH_TIMEOUT = 3.0  # seconds after which an unacknowledged push counts as lost
@@ -194,8 +194,9 @@ class Gossip:
             limit = self._push_limit(peer)
             most = limit or (self._busy_push_limit(peer) if is_busy else ctx.settings.part_bytes)
             for other, bound, shared in made:
-                if other == base and (bound >= most or shared is not None):
-                    part = shared if shared is None or bound <= most or shared.rows.size() <= most else None
+                if other == base and (bound >= most or shared is not None):  # another read would find the same
+                    is_too_large = shared is not None and bound > most and shared.rows.size() > most
+                    part = None if is_too_large else shared
                     break
             else:
                 is_futile = bucket in peer.too_large and peer.too_large[bucket].items() <= _behind(base, clock).items()
@@ -222,7 +223,9 @@ class Gossip:
     def _push_limit(self, peer: Peer) -> int:
         """Return the size limit in bytes for a push to a congested peer, or 0 if it is not congested."""
         under_way, bound = self.transfers.bytes_in_flight(peer), self.transfers.bytes_in_flight_max()
-        if 2 * under_way <= bound or 2 * under_way <= (bound := int(self._growth(peer) * bound)):
+        if 2 * under_way > bound:
+            bound = int(self._growth(peer) * bound)
+        if 2 * under_way <= bound:
             return 0
         return self.ctx.settings.part_bytes if under_way < bound else SMALL if under_way < 2 * bound else 1
 

@@ -92,7 +92,8 @@ class DeltaReader:
                 view = View(held, core.table.snapshot()) if few is None else None
                 versions = self._versions(held)
                 known = {} if view is None else core.actors.to_indexes(catalog.expand(bucket, clock))
-                self.large_reads += bool(known if few is None else clock and len(few) > most)
+                has_part = bool(known if few is None else clock)
+                self.large_reads += has_part and (few is None or len(few) > most)
             if view is not None and not known and held.rows > STREAMED_ROWS:
                 with closing(view):
                     packed = yield from self._pack_sorted(view.sorted_rows(), part_bytes, bytes_max)
