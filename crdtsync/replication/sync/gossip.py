@@ -191,7 +191,7 @@ class Gossip:
         ctx, is_busy = self.ctx, self._is_busy(bucket)
         made: list[tuple[Clock, int, Part | None]] = []
         for peer, base in sorted(ready, key=lambda each: each[0].in_flight_bytes):  # the highest limit is likely first
-            limit = self._push_limit(peer)
+            limit = self._push_limit(peer, is_busy=is_busy)
             most = limit or (self._busy_push_limit(peer) if is_busy else ctx.settings.part_bytes)
             for other, bound, shared in made:
                 if other == base and (bound >= most or shared is not None):  # another read would find the same
@@ -220,10 +220,10 @@ class Gossip:
         window = min(settings.credit_parts * settings.part_bytes, self.transfers.bytes_in_flight_max())
         return max(min(int(self._growth(peer) * window), settings.cluster.part_bytes_max), settings.part_bytes)
 
-    def _push_limit(self, peer: Peer) -> int:
+    def _push_limit(self, peer: Peer, *, is_busy: bool) -> int:
         """Return the size limit in bytes for a push to a congested peer, or 0 if it is not congested."""
         under_way, bound = self.transfers.bytes_in_flight(peer), self.transfers.bytes_in_flight_max()
-        if 2 * under_way > bound:
+        if is_busy and 2 * under_way > bound:  # a peer pulls a backlog in other buckets, and would get that twice
             bound = int(self._growth(peer) * bound)
         if 2 * under_way <= bound:
             return 0
