@@ -6,6 +6,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,11 @@ WRITE = (
 EXPIRE = (
     "[node.orset('login').add('{name}{n}'), node.expire('login', 1000), node.lwwregister('brief{n}').set(1, ttl=0.2),"
     " node.map('kept:{name}{n}').update({{'a': 1}}, ttl=1000), node.expire('kept:{name}{n}', None)] and None"
+)
+# Writes without a pause: add long elements to a hundred sets, and count them.
+BURST = (
+    "all([node.orset('s%d' % (n % 100)).add('{name}%090d' % n), node.pncounter('adds').increment()]"
+    " for n in range({count}))"
 )
 READ = "[node.pncounter('rounds').value, sorted(node.orset('all').value), sorted(node.orset('last').value)]"
 
@@ -157,3 +163,27 @@ def test_snapshots_of_records_pass_between_releases(tmp_path: Path, commit: str)
         first.close()
         with crdtsync.open(tmp_path / "last", listen="127.0.0.1:0", join=[address], **QUICK) as last:
             assert last.digest() == digest
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", [COMMIT, "0d1b14d5"])
+def test_busy_writers_replicate_with_a_released_node(tmp_path: Path, commit: str) -> None:
+    """Writers that never pause send far larger pushes than a release did, and hold them back for longer."""
+    counts = {"old": 3_000, "first": 30_000, "second": 30_000}
+    with ExitStack() as stack:
+        old = Released(unpack_release(tmp_path, commit))
+        stack.callback(old.stop)
+        address = old.open(tmp_path / "old")
+        members = {"old": old}
+        for name in ("first", "second"):
+            node = stack.enter_context(crdtsync.open(tmp_path / name, listen="127.0.0.1:0", join=[address]))
+            members[name] = partial(lambda names, expression: eval(expression, names), {"node": node})
+
+        with ThreadPoolExecutor(len(members)) as pool:
+            assert all(pool.map(lambda name: members[name](BURST.format(name=name, count=counts[name])), members))
+
+        until(lambda: len({member("node.digest()") for member in members.values()}) == 1, 3 * SECONDS)
+        for member in members.values():
+            assert member("node.pncounter('adds').value") == sum(counts.values())
+            assert member("sum(len(node.orset(f's{n}').value) for n in range(100))") == sum(counts.values())
+            assert not {"peer_faults", "bad_frame", "started_over"} & set(member("node.status()['counters']"))
