@@ -45,7 +45,7 @@ def _obstacle(store: State, hub: Description, row: Row) -> str:
     if row.get("lost"):
         return f"The changes are gone. Drop it, and send the present records with: crdtsync hub backfill {row['flow']}"
     if row["kind"] == "report":
-        return "The record is stored, so there is nothing to replay. The report ends with its cause, or drop it."
+        return "The record is stored, so there is nothing to replay. Drop the report once you have dealt with it."
     if row["kind"] == "delivery":
         flow = next((flow for flow in hub.flows if flow.name == row["flow"] and flow.outbound), None)
         if flow is None:

@@ -18,7 +18,7 @@ const HEADINGS = {
   event: ["Quarantined event from", "A replay sends the event through its flow again."],
   delivery: ["Failed delivery to", "A replay sends the record as it is now."],
   saga: ["A saga's call to", "A replay sends the call, or starts a saga that is held."],
-  report: ["Report about a record from", "The record is stored. The report ends with its cause."],
+  report: ["Report about a record from", "The record is stored. Drop the report once you have dealt with it."],
 };
 const OUTCOMES = {
   replayed: ["good", "Replayed"], queued: ["warn", "Queued for the hub:"], failed: ["bad", "Failed again:"], skipped: ["bad", "Cannot replay:"],
