@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import functools
+import math
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -33,7 +34,19 @@ DEFAULT_NODE = "127.0.0.1:7410"  # the default client address of `crdtsync start
 CONNECT_TIMEOUT = 5.0  # seconds allowed for connecting to a node and identifying it
 
 
-class Duration(click.FloatRange):
+class Number(click.FloatRange):
+    """A FloatRange that refuses "nan", which click takes to be within every range."""
+
+    name = "number"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        number = super().convert(value, param, ctx)
+        if math.isnan(number):
+            self.fail(f"'nan' is not a valid {self.name}.", param, ctx)
+        return number
+
+
+class Duration(Number):
     """A range of seconds that also takes a unit, as in "10min"."""
 
     name = "duration"

@@ -147,6 +147,7 @@ def test_ca_key_can_be_in_another_directory(pki: Path, tmp_path: Path) -> None:
         ("client", "a\0b"),
         ("node", "n1", "--host", "a b"),
         ("node", "n", "--days", "0"),
+        ("node", "n", "--days", "nan"),
     ],
 )
 def test_invalid_arguments_are_rejected(

@@ -16,6 +16,7 @@ import click
 from crdtsync.cli.options import (
     Duration,
     Integer,
+    Number,
     Remote,
     address_of,
     connection_options,
@@ -145,7 +146,7 @@ def run_workloads(
 @click.option("--keys", type=Integer(min=1), metavar="N", help="Keys that all nodes write to.  [default: 10000]")
 @click.option(
     "--skew",
-    type=click.FloatRange(0, 10),
+    type=Number(0, 10),
     metavar="X",
     help="Zipfian exponent of the key distribution. 0 is uniform, and the YCSB benchmark uses 0.99.  [default: 0]",
 )

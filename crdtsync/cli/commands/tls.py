@@ -12,7 +12,7 @@ from urllib.parse import quote
 import click
 import msgspec
 
-from crdtsync.cli.options import Decorator, FilePath, output_option
+from crdtsync.cli.options import Decorator, FilePath, Number, output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import FileThere
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 INVALID = 5  # exit status: a certificate has a problem
 CA_CERT, CA_KEY = AUTHORITY_CERT, AUTHORITY_KEY
-DAYS = click.FloatRange(0, 36_500, min_open=True)
+DAYS = Number(0, 36_500, min_open=True)
 FOLDER = click.Path(file_okay=False, path_type=Path)
 FILE = FilePath(exists=True)
 
