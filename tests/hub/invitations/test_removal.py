@@ -112,7 +112,7 @@ def test_a_table_and_then_the_whole_hub_go_and_the_site_undoes_its_own_part(tmp_
         site = office.start().run_site(office.invite())
         office.enter_context(crdtsync.serve(site.node, serve="", admin=f"unix:{tmp_path}/leeds/admin.sock"))
         await_status(office.hub, "healthy")
-        assert "at each of those sites" in remove(office, "--table", "notes")
+        assert "at each of those sites: crdtsync hub remove --node DIR --unused" in remove(office, "--table", "notes")
         assert "run at leeds: crdtsync hub remove --node DIR --unused" in office.command("status").out
         clean_up(office, "--unused")
         assert till.run("SELECT name FROM sqlite_master WHERE type = 'trigger' AND tbl_name = 'notes'") == []

@@ -8,7 +8,7 @@ import crdtsync.hub
 from crdtsync.cli.commands.hub.status_report import full_lines, short_lines
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations import NotFound, Rejected
-from crdtsync.hub.runtime.removal import Request
+from crdtsync.hub.runtime.removal import Removal, Request
 from crdtsync.hub.runtime.removal.clean_up import clean_up
 from crdtsync.hub.runtime.removal.sites import SiteRemoval
 from crdtsync.web.metrics.hub import HubCollector
@@ -23,11 +23,11 @@ STOCK = "SELECT quantity FROM stock"
 class Chain:
     """An office, which is node0, and its branches.  Each has a SQLite file with the name of its node."""
 
-    def __init__(self, cluster, hub, folder):
+    def __init__(self, cluster, hub, folder, *more_tables):
         self.cluster, self.file = cluster, folder / "hub.toml"
         self.databases = [SQLite(folder / f"{node.name}.db") for node in cluster]
         for each in self.databases:
-            each.run("CREATE TABLE stock (id integer PRIMARY KEY, quantity int)")
+            each.run("CREATE TABLE stock (id integer PRIMARY KEY, quantity int)", *more_tables)
         self.schema = schema(self.databases[0])
         self.databases[0].run("INSERT INTO stock VALUES (1, 100)")
         assert init(folder, *self.databases, options=["--two-way", "--counters", "stock.quantity"]).code == 0
@@ -59,7 +59,7 @@ class Chain:
 
 @pytest.fixture
 def chain(virtual_cluster, hub, tmp_path):
-    return lambda size: Chain(virtual_cluster(size), hub, tmp_path)
+    return lambda size, *more_tables: Chain(virtual_cluster(size), hub, tmp_path, *more_tables)
 
 
 @pytest.mark.slow
@@ -150,3 +150,11 @@ def test_a_sale_that_has_arrived_counts_although_its_site_goes_before_the_merge(
     edit(sites.office, lambda editor: (editor.remove_flows_of("node1"), editor.remove_system("node1")))
     hub(crdtsync.hub.load(sites.file), node=sites.office.node)
     sites.have(93, 0)
+
+
+def test_a_site_that_was_not_invited_is_told_to_name_its_file_when_a_table_goes(chain):
+    sites = chain(2, "CREATE TABLE notes (code text PRIMARY KEY, body text)")
+    sites.file.write_text(re.sub(r'"[^"]*node1\.db"', '"${SET_ONLY_AT_THE_SITE}"', sites.file.read_text()))
+    removal = Removal(crdtsync.hub.load(sites.file), sites.office.pipeline.state, Request(tables=("notes",)))
+    advice = "The hub's objects stay in node1. Afterwards, run this at each of those sites: "
+    assert advice + "crdtsync hub remove FILE --node DIR --unused" in removal.plan()["notes"]

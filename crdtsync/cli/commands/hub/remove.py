@@ -131,8 +131,10 @@ def _file_of_site(remote: Remote, request: Request, site: str | None) -> HubConf
     from crdtsync.daemon.sites import directory
 
     membership = directory.load(Path(remote.nodes[0]))
-    if not remote.named or site or request.tables or request.systems or (request.unused and membership is None):
+    if not remote.named:
         raise click.UsageError("Missing argument 'FILE'. To clean up at a site, pass --node DIR instead.")
+    if site or request.tables or request.systems or (request.unused and membership is None):
+        raise click.UsageError("Missing argument 'FILE'. These options need the hub file.")
     if membership is None:
         return None
     if not (request.urls or membership.url):

@@ -144,9 +144,18 @@ class Removal:
     def _tableless(self) -> list[Flow]:
         return [flow for each in self._findings for flow in each.tableless]
 
+    def _commands_for_other_sites(self) -> dict[str, list[str]]:
+        """Map each command that another site has to run to its systems.  Only an invited site has no hub file."""
+        invited = {site.system for site in sites.load_all(self._store).values()} if self._store else set()
+        commands: dict[str, list[str]] = {}
+        for part in self._at_other_sites():
+            file = "" if self._request.is_whole or part.system in invited else " FILE"
+            unused = "" if self._request.is_whole else " --unused"
+            commands.setdefault(f"crdtsync hub remove{file} --node DIR{unused}", []).append(part.system)
+        return commands
+
     def _notes(self) -> Iterator[str]:
-        if others := [part.system for part in self._at_other_sites()]:
-            command = "crdtsync hub remove --node DIR" + ("" if self._request.is_whole else " --unused")
+        for command, others in self._commands_for_other_sites().items():
             yield f"The hub's objects stay in {listed(others)}. Afterwards, run this at each of those sites: {command}"
         if self._store is None or self._hubs is None:
             yield "Without the hub's state, pending changes are not delivered. Make sure that no hub is running."
