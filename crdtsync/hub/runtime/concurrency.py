@@ -78,9 +78,7 @@ class Concurrency:
             )  # as under an earlier file
             return
         absent = {name for name, member in self._other_members().items() if member["absent"] is not None}
-        if branches and (
-            me not in hubs or may_merge(branches, absent, members) or self._sites_apart_at == -math.inf
-        ):
+        if branches and (me not in hubs or may_merge(branches, absent, members) or self._sites_apart_at == -math.inf):
             self._sites_apart_at = self._pipeline.clock.monotonic()
         hubs |= self._beats().keys() - set(branches.values())
         layouts.note_apart(bool(hubs & absent) and not is_exclusive(config, but=branches))
