@@ -18,7 +18,7 @@ NO_CHANGE: dict[str, Any] = {"to_copy": [], "to_hand_over": [], "waits_for": [],
 
 
 def placement_status(local: LocalReplica, from_engine: dict[str, Any] | None = None) -> dict[str, Any]:
-    """Return the section; docs/guide/placement.md lists its fields."""
+    """Return the status's section on placement."""
     holdings, least = local.holdings, local.config.holders_min
     placement = holdings.placement()
     holders = _holders_by_pattern(placement)

@@ -10,7 +10,7 @@ from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.logs import change_starts
 
-# The built-in connectors that keep more than a record's last state, with the `mode` in which they do.
+# The built-in connectors that can take every change of a record, with the `mode` in which they do.
 MODES = {
     "http": "",
     "kafka": "",
@@ -46,7 +46,7 @@ def _obstacle(config: HubConfig, flow: Flow, kind: str) -> str:
         return 'deliver = "changes" is for a flow with direction = "out", to a resource that the hub does not read.'
     if kind in BUILT_IN and kind not in MODES:
         return (
-            f'{kind} keeps only the last state of a record. Remove deliver = "changes", or send the changes to a '
+            f'The hub cannot deliver every change to {kind}. Remove deliver = "changes", or send the changes to a '
             "webhook, a broker, a Redis stream or a history table in PostgreSQL or Delta Lake."
         )
     if MODES.get(kind) and flow.options.mode != MODES[kind]:

@@ -264,7 +264,7 @@ LOG, REDIS = 'type = "tests.hub.fakes:Log"', 'type = "redis"\nurl = "redis://127
         ),
         (REDIS, f'direction = "out"\nmode = "write-through"\n{CHANGES}', 'Set mode = "stream"'),
         (REDIS, 'direction = "out"\nmode = "stream"\nresource = "s"\nformat = "debezium"', "describes a change"),
-        ('type = "sqlite"\npath = "a.db"', f'direction = "out"\n{CHANGES}', "sqlite keeps only the last state"),
+        ('type = "sqlite"\npath = "a.db"', f'direction = "out"\n{CHANGES}', "deliver every change to sqlite"),
     ],
 )
 def test_a_setting_that_cannot_work_is_refused_with_its_line(settings, keys, message):
