@@ -59,7 +59,11 @@ class Look:
         return [each for each in self.likenesses if each.flow.resource not in self.tables]
 
     def read_again(self, flows: Sequence[Flow]) -> None:
-        self.tables |= self.reader.read(self.catalogue, flows)
+        """A rename since the last reading ends the look, whose later steps would add a column with the old name."""
+        tables = self.reader.read(self.catalogue, flows)
+        if any(_may_have_renamed(self.tables[name], tables[name]) for name in tables.keys() & self.tables.keys()):
+            self.is_outdated = self.is_unfinished = True
+        self.tables |= tables
 
     def note_schema_change(self) -> None:
         self.copies.worker.context.schema_changes[self.copies.system] += 1
@@ -78,3 +82,9 @@ class Look:
         self.note_altered(changed)
         self.is_unfinished |= bool(changed)
         return bool(changed)
+
+
+def _may_have_renamed(before: TableDefinition, after: TableDefinition) -> bool:
+    """Return whether a table has both lost and gained a column."""
+    old, new = ({column.name for column in table.columns} for table in (before, after))
+    return bool(old - new and new - old)
