@@ -28,9 +28,9 @@ def test_the_refusal_of_a_trigger_is_a_dead_letter_that_can_be_replayed(sites):
 def test_a_total_beyond_a_check_or_a_range_is_a_conflict(sites, kind):
     both = sites.after_sales(sites.stocked(kind, type="smallint CHECK (quantity >= 0)"))
     sites.stop()
-    for each in both:
-        sell(each, 1, 90)
-        sell(each, 2, -30_000)
+    for more, each in enumerate(both):  # equal changes would also raise the question whether they are one
+        sell(each, 1, 90 + more)
+        sell(each, 2, -30_000 - more)
     sites.start()
     until(lambda: [row["kind"] for row in sites.questions()] == ["oversold"] * 2)
     assert not rows(sites.running, state.DEAD_LETTERS)

@@ -162,7 +162,7 @@ def test_the_first_start_waits_for_the_backfill_of_every_partition(erp, hub, mon
 
     monkeypatch.setattr(Log, "scan", scan_late)
     running = hub(file())
-    until(lambda: "The backfill of erp.stock" in said(running) or changes(running))
+    until(lambda: "has not finished reading the existing records" in said(running) or changes(running))
     assert not changes(running)
     may_scan.set()
     until(lambda: units(running) == dict.fromkeys(KEYS, 1))
