@@ -21,7 +21,7 @@ from tests.hub.helpers import flow, ready, system, until
 
 REORDER = """select p._key as id from product p left join stock s on s.sku = p._key
              group by p._key having total(s.quantity) < 5"""
-SOURCES = '[hub]\nfailover_after = "1.5s"\n[entities.product]\n[entities.stock]\n'
+SOURCES = "[entities.product]\n[entities.stock]\n"
 
 
 class Warehouse(Log):
@@ -43,7 +43,8 @@ class Warehouse(Log):
 
 
 def hub_file(sql=REORDER, erp_nodes="", other_nodes=""):
-    text = SOURCES + f'[systems.erp]\ntype = "{__name__}:Warehouse"\n{erp_nodes}\n' + system("out", extra=other_nodes)
+    """The node of `out` merges, because the file names it first."""
+    text = SOURCES + system("out", extra=other_nodes) + f'[systems.erp]\ntype = "{__name__}:Warehouse"\n{erp_nodes}\n'
     text += "".join(flow("erp", "in", f'resource = "{name}"', name) for name in ("product", "stock"))
     return text + entity("reorder", '"id"', sql) + flow("out", "out", 'deliver = "changes"', "reorder")
 
@@ -172,7 +173,8 @@ def test_a_backfill_on_another_node_is_merged_first(crdtsync_cluster, hub, erp, 
     monkeypatch.setattr(LinkFollower, "_ready", merge_stock_late)
     text = hub_file(erp_nodes=f'nodes = ["{second.name}"]', other_nodes=f'nodes = ["{first.name}"]')
     hubs = [hub(text, node=first), hub(text, node=second)]
-    until(lambda: [each.pipeline.merging for each in hubs] == [True, False])
+    standings = [(True, {"out"}), (False, {"erp"})]  # before they have heard of each other, both may merge
+    until(lambda: [(each.pipeline.merging, each.pipeline.layouts.standing.systems) for each in hubs] == standings)
     erp.may_scan.set()
     ready(hubs[1])
     until(lambda: awaited(hubs[0]) == ("merging", "stock") or "reorder:plenty" in first)
