@@ -89,10 +89,10 @@ def test_a_row_counts_once_if_the_successor_has_read_further_in_two_copies(site,
     for copy in takeover.databases[1:]:
         takeover.sync(copy, add(100))
     takeover.fail()
-    for copy in takeover.databases[1:]:
-        execute(copy, add(1000))
+    for copy, amount in zip(takeover.databases[1:], (1000, 2000), strict=True):  # equal ones would raise a question
+        execute(copy, add(amount))
     takeover.catch_up(order)
-    takeover.check(2210)
+    takeover.check(3210)
 
 
 @in_every_order
