@@ -91,14 +91,15 @@ class Site:
     def settle(self, answer=None, patience=PATIENCE):
         """Wait until both databases hold exactly what the ledger has, and the status agrees.
 
-        `answer(conflict)` is the side that the operator takes.  Without it, a question has to lapse by itself.
+        `answer(conflict)` is the side that the operator takes.  Without a side, a question has to lapse by itself.
         """
         deadline = time.monotonic() + patience
         with self.application.paused():
             while True:
                 passes, status = self.hub.strict_status()
                 for conflict in self.hub.conflicts() if answer and status["open_conflicts"] else ():
-                    self.hub.resolve(conflict, answer(conflict))
+                    if side := answer(conflict):
+                        self.hub.resolve(conflict, side)
                 is_late = time.monotonic() > deadline
                 if passes or is_late:
                     differences = [each for name in self.databases for each in self.differences(name)]

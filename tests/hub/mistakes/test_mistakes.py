@@ -4,6 +4,7 @@ import json
 import subprocess
 import time
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 
@@ -91,6 +92,12 @@ def test_an_address_names_another_live_database(site):
 # -- flows
 
 
+def confirm_deletions(system, entity, conflict):
+    """A visit that was deleted while its table was not read can equal a new one in all but its key."""
+    is_of_flow = (conflict["kind"], conflict["flow"]) == ("deletions", f"{system}.{entity}.{entity}")
+    return system if is_of_flow and "may be that row under another key" in conflict["why"] else None
+
+
 def run_with_flow(site, system, entity, setting, *, asks, wrong_table=None):
     """One entity gets a flow of its own, with a wrong setting."""
     flow = f'system = "{system}"\nentity = "{entity}"\ndirection = "both"\nall_columns = true\nlatency_max = 0'
@@ -100,7 +107,7 @@ def run_with_flow(site, system, entity, setting, *, asks, wrong_table=None):
         site.has_first_rows(entity, "erp", "shop")
     if wrong_table:
         site.hub.remove_leftovers(wrong_table)
-    site.settle()
+    site.settle(partial(confirm_deletions, system, entity) if asks == "changed" else None)
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,12 @@
-"""Follows renames, and finds the tables whose migrations have settled, so that they may be altered."""
+"""Follows renames, and finds the tables whose migrations and flows have settled, so that they may be altered."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
 from crdtsync.hub.config.renames import stored_namings
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.migrations.holds import HoldReader
 from crdtsync.hub.rules.migrations.recopies import may_get_hold
 from crdtsync.hub.schema.tables import dropped_tables
@@ -12,6 +14,8 @@ from crdtsync.hub.schema.tables.look import Look
 from crdtsync.hub.schema.tables.naming_columns import note_naming_columns
 from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.gate.addresses import awaits_preview
+from crdtsync.hub.store.state import State
 from crdtsync.hub.store.successors import has_notice
 
 
@@ -42,6 +46,7 @@ class Settling:
             is_held = likeness is not None and may_get_hold(config, look.store, reader, likeness.model)
             is_held |= any(flow.entity in self._holds.of(name).held for name in (flow.system, flow.table_like))
             is_held |= has_notice(look.store, flow.system, flow.entity)
+            is_held |= table is not None and _awaits_acceptance(look.store, flow, reader, table)
             is_unknown = is_unnoted(look.store, reader, likeness.model if likeness else None)
             is_unknown |= look.reader.is_unnoted(flow, table) and (table is not None or renames.is_due(flow))
             if is_held or is_unknown or is_outdated or (likeness and renames.follow(likeness, table)):
@@ -64,3 +69,13 @@ class Settling:
         """Then the hub is about to start all tasks again."""
         running, systems = look.config.namings, {self._system, *look.models.systems}
         return any(stored_namings(look.store, name) != [e for e in running if e.system == name] for name in systems)
+
+
+def _awaits_acceptance(store: State, flow: Flow, reader: Flow, table: TableDefinition) -> bool:
+    """Return whether the copy's flow or its model's has a new `resource` or `key` that may still be a mistake.
+
+    The two flows decide which column is the model of which, so such a mistake would look like a migration.  A copy
+    that lacks a column of its own key does not wait for its own preview, which needs that column.
+    """
+    can_be_previewed = all(map(table.column, sql.key_columns(flow)))
+    return awaits_preview(store, reader) or (can_be_previewed and awaits_preview(store, flow))
