@@ -57,7 +57,8 @@ def test_a_converted_value_is_no_edit(site, kinds, is_personal, caplog):
 def test_sqlite_triggers_from_before_the_conversion_record_documents(site, caplog):
     """The stream renews the triggers, so those of a copy still name the text column until it has run."""
     caplog.set_level("INFO", "crdtsync.hub")
-    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, about text, n int", "(1, '[]', 0), (2, '[]', 0)")
+    values = "(1, '[1]', 0), (2, '[2]', 0)"  # an UPDATE of the only value that is not empty would pass for a formula
+    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, about text, n int", values)
     site.stop()
     source.run("""UPDATE item SET about = '"1"' WHERE id = 1""")
     target.run("UPDATE item SET about = '1.50' WHERE id = 2")

@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.hub.kit.catalogue import Column
-from crdtsync.hub.operations import actions, remembered, views
+from crdtsync.hub.operations import actions, letters, remembered, views
 from crdtsync.hub.rules.migrations.values import converted, survives
 from crdtsync.hub.schema.new_tables.forgotten import ForgottenRows
 from crdtsync.hub.store import state
@@ -167,6 +167,9 @@ def test_a_dropped_table_is_kept_until_an_answer_and_returns_without_its_rows(si
     target.run("UPDATE item SET label = 'c' WHERE id = 2")
     has(target, "SELECT name FROM customer", [("bob",)])
     until(lambda: questions(site), 90)
+    (report,) = rows(site.running, state.DEAD_LETTERS)
+    assert (report["kind"], report["payload"]) == ("report", {"label": "c"})
+    letters.drop(site.running.pipeline.state, [report["id"]])
     site.becomes_healthy()
     assert target.run("SELECT label FROM item ORDER BY id") == [("a",), ("c",)] and site.entities == {"customer"}
     answer(site, side)

@@ -224,7 +224,9 @@ def test_a_rename_within_a_rebuilt_table_is_a_question_for_which_only_that_table
     for each in (source, target):
         has(each, "SELECT id, title FROM tag ORDER BY id", [(1, "a"), (2, "b"), (3, "c" if side == "main" else None)])
     assert (target.rows("SELECT label FROM tag") is None) == (side == "main")
-    assert not list(site.running.pipeline.state.rows.items(state.DEAD_LETTERS))
+    letters = [each for _, each in site.running.pipeline.state.rows.items(state.DEAD_LETTERS)]
+    reports = [] if side == "main" else [("report", "3", {"label": "c"})]  # the value in the dropped column
+    assert [(each["kind"], each["key"], each["payload"]) for each in letters] == reports
 
 
 @long

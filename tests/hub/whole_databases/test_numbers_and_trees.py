@@ -36,7 +36,7 @@ def hire_at_both_sites(site):
 def test_different_rows_under_one_chosen_key_wait_and_equal_ones_do_not(site):
     source, target = site.prepare(SQLITE, TWO_WAY, STAFF)
     hire_at_both_sites(site)
-    site.warns("Conflicts")
+    site.warns("Keys that two databases have given to different rows: 1.")
     assert conflicts(site) == [("creation", "E-2")]
     target.run("UPDATE staff SET number = 'E-3' WHERE name = 'Tom'")
     for each in (source, target):
