@@ -11,6 +11,10 @@ from crdtsync.hub.operations import actions, letters, remembered, views
 from crdtsync.hub.rules.migrations.values import converted, survives
 from crdtsync.hub.schema.new_tables.forgotten import ForgottenRows
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links import columns as link_columns
+from crdtsync.hub.store.links.edit import EXISTS, INITIAL, Rules
+from crdtsync.hub.store.links.link import Link, Written
+from crdtsync.hub.store.links.observation import observe
 from tests.hub.helpers import rows, until
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, init, status_of
@@ -390,3 +394,12 @@ def test_all_copies_stay_while_their_table_waits_with_its_new_key_and_other_tabl
 )
 def test_which_values_survive_another_type(old, new, value, result, lost):
     assert converted(value, Column("", old), new) == result and not survives(lost, Column("", old), new)
+
+
+def test_an_edit_follows_the_write_whose_echo_is_read_after_a_conversion():
+    row, rules = {EXISTS: True, "size": "6"}, Rules({}, history=False)
+    link = Link(pending=dict(row), written={name: Written(value, value, INITIAL) for name, value in row.items()})
+    link_columns.convert(link, "size", 6, int)
+    assert observe(link, rules, row | {"size": 6}, 1, 10.0, own=True) == []
+    assert observe(link, rules, row | {"size": 8}, 2, 11.0) == ["size"]
+    assert link.edits["size"].after == INITIAL

@@ -18,8 +18,13 @@ def forget(link: Link, name: str) -> None:
 
 
 def convert(link: Link, name: str, known: Any, converted: Callable[[Any], Any]) -> None:
-    """Follow a column to its new type.  The system now has `known`, and the field's other values are `converted`."""
-    assumptions.assume(link, name, known)
+    """Follow a column to its new type.  A known value becomes `known`, and the field's other values are `converted`.
+
+    A value that is only pending stays unknown.  Otherwise its echo would show nothing new, and the system's next edit
+    would seem to be made without it.
+    """
+    if name in link.known:
+        assumptions.assume(link, name, known)
     link.stamped_write = None
     if name in link.pending:
         link.pending[name] = converted(link.pending[name])
