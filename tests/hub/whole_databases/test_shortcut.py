@@ -37,8 +37,8 @@ ROWS = """
 def test_rows_and_changes_of_all_types_take_the_shortcut(databases, connect, options, monkeypatch):  # noqa: F811
     take, taken, left = Express.take, Counter(), []
 
-    def counted_take(self, work, events, origin, page_id):
-        found = take(self, work, events, origin, page_id)
+    def counted_take(self, work, events, origin, *others):
+        found = take(self, work, events, origin, *others)
         taken[origin.kind] += len([event for event in events if not event.own])
         left.extend(events[number].resource for number in found.left if not events[number].own)
         return found
