@@ -1,8 +1,8 @@
 """Compares the renames that nodes have made concurrently.
 
-A successor reads the same events as the former node, and so makes the same renames.  If that node's rows arrive before
-the successor has repeated them all, the successor is *behind*: its records are the later ones by the clock, but the
-earlier ones by the log.  A join then counts only the renames that it has yet to make, as the former node's.
+A successor reads the same events as the former node, and so makes the same renames.  A join counts only the renames
+that one of the two has yet to make.  If the former node's rows arrive before the successor has repeated them all, the
+successor is *behind*: its records are the later ones by the clock, but the earlier ones by the log.
 """
 
 from __future__ import annotations
@@ -19,11 +19,12 @@ from crdtsync.hub.store.state import State
 
 
 class Lag(NamedTuple):
-    """A successor has repeated only the first of the former node's renames of one entity."""
+    """A successor has repeated the former node's renames of one entity.  At most one of the two has made more."""
 
     former: str  # the name of that node
     successor: str
-    missing: list[Rename]
+    missing: list[Rename]  # those that only the former node has made
+    further: list[Rename]  # those that only the successor has made
     own_keys: dict[str, str]  # the successor's for the former node's.  They differ for parked records
 
 
@@ -40,8 +41,9 @@ def find_lags(store: State, copies: Copies, fork: Fork) -> dict[str, Lag]:
         if len(by_node) == 2:
             (former, made), (successor, repeated) = by_node.items()
             pairs, missing = list(zip(made, repeated, strict=False)), made[len(repeated) :]
-            if missing and all(_event(one) == _event(other) for one, other in pairs) and not _is_read(store, missing):
-                lags[entity] = Lag(former, successor, missing, {one.new: other.new for one, other in pairs})
+            if all(_event(one) == _event(other) for one, other in pairs) and not (missing and _is_read(store, missing)):
+                own_keys = {one.new: other.new for one, other in pairs}
+                lags[entity] = Lag(former, successor, missing, repeated[len(made) :], own_keys)
     return lags
 
 

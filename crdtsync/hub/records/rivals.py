@@ -103,9 +103,10 @@ def find(store: State, copies: Copies, fork: Fork, lags: Mapping[str, Lag]) -> d
                 else:
                     writers[copy.entity].setdefault(node, _Writer(page.id)).add(copy)
     for entity, lag in lags.items():
-        writers[entity][lag.former].keep_renames(lag.missing)
-        writers[entity][lag.successor].keep_renames([])
-        writers[entity][lag.successor].own_keys = lag.own_keys
+        former, successor = writers[entity][lag.former], writers[entity][lag.successor]
+        former.keep_renames(lag.missing)
+        successor.keep_renames(lag.further)
+        former.own_keys, successor.own_keys = {own: key for key, own in lag.own_keys.items()}, lag.own_keys
     return {
         entity: _disputed(store, _by_record(list(by_node.values()))) | joined[entity]
         for entity, by_node in writers.items()

@@ -106,6 +106,16 @@ def test_a_row_counts_once_if_its_key_has_changed_before_it_was_copied(site, ord
     takeover.check(1110, key=2)
 
 
+def test_a_row_counts_once_if_the_successor_has_changed_its_key_once_more(site):
+    takeover = Takeover(site)
+    takeover.sync(takeover.erp, LAMP, "UPDATE items SET id = 2")
+    takeover.fail()
+    execute(takeover.erp, "UPDATE items SET id = 3")
+    execute(takeover.branch, add(1000))
+    takeover.catch_up(["original", "node", "copy"])
+    takeover.check(1010, key=3)
+
+
 def test_the_copy_of_an_earlier_row_under_the_new_key_adds_nothing_to_a_renamed_record(site):
     takeover = Takeover(site)
     takeover.sync(takeover.erp, LAMP)

@@ -49,8 +49,9 @@ class Forks:
         if (fork := self._copies.follow(heads.values())) is None:
             return
         lags = find_lags(self._store, self._copies, fork)
-        self._skip_renames(new_unit, lags.values())
-        self._reunite_places(new_unit, fork, lags)
+        behind = {entity: lag for entity, lag in lags.items() if lag.missing}
+        self._skip_renames(new_unit, behind.values())
+        self._reunite_places(new_unit, fork, behind)
         for entity, found in rivals.find(self._store, self._copies, fork, lags).items():
             if found and entity in self._mergers:
                 log.info(

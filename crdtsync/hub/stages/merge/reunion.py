@@ -97,14 +97,17 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival],
         _publish_again(records, record, shown.merged)
 
 
-def _place_created_row(places: Places, route: Route, key: str, renamer: _Side, successor: _Side) -> None:
-    """Note a row that the successor may have created under the record's former key.  The rename knew of no row."""
-    former = successor.rival.former_key
+def _place_created_row(places: Places, route: Route, key: str, renamer: _Side, other: _Side) -> None:
+    """Note a row that the other side has created under the record's former key.  The rename knew of no row.
+
+    A successor may have sent whatever it has planned.  A node that is cut off sends nothing, so it needs a result.
+    """
+    former, is_successor = other.rival.former_key, other.rival.is_successor
     if route.two_way:
-        had_row, has_row = (side.links.get(route.link_prefix, NO_LINK).may_exist for side in (renamer, successor))
-        is_created = has_row and not had_row
+        before, link = (side.links.get(route.link_prefix, NO_LINK) for side in (renamer, other))
+        is_created = (link.may_exist if is_successor else link.known.get(EXISTS) is True) and not before.may_exist
     else:
-        is_created = route.places in successor.rival.freed
+        is_created = is_successor and route.places in other.rival.freed
     if is_created and key != former and not (places.get(key).location or places.get(former).records):
         if planned := places.get(former).awaits:
             places.abandon_move(planned)
@@ -117,7 +120,7 @@ def _follow_rename(
     """Return a side as the rename would have left it.  The merge finds its conflicts again under the new key."""
     records = work.entity(record.entity)
     side = _side_of(records, rival)
-    for route in routes if rival.is_successor else ():
+    for route in routes:
         if route.flow.entity == record.entity and route.moves_rows and route.link_prefix not in records.layout.branches:
             _place_created_row(Places(work, route), route, record.key, renamer, side)
     links = {prefix: resealed(fields, link, record.key) for prefix, link in side.links.items()}
