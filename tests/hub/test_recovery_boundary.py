@@ -37,7 +37,7 @@ RESULTS = {
     # its verdict on the rows, links or dropped column that it is handed
     "rows.doubtful_updates", "rows.unechoed_updates", "reverted.is_lost_row", "reverted.screen", "undated.asks",
     "undated.without_compared_marks", "reused_ids.pair_newcomers", "questions.about_missing",
-    "lost_time.time_of_document", "older_dumps.may_explain_drop",
+    "reused_ids.pair_unlogged_newcomers", "lost_time.time_of_document", "older_dumps.may_explain_drop",
     # a finished entry for operators
     "reports.state_of", "reports.phase_of", "reports.about_hub", "older_dumps.risks_of_copying",
 }  # fmt: skip

@@ -10,6 +10,7 @@ from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
 from crdtsync.hub.rules.migrations.models import load_model
@@ -51,8 +52,11 @@ def backfilled_at(store: State, flow: Flow) -> float:
 def has_first_copy(store: State, flow: Flow, readers: Sequence[Flow]) -> bool:
     """Return whether a restored table has got the rows without a time of creation, since its backup has the hub's mark.
 
-    A table that has joined later, or an earlier gap, may have added such rows.  `readers` are the entity's flows.
+    A table that has joined later, or an earlier gap, may have added such rows.  The mark says nothing about a table
+    that was dropped and created again.  `readers` are the entity's flows.
     """
+    if (gap := open_gap(store, flow.name)) is not None and gap.was_dropped:
+        return False
     system = known.load(store, flow.system)
     starts = {each.name: backfilled_at(store, each) for each in readers}
     if system is None or not system.left or not 0 < system.marked_since <= starts[flow.name]:
