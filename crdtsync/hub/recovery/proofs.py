@@ -53,9 +53,10 @@ def has_first_copy(store: State, flow: Flow, readers: Sequence[Flow]) -> bool:
     """Return whether a restored table has got the rows without a time of creation, since its backup has the hub's mark.
 
     A table that has joined later, or an earlier gap, may have added such rows.  The mark says nothing about a table
-    that was dropped and created again.  `readers` are the entity's flows.
+    that was dropped and created again, or about a standby that has taken over while the backfill was ahead of the log.
+    `readers` are the entity's flows.
     """
-    if (gap := open_gap(store, flow.name)) is not None and gap.was_dropped:
+    if (gap := open_gap(store, flow.name)) is not None and gap.may_lack_first_copy:
         return False
     system = known.load(store, flow.system)
     starts = {each.name: backfilled_at(store, each) for each in readers}
