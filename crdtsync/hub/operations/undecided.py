@@ -36,6 +36,7 @@ class Undecided:
         self._hub = hub
         self._records: dict[str, dict[str, str]] = defaultdict(dict)  # by subject and conflict
         self._incidents: dict[str, str] = {}  # for each part of one, the id that covers it
+        self._affected: set[str] = set()  # the flows of those parts, or their entities
         self._duplicates: dict[str, list[Row]] = defaultdict(list)  # by entity, the questions about its unique values
         self.disputed: set[tuple[str, str]] = set()  # the entity and key of the records whose rows wait
 
@@ -47,6 +48,7 @@ class Undecided:
             return
         if incidents.KIND in conflict:
             self._incidents[conflict["id"]] = incidents.id_of(conflict)
+            self._affected.add(conflict.get("flow") or entity)
         if subject:
             self._records[subject][conflict["id"]] = f"{entity}:{shown_key(self._hub, entity, key)}" if key else entity
         if key and subject in ("keys", "urgent"):
@@ -73,8 +75,9 @@ class Undecided:
             yield alerts.QUESTION.alert(text, subject=f"{duplicates.KIND}/{entity}")
         if self.covered:
             text = (
-                f"A lost log or a restore has left {len(self.covered):,} conflicts, whose rows stay as they are. One "
-                f"answer can decide them all. See: crdtsync hub conflicts show {max(self._incidents.values())}"
+                f"A lost log or a restore has left {len(self.covered):,} conflicts about "
+                f"{listed(sorted(self._affected), 3)}, whose rows stay as they are. One answer can decide them all. "
+                f"See: crdtsync hub conflicts show {max(self._incidents.values())}"
             )
             yield alerts.QUESTION.alert(text, subject=incidents.KIND)
 

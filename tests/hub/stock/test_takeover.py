@@ -171,7 +171,7 @@ def test_where_the_log_is_gone_a_person_decides(in_doubt):
     sides = {sku: [side["value"] for side in row["sides"]] for sku, row in day.conflicts().items()}
     assert sides == {"sold": [98, 100], "counted": [50, 100]}
     (warning,) = [each for each in status(day.store)["warnings"] if "conflicts" in each]
-    assert "has left 2 conflicts" in warning and "crdtsync hub conflicts show" in warning
+    assert "has left 2 conflicts about product," in warning and "crdtsync hub conflicts show" in warning
     assert day.conflicts()["sold"]["id"] in str(why(day.store, "product:sold"))
     day.sell(day.b, "counted", 1)
     day.b.map("product:counted")["title"] = "New"
