@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from crdtsync.hub.records.places import Place, read_place
-from crdtsync.hub.records.rival_renames import Lag
+from crdtsync.hub.records.rival_renames import Replay
 from crdtsync.hub.store.logs.copies import Copies, Fork
 
 
@@ -38,14 +38,14 @@ class RivalPlaces(NamedTuple):
 Dispute = list[RivalPlaces]
 
 
-def find(copies: Copies, fork: Fork, lags: Mapping[str, Lag]) -> dict[str, list[Dispute]]:
+def find(copies: Copies, fork: Fork, replays: Mapping[str, Replay]) -> dict[str, list[Dispute]]:
     """Return the disputes, if any, for each `Route.places` under which a node has written since the fork."""
     writes: dict[tuple[str, str], list[PlaceWrite]] = defaultdict(list)  # by entity and route
     renames: dict[str, dict[tuple[str, str], str]] = defaultdict(dict)  # page ids by entity, and by node and key
     for node, common in fork.common.items():
         for page in copies.pages(node, common):
             for copy in copies.read_page(page):
-                if copy.entity not in lags or node != lags[copy.entity].successor:
+                if copy.entity not in replays or node != replays[copy.entity].successor:
                     renames[copy.entity] |= {(node, key): page.id for key in copy.renamed}
                 if place := copy.place:
                     write = PlaceWrite(page.id, node, place.key, read_place(place.before), read_place(place.after))

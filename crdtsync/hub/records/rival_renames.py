@@ -18,8 +18,8 @@ from crdtsync.hub.store.logs.copies import Copies, Fork, Rename
 from crdtsync.hub.store.state import State
 
 
-class Lag(NamedTuple):
-    """A successor has repeated the former node's renames of one entity.  At most one of the two has made more."""
+class Replay(NamedTuple):
+    """How far a successor has repeated the former node's renames of one entity.  Either of them may be ahead."""
 
     former: str  # the name of that node
     successor: str
@@ -28,7 +28,7 @@ class Lag(NamedTuple):
     own_keys: dict[str, str]  # the successor's for the former node's.  They differ for parked records
 
 
-def find_lags(store: State, copies: Copies, fork: Fork) -> dict[str, Lag]:
+def find_replays(store: State, copies: Copies, fork: Fork) -> dict[str, Replay]:
     """Return them by entity."""
     renames: dict[str, dict[str, list[Rename]]] = defaultdict(lambda: defaultdict(list))  # the earlier node first
     pages = (page for node, common in fork.common.items() for page in copies.pages(node, common))
@@ -36,15 +36,15 @@ def find_lags(store: State, copies: Copies, fork: Fork) -> dict[str, Lag]:
         for copy in copies.read_page(page):
             if copy.renames:
                 renames[copy.entity][page.node] += copy.renames
-    lags = {}
+    replays = {}
     for entity, by_node in renames.items():
         if len(by_node) == 2:
             (former, made), (successor, repeated) = by_node.items()
             pairs, missing = list(zip(made, repeated, strict=False)), made[len(repeated) :]
             if all(_event(one) == _event(other) for one, other in pairs) and not (missing and _is_read(store, missing)):
                 own_keys = {one.new: other.new for one, other in pairs}
-                lags[entity] = Lag(former, successor, missing, repeated[len(made) :], own_keys)
-    return lags
+                replays[entity] = Replay(former, successor, missing, repeated[len(made) :], own_keys)
+    return replays
 
 
 def _event(rename: Rename) -> tuple[str, Version, list[str]]:

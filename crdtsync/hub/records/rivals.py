@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records.places import read_place
-from crdtsync.hub.records.rival_renames import Lag, former_keys
+from crdtsync.hub.records.rival_renames import Replay, former_keys
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store.links.edit import EchoedEdit
 from crdtsync.hub.store.logs.copies import Copies, Copy, Fork, Rename
@@ -46,7 +46,7 @@ class _Writer:
         self.first_page = first_page  # its id.  Ids sort by time
         self.records: dict[str, Rival] = defaultdict(Rival)
         self.renames: list[Rename] = []
-        self.own_keys: dict[str, str] = {}  # see `Lag`
+        self.own_keys: dict[str, str] = {}  # see `Replay`
         self.freed: dict[str, set[str]] = defaultdict(set)  # by key; see `Rival`
 
     def add(self, copy: Copy) -> None:
@@ -88,7 +88,7 @@ class _Writer:
         return replace(rival, former_key=former, is_successor=is_successor, freed=self.freed.get(former, set()))
 
 
-def find(store: State, copies: Copies, fork: Fork, lags: Mapping[str, Lag]) -> dict[str, Rivals]:
+def find(store: State, copies: Copies, fork: Fork, replays: Mapping[str, Replay]) -> dict[str, Rivals]:
     """Return by entity the records that several nodes have written, or of which the store has lost a row.
 
     A record that an interrupted join has stored already has no rivals left.
@@ -102,11 +102,11 @@ def find(store: State, copies: Copies, fork: Fork, lags: Mapping[str, Lag]) -> d
                     joined[copy.entity] |= {key: [] for _, key, _ in copy.records()}
                 else:
                     writers[copy.entity].setdefault(node, _Writer(page.id)).add(copy)
-    for entity, lag in lags.items():
-        former, successor = writers[entity][lag.former], writers[entity][lag.successor]
-        former.keep_renames(lag.missing)
-        successor.keep_renames(lag.further)
-        former.own_keys, successor.own_keys = {own: key for key, own in lag.own_keys.items()}, lag.own_keys
+    for entity, replay in replays.items():
+        former, successor = writers[entity][replay.former], writers[entity][replay.successor]
+        former.keep_renames(replay.missing)
+        successor.keep_renames(replay.further)
+        former.own_keys, successor.own_keys = {own: key for key, own in replay.own_keys.items()}, replay.own_keys
     return {
         entity: _disputed(store, _by_record(list(by_node.values()))) | joined[entity]
         for entity, by_node in writers.items()

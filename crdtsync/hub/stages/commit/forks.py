@@ -16,7 +16,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records import rival_places, rivals
 from crdtsync.hub.records.places import Places
-from crdtsync.hub.records.rival_renames import Lag, find_lags
+from crdtsync.hub.records.rival_renames import Replay, find_replays
 from crdtsync.hub.records.rivals import Rivals
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
@@ -48,11 +48,11 @@ class Forks:
         """If the other nodes' heads show a fork, join its records.  After a failure, the next call starts again."""
         if (fork := self._copies.follow(heads.values())) is None:
             return
-        lags = find_lags(self._store, self._copies, fork)
-        behind = {entity: lag for entity, lag in lags.items() if lag.missing}
+        replays = find_replays(self._store, self._copies, fork)
+        behind = {entity: replay for entity, replay in replays.items() if replay.missing}
         self._skip_renames(new_unit, behind.values())
         self._reunite_places(new_unit, fork, behind)
-        for entity, found in rivals.find(self._store, self._copies, fork, lags).items():
+        for entity, found in rivals.find(self._store, self._copies, fork, replays).items():
             if found and entity in self._mergers:
                 log.info(
                     "Records of %s that another node has written too, as around a failover: %d", entity, len(found)
@@ -64,16 +64,16 @@ class Forks:
                     verifications.ensure_pass(self._store, flow)
         self._copies.note_joined(fork)
 
-    def _skip_renames(self, new_unit: NewUnit, lags: Iterable[Lag]) -> None:
+    def _skip_renames(self, new_unit: NewUnit, replays: Iterable[Replay]) -> None:
         """Make repeats of the former node's renames, since their log is read on from the successor's position."""
-        for lag in lags:
+        for replay in replays:
             with new_unit() as work:
-                for rename in lag.missing:
+                for rename in replay.missing:
                     if rename.version is not None and rename.source in self._routes:
                         Places(work, self._routes[rename.source]).note_change(rename.version)
 
-    def _reunite_places(self, new_unit: NewUnit, fork: Fork, lags: Mapping[str, Lag]) -> None:
-        for name, disputes in rival_places.find(self._copies, fork, lags).items():
+    def _reunite_places(self, new_unit: NewUnit, fork: Fork, replays: Mapping[str, Replay]) -> None:
+        for name, disputes in rival_places.find(self._copies, fork, replays).items():
             if (route := self._routes.get(name)) is None:
                 continue
             with new_unit() as work:
