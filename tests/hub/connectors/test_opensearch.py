@@ -205,9 +205,8 @@ def test_the_first_hub_of_the_docs(hub, server, postgres_dsn, redis_server, tmp_
     monkeypatch.setenv("ERP_DSN", postgres_dsn.replace("postgres@", "crdtsync@"))
     monkeypatch.setenv("WOO_WEBHOOK_SECRET", "shop secret")
     (tmp_path / "hub.toml").write_text(text)
-    assert [row["system"] for row in check(tmp_path / "hub.toml") if row["level"] == "ok"] == [
-        "erp", "woo", "cache", "search",
-    ]  # fmt: skip
+    passed = [row["system"] for row in check(tmp_path / "hub.toml") if "passed its checks" in row["message"]]
+    assert passed == ["erp", "woo", "cache", "search"]
     running = hub(text)
 
     def arrives(title, price):
