@@ -6,6 +6,7 @@ from crdtsync.hub.operations import views
 from crdtsync.hub.schema.tables.keeper import TableKeeper
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.whole_databases.databases import status_of
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
 from tests.hub.whole_databases.test_lossy_migrations import answer, questions
 
@@ -28,10 +29,10 @@ def looks(monkeypatch):
     return done
 
 
-def start_with_visits(site):
+def start_with_visits(site, options=TWO_WAY, copy="sqlite"):
     source, target = site.prepare(
-        ("sqlite", "sqlite"),
-        TWO_WAY,
+        ("sqlite", copy),
+        options,
         "CREATE TABLE visit (token varchar(40) NOT NULL PRIMARY KEY, channel varchar(20), pages int NOT NULL)",
     )
     source.run("INSERT INTO visit VALUES " + ", ".join(f"('t{n}', 'web', {n})" for n in range(20)))
@@ -114,3 +115,61 @@ def test_a_copy_gets_the_column_of_its_new_key(site):
     site.edit('key = "token"', 'key = "code"')
     site.start()
     has(target, "SELECT name FROM pragma_table_info('visit') WHERE name = 'code'", [("code",)])
+
+
+def restart_with_one_way_key(site, key):
+    """Return the former text of the file."""
+    text = site.file.read_text()
+    (system,) = site.running.pipeline.config.systems.keys() - {"main"}
+    flow = f'system = "{system}"\nentity = "visit"\ndirection = "out"\ntable_like = "main"\nschema = "whole"'
+    site.file.write_text(f"{text}\n[[flows]]\n{flow}\nfollow_drops = true\nkey = {key}\n")
+    site.start()
+    return text
+
+
+@pytest.mark.parametrize("key", ['"pages"', '"note"', '"tokn"'], ids=["copied", "of the copy's own", "missing"])
+def test_a_one_way_copy_stays_as_it_is_with_a_wrong_key(site, looks, key):
+    source, target = start_with_visits(site, options=[])
+    site.stop()
+    target.run("ALTER TABLE visit ADD note text", "UPDATE visit SET note = 'Has called'")
+    before = target.run(SCHEMA), target.run("SELECT * FROM visit")
+    looks.clear()
+    right = restart_with_one_way_key(site, key)
+    until(lambda: looks.count("branch") > 1)
+    assert (target.run(SCHEMA), target.run("SELECT * FROM visit")) == before
+    site.warns("The hub does not alter the table visit in branch")
+    site.file.write_text(right)
+    site.start()
+    source.run("ALTER TABLE visit ADD year int", "UPDATE visit SET pages = 99, year = 2020 WHERE token = 't1'")
+    has(target, "SELECT pages, year, note FROM visit WHERE token = 't1'", [(99, 2020, "Has called")])
+    assert target.run(VISITS) == source.run(VISITS)
+    site.becomes_healthy()
+
+
+@pytest.mark.long
+def test_a_one_way_copy_of_another_kind_keeps_its_types_and_gets_the_rows_that_it_has_missed(site):
+    source, target = start_with_visits(site, options=[], copy="postgres")
+    columns = "SELECT column_name, data_type, is_nullable FROM information_schema.columns WHERE table_name = 'visit'"
+    before = set(target.run(columns))
+    right = restart_with_one_way_key(site, '"pages"')
+    source.run("UPDATE visit SET channel = 'app' WHERE token = 't1'", "INSERT INTO visit VALUES ('new', 'web', 77)")
+    site.warns("The hub does not alter the table visit")
+    until(lambda: status_of(site.running)["dead_letters"])
+    assert set(target.run(columns)) == before
+    site.file.write_text(right)
+    site.start()
+    has(target, VISITS, source.run(VISITS))
+    site.becomes_healthy()
+
+
+@pytest.mark.parametrize(
+    "statement", ["DROP TABLE visit", "ALTER TABLE visit RENAME token TO code"], ids=["dropped", "primary key"]
+)
+def test_a_one_way_copy_follows_its_model_once_the_table_has_its_new_key(site, statement):
+    source, target = start_with_visits(site, options=[])
+    restart_with_one_way_key(site, '"code"')
+    site.warns("The hub does not alter the table visit in branch")
+    target.run(statement)
+    source.run("ALTER TABLE visit ADD year int", "UPDATE visit SET year = 2020")
+    query = "SELECT {}, pages, year FROM visit ORDER BY 1"
+    has(target, query.format("code"), source.run(query.format("token")))

@@ -29,6 +29,7 @@ from crdtsync.hub.schema.tables.choice import Scope
 from crdtsync.hub.schema.tables.closest import detailed, lacking_rules
 from crdtsync.hub.schema.tables.copier import Copier
 from crdtsync.hub.schema.tables.differences import Differences
+from crdtsync.hub.schema.tables.doubtful_keys import has_doubtful_key
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.spec import Flow, HubConfig
@@ -150,7 +151,8 @@ class Systems:
                 self._new_tables[name].add(flow.resource)
                 added = [column.name for column in likeness.table().columns] if likeness else []
             elif table is not None and likeness is not None and known.is_ours:
-                added = Differences(self._config, likeness, table, known.copied).lacking
+                is_left_alone = has_doubtful_key(self._config, flow, table, known)
+                added = [] if is_left_alone else Differences(self._config, likeness, table, known.copied).lacking
             if added:
                 yield {"table": flow.resource, "action": "change" if table else "create", "columns": added}
             if (columns or added) and not (flow.map or sql.transforms_out(flow)):

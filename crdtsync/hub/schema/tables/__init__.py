@@ -45,6 +45,7 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `present`          | reads the tables that the system has now                         |
 | `models`           | reads their models                                               |
 | `settling`         | finds the tables whose migrations have settled                   |
+| `doubtful_keys`    | finds the one-way copies whose new `key` may be a mistake        |
 | `exact`            | chooses the exact copies, and runs their copiers                 |
 | `creation`         | creates the other tables                                         |
 | `columns`          | adds and widens columns                                          |

@@ -10,6 +10,7 @@ from crdtsync.hub.kit.catalogue import Column, ObjectId, SchemaRefused
 from crdtsync.hub.rules.migrations.changes import holds_all_of
 from crdtsync.hub.schema.tables.copier import Copier
 from crdtsync.hub.schema.tables.differences import Differences
+from crdtsync.hub.schema.tables.doubtful_keys import first_named_key
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
@@ -29,7 +30,7 @@ def follow(look: Look, likeness: Likeness, copier: Copier | None) -> list[str]:
         ids = (ObjectId("column", name, likeness.model.name) for name in differences.lacking)
         differences.lacking = [id.name for id in ids if not copier.is_coming(id)]
     copied = {flow.first_name(name): declared for name, declared in differences.copied().items()}
-    msgspec.structs.replace(known, copied=copied).save(look.store, flow)
+    msgspec.structs.replace(known, copied=copied, key=first_named_key(flow)).save(look.store, flow)
     if known.is_ours:
         differences.lacking = _add_columns(look, likeness, differences.lacking)
         for column in differences.needlessly_required():

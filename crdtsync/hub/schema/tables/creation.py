@@ -8,6 +8,7 @@ from functools import partial
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.schema.tables.awaited_keys import awaits_large_copy, with_coming_keys, without_awaited_keys
 from crdtsync.hub.schema.tables.closest import without_triggers
+from crdtsync.hub.schema.tables.doubtful_keys import first_named_key
 from crdtsync.hub.schema.tables.keys import with_keys_of_model
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
@@ -73,7 +74,8 @@ def note_creation(look: Look, missing: list[Likeness], *, is_exact: bool) -> Non
         flow, known = likeness.flow, Known.load(look.store, likeness.flow)
         copied = {flow.first_name(name): declared for name, declared in likeness.declared_types().items()}
         refusal = "" if is_exact else known.refusal
-        new = Known(True, known.columns, copied, bool(known.columns), is_exact, refusal, names=known.names)
+        key = first_named_key(flow)
+        new = Known(True, known.columns, copied, key, bool(known.columns), is_exact, refusal, names=known.names)
         new.lacks_keys = flow.schema == "whole"
         with_keys_of_model(new, look.config, likeness).save(look.store, flow)
         note_naming_columns(look, likeness)

@@ -16,6 +16,7 @@ class Known(Struct):
     is_ours: bool = False  # the hub has created it, or has set out to
     columns: list[str] = []  # at the last look that found it
     copied: dict[str, str] = {}  # those that its model has or has had, with the type that they first had there
+    key: list[str] | None = None  # of its flow, when it was created or last followed its model; see `doubtful_keys.py`
     is_incomplete: bool = False  # it lacks values until all records are delivered again
     is_exact: bool = False  # it was created from the statements of its model
     refusal: str = ""  # why it was not, although it should have been

@@ -9,7 +9,8 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.migrations.holds import HoldReader
 from crdtsync.hub.rules.migrations.recopies import may_get_hold
-from crdtsync.hub.schema.tables import dropped_tables
+from crdtsync.hub.schema.tables import doubtful_keys, dropped_tables
+from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.look import Look
 from crdtsync.hub.schema.tables.naming_columns import note_naming_columns
 from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted
@@ -47,6 +48,9 @@ class Settling:
             is_held |= any(flow.entity in self._holds.of(name).held for name in (flow.system, flow.table_like))
             is_held |= has_notice(look.store, flow.system, flow.entity)
             is_held |= table is not None and _awaits_acceptance(look.store, flow, reader, table)
+            if table and doubtful_keys.has_doubtful_key(config, flow, table, known := Known.load(look.store, flow)):
+                look.warnings.append(doubtful_keys.warning_about(flow, known))
+                is_held = True
             is_unknown = is_unnoted(look.store, reader, likeness.model if likeness else None)
             is_unknown |= look.reader.is_unnoted(flow, table) and (table is not None or renames.is_due(flow))
             if is_held or is_unknown or is_outdated or (likeness and renames.follow(likeness, table)):
