@@ -59,7 +59,11 @@ class Look:
         return [each for each in self.likenesses if each.flow.resource not in self.tables]
 
     def read_again(self, flows: Sequence[Flow]) -> None:
-        """A rename since the last reading ends the look, whose later steps would add a column with the old name."""
+        """Read the flows' tables from the database again, and put them into `tables`.
+
+        If a column may have been renamed meanwhile, mark the look as outdated.  The flows still have the old name, so
+        the later steps would add an empty column under it.
+        """
         tables = self.reader.read(self.catalogue, flows)
         if any(_may_have_renamed(self.tables[name], tables[name]) for name in tables.keys() & self.tables.keys()):
             self.is_outdated = self.is_unfinished = True
