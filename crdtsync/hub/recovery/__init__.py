@@ -35,6 +35,7 @@ It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` li
    | module                 | job                                                                           |
    |------------------------|-------------------------------------------------------------------------------|
    | `proofs`               | says what proves that a row is a known record                                 |
+   | `milestones`           | finds the marks which show that a backup has the whole first copy             |
    | `reused_ids`           | gives a new row under a lost id a record of its own                           |
    | `changed_keys`         | finds the application's changes of keys in a lost log                         |
    | `forgotten_moves`      | finds the hub's own changes of keys, which a restored hub has forgotten       |

@@ -86,8 +86,7 @@ class Gaps:
 
         `is_backfilled`: the other flows are read again.  `read_until`: the time up to which the stream has come.
         """
-        may_lack_scanned = gap.kind == "failover" and bool(self._scanned_at)
-        if may_lack_scanned:  # the connector knows only how far the stream has read
+        if gap.kind == "failover" and self._scanned_at:  # the connector knows only how far the stream has read
             gap = Gap(MAY_LACK_SCANNED, "restored", gap.resource)
         reason = self._config.redact(gap.reason)
         if gap.kind == "restored" and read_until < self._moved_at:
@@ -107,7 +106,6 @@ class Gaps:
                     is_replaced=gap.is_replaced,
                     is_log_whole=gap.is_log_whole,
                     is_only_of_table=bool(gap.resource),
-                    may_lack_first_copy=may_lack_scanned,
                 )
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)

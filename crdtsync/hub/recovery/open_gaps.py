@@ -37,7 +37,7 @@ class OpenGap(Struct):
     has_logged_rows: bool = False  # the log has shown loaded rows that differ from their records
     is_only_of_table: bool = False  # as after a migration: the system has kept its log, and the hub its state
     lost_at: float = 0  # when the hub last heard that the log has lost changes
-    may_lack_first_copy: bool = False  # despite the hub's mark, as a table that was dropped and created again
+    was_dropped: bool = False  # the table has been created again, so its rows need not come from any backup
 
     @property
     def may_have_gone_back(self) -> bool:
@@ -83,7 +83,7 @@ def note_gap(
     is_replaced: bool = False,
     is_log_whole: bool = False,
     is_only_of_table: bool = False,
-    may_lack_first_copy: bool = False,
+    was_dropped: bool = False,
     state_time: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
@@ -95,8 +95,7 @@ def note_gap(
     is_load = is_replaced or kind == "emptied"
     gap.is_reload, gap.is_replaced = earlier.is_reload or is_load, earlier.is_replaced or is_replaced
     gap.loaded_at = store.clock.time() if is_load else earlier.loaded_at
-    gap.has_logged_rows = earlier.has_logged_rows
-    gap.may_lack_first_copy = earlier.may_lack_first_copy or may_lack_first_copy
+    gap.has_logged_rows, gap.was_dropped = earlier.has_logged_rows, earlier.was_dropped or was_dropped
     gap.is_log_whole = earlier.is_log_whole and (is_log_whole or kind not in HIDING_EDITS)
     gap.is_only_of_table = is_only_of_table and (earlier.is_only_of_table or not earlier.kinds)
     gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()

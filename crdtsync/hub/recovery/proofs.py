@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
 from typing import Any
@@ -20,7 +21,6 @@ from crdtsync.hub.store.state import State, merged_prefix
 
 DISTINCT_ROWS_MIN = 10  # a column without a constraint counts as unique if this many rows differ in it, and none agree
 SAMPLE_RECORDS = 1000
-START_SECONDS = 60.0  # at most between a system's first mark and the first reading of a table that it has had since
 
 
 def is_old_record(entity: Entity, has_had: Mapping[str, bool], names: Collection[bool] = ()) -> bool | None:
@@ -49,21 +49,24 @@ def backfilled_at(store: State, flow: Flow) -> float:
     return started
 
 
-def has_first_copy(store: State, flow: Flow, readers: Sequence[Flow]) -> bool:
-    """Return whether a restored table has got the rows without a time of creation, since its backup has the hub's mark.
+def end_of_backfill(store: State, flow: Flow) -> float:
+    """Return when the flow's latest backfill ended.  That is infinity while it runs, and 0 if there has been none."""
+    backfill = store.rows.get(state.BACKFILLS + flow.name)
+    return 0 if backfill is None else float(backfill["finished"] or math.inf)
 
-    A table that has joined later, or an earlier gap, may have added such rows.  The mark says nothing about a table
-    that was dropped and created again, or about a standby that has taken over while the backfill was ahead of the log.
-    `readers` are the entity's flows.
+
+def has_first_copy(store: State, flow: Flow, readers: Sequence[Flow]) -> bool:
+    """Return whether a restored table has got the rows without a time of creation, since its backup has a milestone.
+
+    A later backfill or an earlier gap may have added such rows.  A milestone is a mark in the database, so it says
+    nothing about a table that was dropped and created again.  `readers` are the entity's flows.
     """
-    if (gap := open_gap(store, flow.name)) is not None and gap.may_lack_first_copy:
+    if (gap := open_gap(store, flow.name)) is not None and gap.was_dropped:
         return False
-    system = known.load(store, flow.system)
-    starts = {each.name: backfilled_at(store, each) for each in readers}
-    if system is None or not system.left or not 0 < system.marked_since <= starts[flow.name]:
+    if (system := known.load(store, flow.system)) is None or not end_of_backfill(store, flow):
         return False
-    has_recovered = any(store.logs.get(state.VERIFIED + name, {}).get("recovered") for name in starts)
-    return not has_recovered and max(starts.values()) <= system.marked_since + START_SECONDS
+    has_recovered = any(store.logs.get(state.VERIFIED + each.name, {}).get("recovered") for each in readers)
+    return not has_recovered and all(end_of_backfill(store, each) <= system.backfilled_until for each in readers)
 
 
 def distinct_texts(rows: Sequence[Mapping[str, Any]], rows_min: int = DISTINCT_ROWS_MIN) -> set[str]:
