@@ -129,6 +129,13 @@ class Numbering(ABC):
 
     # -- for a database that gives the id of a deleted row to a new one
 
+    def reuses_ids(self, flow: Flow) -> bool:
+        """Return whether the database does so in this table."""
+        return False
+
+    def note_freed(self, flow: Flow, highest: int) -> None:  # noqa: B027
+        """Note that rows gave up ids up to `highest` while the table was not watched.  Call it after `watch`."""
+
     def watch(self, flow: Flow) -> None:  # noqa: B027
         """Have the database note the next two from now on.  The stream calls it at its start and after each gap."""
 

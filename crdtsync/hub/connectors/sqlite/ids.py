@@ -78,6 +78,15 @@ class SQLiteNumbering(Numbering):
                 return []
             return db.rows(f"{select} IN ({','.join(map(str, ids))})", flow.first_resource)
 
+    def reuses_ids(self, flow: Flow) -> bool:
+        with self._database.reading() as db:
+            return _reuses_ids(db, flow.resource)
+
+    def note_freed(self, flow: Flow, highest: int) -> None:
+        statement = f"UPDATE {quote(self._freed)} SET highest = max(highest, ?), version = ? WHERE resource = ?"
+        with self._database.writing() as db:
+            db.execute(statement, (highest, ChangeTable(db, self._system).latest(), flow.first_resource))
+
     def watch(self, flow: Flow) -> None:
         self._database.writing_if_needed(lambda db: self._install(db, flow))
 
@@ -96,7 +105,7 @@ class SQLiteNumbering(Numbering):
 
     def needed_triggers(self, db: Transaction, flow: Flow) -> dict[str, str]:
         """Return CREATE TRIGGER by the trigger's name.  A table with AUTOINCREMENT needs none."""
-        if not db.has(flow.resource) or _counted(db, flow.resource) is not None:
+        if not _reuses_ids(db, flow.resource):
             return {}
         changes = ChangeTable(db, self._system)
         table, id, freed = quote(flow.resource), quote(sql.key_columns(flow)[0]), quote(self._freed)
@@ -118,6 +127,10 @@ class SQLiteNumbering(Numbering):
         }
         named = {f"{self._reused}:{flow.first_resource}:{operation}": body for operation, body in bodies.items()}
         return {name: f"CREATE TRIGGER {quote(name)} {body}" for name, body in named.items()}
+
+
+def _reuses_ids(db: Transaction, table: str) -> bool:
+    return db.has(table) and _counted(db, table) is None
 
 
 def _counted(db: Transaction, table: str) -> int | None:

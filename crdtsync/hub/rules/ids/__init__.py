@@ -43,7 +43,8 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `new_copies` | lets a new table count on after the ids that it is about to get      |
 | `checks`     | `crdtsync hub check`                                                 |
 
-Three modules are for a file that changes.  `new_references` notes the columns that become references, whose values have
+Four modules are for a file that changes.  `new_references` notes the columns that become references, whose values have
 to be read again.  `former_copies` finds the rows that the hub has written to a one-way copy, and `twins` those that a
-trigger has made in two databases while their table was left out.
+trigger has made in two databases while their table was left out.  `freed_ids` keeps new rows apart from those that were
+deleted while their table was not read.
 """

@@ -12,6 +12,7 @@ from typing import Any
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.pages import chunks
+from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.recovery.reused_ids import likeness
@@ -21,6 +22,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy
 from crdtsync.hub.store.links.edit import Snapshot
+from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
 from crdtsync.hub.store.state import State
 
@@ -114,6 +116,37 @@ def is_alike(config: HubConfig, flow: Flow, states: list[Snapshot], row: Row) ->
     """Whether most of a row's values are those of a record."""
     is_same = likeness(config, flow, states, row)
     return 2 * sum(is_same.values()) > len(is_same) or not is_same
+
+
+def may_have_outlived_deletion(
+    config: HubConfig, store: State, flow: Flow, copy: Copy, key: str, row: Row, history: History
+) -> bool:
+    """Return whether a deletion that the flow has passed was left out, refused or withheld, or was undone since."""
+    last = history.last_values
+    is_refused = store.rows.get(state.DEAD_LETTERS + dead_letters.delivery_id(flow, key)) is not None
+    is_withheld = any(claim.is_own for claim in Claims(store, flow).of([key]).values())
+    is_unchanged = bool(last) and all(likeness(config, flow, [last], row).values())
+    return not copy.deletes or is_refused or is_withheld or is_unchanged or flow.is_keyless
+
+
+def keys_of_new_rows(config: HubConfig, store: State, flow: Flow, copy: Copy, rows: dict[str, Row]) -> list[str]:
+    """Return the keys of records under which a copy has rows that it has made itself.  `rows` are by key."""
+    own = decisions.own_rows(store, flow, rows)
+    records = {
+        key: record
+        for key, record in zip(rows, load_published(store, flow.entity, rows), strict=True)
+        if record.version and key not in own and not (record.exists and record.version < copy.delivered_until)
+    }
+
+    def is_new(key: str, history: History) -> bool:
+        record, row = records[key], rows[key]
+        if record.version < copy.delivered_until:
+            return not may_have_outlived_deletion(config, store, flow, copy, key, row, history)
+        if history.may_be_undelivered:
+            return not is_alike(config, flow, [record.values, *history.possible_values], row)
+        return not record.exists and history.was_never_seen
+
+    return [key for key, history in History.of(store, flow.entity, copy, records).items() if is_new(key, history)]
 
 
 class DeliveredIds:

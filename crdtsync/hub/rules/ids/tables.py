@@ -17,7 +17,7 @@ from crdtsync.hub.kit.catalogue import Column, one_look
 from crdtsync.hub.recovery import reused_ids
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.rules.identity.checks import known_connector
-from crdtsync.hub.rules.ids import apis, first_pairs, origins, twins
+from crdtsync.hub.rules.ids import apis, first_pairs, freed_ids, origins, twins
 from crdtsync.hub.rules.ids.checks import obstacle
 from crdtsync.hub.rules.ids.doubts import Doubts, Undecided
 from crdtsync.hub.rules.ids.equal_ids import EqualIds, gets_equal_ids
@@ -186,6 +186,7 @@ class Tables:
                     self._set_up({pairs: shared.pages()})
         if not was_set_up:
             self._withdraw_requests(flow.entity)
+            freed_ids.mark_as_noted(self._store, flow)  # its pairs are new, so none is outdated
             self._store.rows.put(set_up_key(table.flow), True)
         first_pairs.withdraw(self._store, flow, (each.flow for each in self.local.values()))
         self._pair_twins(table, pairs)
@@ -498,6 +499,22 @@ class Tables:
         for entity in read:
             if entity in self.generated:
                 self.db.watch(self.local[entity].flow)
+                self._note_freed_ids(self.local[entity].flow)
+
+    def _note_freed_ids(self, flow: Flow) -> None:
+        """Make up for the time in which a table was not read.  Its backfill begins only after `watch`."""
+        if not freed_ids.may_be_unnoted(self._store, flow):
+            return
+        if self.db.reuses_ids(flow) and (pairs := self.pairs(flow.entity)) is not None and pairs.table is not None:
+            with self._connector.transaction():
+                freed_ids.note_free_ids(pairs)
+            with closing(Database(self._config, self._store, self._system, self.translate)) as database:
+                rows = database.rows(flow.entity, {})
+                new = list(freed_ids.pairs_for_reused_ids(self._config, self._store, pairs, rows))
+            with self._connector.transaction():
+                self.pair_table.lock()
+                pairs.add(new)
+        freed_ids.mark_as_noted(self._store, flow)
 
     def reserve(self, entity: str, mark: str | None = None) -> None:
         """Have an empty table, or a copy, keep the first system's ids free.  Call it outside a transaction.

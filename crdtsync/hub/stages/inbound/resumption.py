@@ -21,13 +21,11 @@ from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.mapping.pages import Invalid, Reading
 from crdtsync.hub.mapping.sameness import is_stored_form, same
-from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.open_gaps import note_gap
-from crdtsync.hub.recovery.reused_ids import likeness
-from crdtsync.hub.rules.ids.former_copies import History, Row, is_alike
+from crdtsync.hub.rules.ids.former_copies import History, Row, is_alike, may_have_outlived_deletion
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
@@ -37,7 +35,6 @@ from crdtsync.hub.store.inventory.decisions import Copy
 from crdtsync.hub.store.links import assumptions
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import dead_letters
 
 MISSED = "The hub file has left it out for some time, and its changes from that time are in no log."
 
@@ -192,25 +189,17 @@ class _CopiedRows:
 
     def _link_deleted(self, record: Record, row: Row, history: History) -> None:
         """Keep a record's deletion away from a row that the copy has made itself."""
-        merged = record.merged
+        merged, store = record.merged, self._work.state
         if merged.version >= self._copy.delivered_until:
             if self._is_another_row(row, history):
                 record.inserted.add(self._flow.link)  # see `merge/creations.py`
-        elif not self._may_have_outlived_deletion(record.key, row, history):
+        elif not may_have_outlived_deletion(self._config, store, self._flow, self._copy, record.key, row, history):
             assumptions.assume_form(record.links[self._route.link_prefix], EXISTS, False, False, merged.deleted_at)
 
     def _is_another_row(self, row: Row, history: History) -> bool:
         """Return whether the copy has made this row itself, under the key of a record whose deletion may be due."""
         is_unlike = history.may_be_undelivered and not is_alike(self._config, self._flow, history.possible_values, row)
         return is_unlike or history.was_never_seen
-
-    def _may_have_outlived_deletion(self, key: str, row: Row, history: History) -> bool:
-        """Return whether a deletion that the flow has passed was left out, refused or withheld, or was undone since."""
-        store, last = self._work.state, history.last_values
-        is_refused = store.rows.get(state.DEAD_LETTERS + dead_letters.delivery_id(self._flow, key)) is not None
-        is_withheld = any(claim.is_own for claim in Claims(store, self._flow).of([key]).values())
-        is_unchanged = bool(last) and all(likeness(self._config, self._flow, [last], row).values())
-        return not self._copy.deletes or is_refused or is_withheld or is_unchanged or self._flow.is_keyless
 
     def _is_in_doubt(self, record: Record, values: Snapshot) -> bool:
         """Return whether the row may differ only because a change has not been delivered."""
