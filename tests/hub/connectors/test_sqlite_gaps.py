@@ -77,6 +77,18 @@ def test_a_restore_is_a_gap_and_later_changes_arrive(db, tmp_path, restore, runn
     assert read_on(db.connector().stream(position))[:2] == ([], [])
 
 
+def test_versions_do_not_overflow_after_many_restores(db, tmp_path):
+    stream = db.stream()
+    for number in range(20):
+        copy(db.path, tmp_path / "backup")
+        insert(db, "lost")
+        (lost,), _, _ = read_on(stream)
+        copy(tmp_path / "backup", db.path)
+        insert(db, f"new {number}")
+        (new,), gaps, _ = read_on(stream)
+        assert kinds(gaps) == [("restored", "")] and lost.version < new.version < 2**53
+
+
 def test_a_restore_is_reported_again_if_its_page_was_not_stored(db, tmp_path):
     stream = db.stream()
     copy(db.path, tmp_path / "backup")

@@ -190,9 +190,9 @@ class ChangeTable:
             self.db.execute(f"UPDATE {self.table} SET op = '{GAP}', layout = '{NO_GAP}' WHERE {inserts}")
         old = f"SELECT max(seq) FROM {self.table} WHERE round(at * 1000) <= ?"
         self.db.execute(f"DELETE FROM {self.table} WHERE seq <= coalesce(({old}), 0)", (position.milliseconds,))
-        start, jump = self._before_first(), max(position.seq + JUMP_MIN, self.latest(), time.time_ns() // 1000)
-        self.db.execute(f"UPDATE {self.table} SET seq = seq + ?", (jump,))
-        return self.begin_at(start + jump, new_epoch=new_epoch)
+        start = max(position.seq + JUMP_MIN, self.latest() + JUMP_MIN, time.time_ns() // 1000)
+        self.db.execute(f"UPDATE {self.table} SET seq = seq + ?", (start - self._before_first(),))
+        return self.begin_at(start, new_epoch=new_epoch)
 
 
 def _milliseconds(seconds: float | None) -> int:
