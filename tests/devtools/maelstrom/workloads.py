@@ -18,6 +18,7 @@ from .checkers import FAIL, INFO, OK, Op
 
 INDEFINITE = (0, 13)  # error codes that leave the request's outcome unknown
 QUIET_MAX = 30.0  # s that nodes may take to agree after the network has healed
+QUIET_MIN = 3.0  # s for which they must agree.  A counter that lacks both a +4 and a -4 agrees too, but not for long
 
 RequestFactory = Callable[[random.Random], dict[str, Any]]
 _elements = itertools.count()
@@ -98,10 +99,10 @@ def run(
 
 
 def _await_quiet(bench: Bench) -> None:
-    """Wait until all nodes return the same value, or for at most QUIET_MAX seconds."""
-    end = time.monotonic() + QUIET_MAX
-    while time.monotonic() < end:
+    """Wait until all nodes keep returning the same value, or for at most QUIET_MAX seconds."""
+    began = differed_at = time.monotonic()
+    while time.monotonic() < min(differed_at + QUIET_MIN, began + QUIET_MAX):
         values = [request(bench, "c-quiet", node, {"type": "read"}).value for node in bench.nodes]
-        if all(value == values[0] for value in values):
-            return
+        if any(value != values[0] for value in values):
+            differed_at = time.monotonic()
         time.sleep(0.05)
