@@ -23,11 +23,12 @@ from tests.lengths import ALL_CASES
 
 ALL = [workload.find(name) for name in workload.names()]
 IDS = [each.name for each in ALL]
-# Memory figures are included because this process may shrink as it frees what earlier tests left.
+# Memory figures are included because this process may shrink as it frees what earlier tests left.  The disk is,
+# because a few changes fit into pages that the table has already.
 MAY_BE_ZERO = {
     "behind", "fairness", "rounds", "memory", "memory_mb", "memory_growth_mb", "written_mb",
     "rested_mb", "checkpoints", "new_checkpoints", "over_checkpoints", "rounds_of", "pulls_of_last", "failed_of_last",
-    "reader_cpu", "idle_load", "failed",
+    "reader_cpu", "idle_load", "failed", "disk",
 }  # fmt: skip
 # These systems have `long` tests in test_hub.py.
 SLOW = {"debezium", "hub-mariadb", "hub-pgbench", "hub-one-way", "hub-settled"}
