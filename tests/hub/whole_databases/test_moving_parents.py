@@ -14,6 +14,7 @@ from tests.hub.whole_databases.databases import status_of
 
 pytestmark = pytest.mark.long
 
+NAMES = ("shelf", "box", "note", "slot", "tool")
 TABLES = (
     "CREATE TABLE shelf (id {key} PRIMARY KEY, name text)",
     "CREATE TABLE box (label text PRIMARY KEY, shelf {key} REFERENCES shelf ON UPDATE CASCADE)",
@@ -32,21 +33,42 @@ STORIES = {
     "a child without a key changes": ["UPDATE note SET words = 'new' WHERE words = 'old'", RENAME],
     "the keys are swapped": [*SWAP, "INSERT INTO box VALUES ('three', {a})", "INSERT INTO note VALUES ({b}, 'new')"],
 }
+DELETING_TABLES = (
+    *(each.replace("CASCADE", "CASCADE ON DELETE {on_delete}") for each in TABLES),
+    "CREATE TABLE slot (shelf text REFERENCES shelf ON UPDATE CASCADE ON DELETE CASCADE, place int, "
+    "PRIMARY KEY (shelf, place))",
+    "CREATE TABLE tool (name text PRIMARY KEY, box text REFERENCES box ON DELETE CASCADE)",
+)
+LOWER_ROWS = ("INSERT INTO slot VALUES ({a}, 1), ({b}, 2), ({c}, 3)", "INSERT INTO tool VALUES ('saw', 'one')")
+LEAVE = [f"UPDATE {table} SET shelf = {{c}} WHERE shelf = {{a}}" for table in ("box", "slot")]
+DELETE = "DELETE FROM shelf WHERE name = 'first'"
+REMOVALS = {
+    "it was renamed": [*LEAVE, RENAME, DELETE],
+    "another row takes its key": [*LEAVE, DELETE, "UPDATE shelf SET id = {a} WHERE id = {b}"],
+    "a new row takes its old key": [
+        *LEAVE,
+        RENAME,
+        DELETE,
+        "INSERT INTO shelf VALUES ({a}, 'new')",
+        "UPDATE slot SET shelf = {a} WHERE place = 2",
+    ],
+}
 TEXT_KEYS = {"key": "text"} | {name: f"'{name}'" for name in "abcd"}
 BINARY_KEYS = {"key": "blob"} | {name: f"x'0{name}'" for name in "abcd"}
 
 
 def rows_of(database):
-    return sorted((table, *row) for table in ("shelf", "box", "note") for row in database.run(f"SELECT * FROM {table}"))
+    tables = [name for (name,) in database.run("SELECT name FROM sqlite_master") if name in NAMES]
+    return sorted(((table, *row) for table in tables for row in database.run(f"SELECT * FROM {table}")), key=repr)
 
 
 @pytest.fixture
 def play(database, connect, hub):
     """`play(story, options, keys)` runs the statements while the hub is stopped, and checks both databases then."""
 
-    def run(story, options, keys=TEXT_KEYS):
+    def run(story, options, keys=TEXT_KEYS, setup=(*TABLES, *ROWS)):
         source, target = database("sqlite", "main"), database("sqlite")
-        source.run(*(each.format(**keys) for each in (*TABLES, *ROWS)))
+        source.run(*(each.format(**keys) for each in setup))
         running = connect(source, target, options=options)
         become_equal(source, target)
         running.stop()
@@ -71,11 +93,18 @@ def test_each_child_ends_with_its_own_parent(play, story, way):
 
 
 @pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("on_delete", ["CASCADE", "SET NULL"])
+@pytest.mark.parametrize("story", REMOVALS)
+def test_a_deleted_parent_that_is_out_of_place_spares_the_children_that_have_left(play, story, on_delete, way):
+    play(REMOVALS[story], WAYS[way], TEXT_KEYS | {"on_delete": on_delete}, (*DELETING_TABLES, *ROWS, *LOWER_ROWS))
+
+
+@pytest.mark.parametrize("way", WAYS)
 def test_a_new_child_waits_until_a_slow_swap_has_freed_its_parents_key(play, monkeypatch, way):
     advance = Mover.advance
 
-    def slowly(mover, below=()):
-        has_moved = yield from advance(mover, below)
+    def slowly(mover, *arguments):
+        has_moved = yield from advance(mover, *arguments)
         yield 2 * has_moved
         return has_moved
 

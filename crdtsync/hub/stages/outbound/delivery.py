@@ -259,6 +259,11 @@ class Delivery:
         """Whether another call of `move_rows` can get further than the last."""
         return self._is_moving or (self._mover is not None and self._mover.awaits_echoes)
 
+    @property
+    def has_waiting_removals(self) -> bool:
+        """Whether a deleted record's row keeps its key until the flows below have delivered."""
+        return self._mover is not None and self._mover.has_waiting_removals
+
     def moving_keys(self, due: Due) -> set[str]:
         """Return the due keys that cannot be written before a move has ended."""
         places = Places(Work(self._pipeline.state), self.route)
@@ -299,11 +304,11 @@ class Delivery:
         clock = self._pipeline.clock
         deadline = clock.monotonic() + MOVING_SECONDS
         with self._sending():
-            self._is_moving = yield from self._mover.advance(due.carried)
+            self._is_moving = yield from self._mover.advance(due.carried, due.relatives)
             while self._is_moving and clock.monotonic() < deadline:
                 if self.reason_to_wait() or self.worker.stopping:
                     break
-                self._is_moving = yield from self._mover.advance(due.carried)
+                self._is_moving = yield from self._mover.advance(due.carried, due.relatives)
         self._note_confirmed()
         self.take_moved(due)
 

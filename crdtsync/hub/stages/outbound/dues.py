@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
+from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.backlog import Backlog, ChangedRows, cursor_before_records
@@ -45,6 +46,7 @@ class Due:
     may_have_more: bool = False  # the next changes may not wake the loop, so it looks again soon
     is_judging: bool = False  # it has yet to find all records whose consent has changed with another record
     carried: list[CarriedRows] = field(default_factory=list)  # of the flows whose keys change with this one's
+    relatives: Relatives | None = None  # if it moves rows in a database
     pages: WholePages | None = None  # of a first copy; they are written before the keys
     # Of a flow that takes part in a window of the change log:
     share: Share | None = None
@@ -57,6 +59,16 @@ class WholePages(Protocol):
 
     def write(self, connector: Connector, due: Due) -> int:
         """Return how many are delivered.  The others stay due for a later turn.  Raises Unavailable."""
+
+
+class Relatives(Protocol):
+    """Tells a mover about the flows that foreign keys connect with its own."""
+
+    def delivered_below(self, flow: str) -> float:
+        """Return the time until which all flows that its deletions reach have delivered.  It is infinite for none."""
+
+    def holds_move(self, flow: str, item: Item) -> bool:
+        """Return whether a move has to wait, since the new key would refer to the wrong parent."""
 
 
 class DueSource(Protocol):

@@ -6,6 +6,9 @@ Shifted keys move one after another, and one row of a cycle waits under a spare 
 
 In a system that the hub reads, a move lasts until the system's events show it, since earlier ones have the old key.
 For the same reason, the place of a row that the system has deleted lasts until the log is read to its end.
+
+A deleted record's row that is out of place is removed here, and not in a transaction of its flow.  If that can cascade,
+it waits for the flows of the rows below, which may have got other parents; see `ordered/moving_parents.py`.
 """
 
 from __future__ import annotations
@@ -37,6 +40,7 @@ from crdtsync.hub.stages.inbound.rereads import fetch
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, hand_over
+from crdtsync.hub.stages.outbound.dues import Relatives
 from crdtsync.hub.stages.outbound.giving_way import GivingWay, send_apart
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.replication import Replication
@@ -72,6 +76,7 @@ class Mover:
         self._next_review = 0.0
         self._unechoed: set[str] = set()  # the old keys of the moves that were answered
         self._emptied: dict[str, float] = {}  # by old key, since when the row is known to be deleted
+        self._cascading: dict[str, float] = {}  # by old key, since when the row's removal waits for the flows below
         self._attempts = Counter[str]()  # by old key
         self._parked_since: dict[str, float] = {}
         self._released: set[str] = set()  # the keys of carried rows whose deletion has waited long enough
@@ -94,6 +99,10 @@ class Mover:
     def awaits_echoes(self) -> bool:
         return bool(self._unechoed or self._emptied)
 
+    @property
+    def has_waiting_removals(self) -> bool:
+        return bool(self._cascading)
+
     def note_carried(self, work: Work, key: str, to: str) -> None:
         """The database has moved a row along with its parent."""
         self.notice([key, to])
@@ -112,18 +121,22 @@ class Mover:
         self._released |= self._postponed
         self._postponed, self.is_blocked = set(), False
 
-    def advance(self, below: Sequence[CarriedRows] = ()) -> Steps[bool]:
+    def advance(self, below: Sequence[CarriedRows], relatives: Relatives | None) -> Steps[bool]:
         """Make one batch of moves, which carry the rows `below`.  Returns whether there was anything to look at."""
         places = Places(Work(self._pipeline.state), self._route)
         if not places.any:
             self._agenda, self._review, self._unechoed, self._parked_since = {}, None, set(), {}
             self._released, self._postponed, self.inherited, self._emptied = set(), set(), set(), {}
+            self._cascading = {}
             return False
+        if relatives is not None and self._cascading:
+            delivered = relatives.delivered_below(self._flow.name)
+            self.notice([key for key, since in self._cascading.items() if since < delivered])
         if not (keys := self._next_keys(places)):
             return False
         with self._pipeline.work() as work:
             work.atomic, walked = True, set[str]()
-            items = {key: item for key in keys if (item := self._look_at(work, key, walked))}
+            items = {key: item for key in keys if (item := self._look_at(work, key, walked, relatives))}
         for deleted in (True, False):
             if batch := {key: item for key, item in items.items() if item.write.deleted == deleted}:
                 yield from self._send(batch, below)
@@ -156,11 +169,12 @@ class Mover:
 
     # -- plan
 
-    def _look_at(self, work: Work, key: str, walked: set[str]) -> Item | None:
+    def _look_at(self, work: Work, key: str, walked: set[str], relatives: Relatives | None) -> Item | None:
         """The write for the system's row under a key, if that can move now."""
         places = Places(work, self._route)
         places.drop_stale_reservation(key)
         place, emptied_at = places.get(key), self._emptied.pop(key, None)
+        waits_since = self._cascading.pop(key, self._clock.time())
         if place.location and not place.is_taken:
             self.notice([place.location])
         if not place.is_moving and place.change:
@@ -195,8 +209,14 @@ class Mover:
         if isinstance(self._planner, OneWay) and not self._planner.may_have(key):
             self._finish(work, key, to)
             return None
+        item = self._item(work, key, to)
+        if relatives is not None and to and relatives.holds_move(self._flow.name, item):
+            return None
+        if relatives and not (to or item.write.erase) and relatives.delivered_below(self._flow.name) <= waits_since:
+            self._cascading[key] = waits_since
+            return None
         places.start_move(key, to)
-        return self._item(work, key, to)
+        return item
 
     def _has_lost_row(self, work: Work, place: Place) -> bool:
         if not (self._route.two_way and self._route.exact) or len(place.records) != 1:

@@ -105,11 +105,7 @@ class Cascades:
 
     def _reached(self, flow: str) -> list[Delivery]:
         """Return the deliveries that the cascades of a flow's deletions reach, at any depth."""
-        names = [flow]
-        for name in names:  # which grows
-            names += dict.fromkeys(child for child, _ in self._tables[name].cascades if child not in names)
-        is_own_child = any(child == flow for name in names for child, _ in self._tables[name].cascades)
-        return [self._deliveries[name] for name in names[0 if is_own_child else 1 :]]
+        return [self._deliveries[name] for name in self._tables.reached_by_deletions(flow)]
 
     def _unverified(self, child: Delivery, parts: Parts) -> str:
         """Return a flow whose verification may find changes of the child's rows, or has found unwritten ones."""

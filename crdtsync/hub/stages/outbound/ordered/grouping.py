@@ -155,6 +155,9 @@ class Grouping(Batches):
                 due.created = frozenset()  # the gate would take such a row for another's, if a trigger has changed it
         if renaming := [each for each, due in dues.items() if each.notice_renames(due)]:
             renaming = self._with_carried(dues, set(renaming))
+            relatives = MovingParents(self._pipeline.state, self._read_tables(), self._system)
+            for each in renaming:
+                dues[each].relatives = relatives
         if self._moving_turns.moves_first(dues, renaming) if is_between else renaming:
             return renaming, None
         for each in renaming:

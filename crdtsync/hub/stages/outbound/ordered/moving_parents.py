@@ -3,10 +3,14 @@
 A move does not wait for its place among the other writes, and `ON UPDATE CASCADE` takes along whichever rows refer to
 the old key at that moment.  So a row that means the key's next owner has to come after the move.  And a row of a table
 without a key has to be deleted before it, since the deletion knows the row only by its old values.
+
+The removal of a deleted parent that is out of place comes after the other writes, since `ON DELETE` would reach the
+rows that have yet to leave it.  Meanwhile no row may come to refer to its key, whether by a write or by a move.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -42,6 +46,15 @@ class MovingParents:
                         reason = f"It refers to {parent.flow.entity}:{key}, and another row has yet to leave that key."
                         held[item.write.key] = Result("rejected", reason, curable=True)
         return held
+
+    def holds_move(self, flow: str, item: Item) -> bool:
+        """Parents move first, unless a removal keeps them waiting."""
+        is_early = any(self._deliveries[name].has_waiting_removals for name in self._tables[flow].ancestors)
+        return is_early and bool(self.held(flow, [item]))
+
+    def delivered_below(self, flow: str) -> float:
+        reached = self._tables.reached_by_deletions(flow)
+        return min((self._deliveries[name].delivered_until for name in reached), default=math.inf)
 
     def take_deletions(self, dues: Dues, renaming: Sequence[Delivery]) -> Piece:
         """Take out of `dues` the deletions that have to precede the moves of these flows."""

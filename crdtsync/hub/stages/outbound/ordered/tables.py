@@ -123,6 +123,14 @@ class Tables:
         """Itself, the flows that its rows need, and those that its deletions reach."""
         return {flow, *self[flow].ancestors, *(child for child, _ in self[flow].cascades)}
 
+    def reached_by_deletions(self, flow: str) -> list[str]:
+        """Return the flows that the cascades of a flow's deletions reach, at any depth."""
+        names = [flow]
+        for name in names:  # which grows
+            names += dict.fromkeys(child for child, _ in self[name].cascades if child not in names)
+        is_own_child = any(child == flow for name in names for child, _ in self[name].cascades)
+        return names[0 if is_own_child else 1 :]
+
     def followers_of(self, flows: Iterable[str]) -> set[str]:
         """The flows whose rows a change of these flows' keys may reach, over any number of steps."""
         found, pending = set[str](), list(flows)
