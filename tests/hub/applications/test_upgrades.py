@@ -14,7 +14,8 @@ from tests.hub.helpers import rows
 from tests.hub.whole_databases import comparison
 from tests.hub.whole_databases.databases import ERRORS, Postgres, SQLite, init, status_of
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+# The applications are other processes, in which the triggers of SQLite date each change by the machine's clock.
+pytestmark = [pytest.mark.long, pytest.mark.threads, pytest.mark.timeout(1200)]
 PATIENCE = 240
 GUESS = "`foreign_keys` in"  # the advice about columns whose names suggest that they hold the local ids of SQLite
 OFFLINE = {"MLFLOW_DISABLE_TELEMETRY": "true"}
