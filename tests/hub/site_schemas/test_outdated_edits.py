@@ -216,6 +216,21 @@ def test_values_that_are_computed_without_another_type_are_noticed(away):
     assert values(sites) == [("price", 5), ("price", 7)]
 
 
+def test_a_copy_has_followed_computed_values_once_it_has_them_although_its_next_look_is_late(request):
+    sites, both = leave(request, "sqlite", DIRECT, [f"CREATE TABLE items ({ITEMS})", ROWS], "SELECT name FROM items")
+    office, branch = both
+    clock.stall("tables/leeds")
+    office.run(*rebuilt("items", ITEMS, "id, name, price * 100, size, legacy"))
+    clock.sleep(8)
+    branch.run(NEW_ROW)
+    sites.return_again()
+    sites.have(both, "SELECT price FROM items ORDER BY name", [(5,), (300,), (400,), (200,)])
+    clock.sleep(1)
+    branch.run("INSERT INTO items (name, price) VALUES ('gin', 900)")
+    sites.have(both, "SELECT price FROM items WHERE name = 'gin'", [(900,)])
+    assert values(sites) == [("price", 5)]
+
+
 @pytest.mark.long
 def test_one_value_for_all_rows_just_after_a_rebuild_is_an_ordinary_edit(away):
     sites, (office, branch) = away

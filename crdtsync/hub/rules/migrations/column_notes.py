@@ -48,6 +48,11 @@ class ColumnNote(Struct):
     is_computed: bool = False  # the conversion is known to have replaced the values
     fill: Any = None  # the value that all earlier rows are known to have got with the column
 
+    @property
+    def is_only_of_values(self) -> bool:
+        """Return whether the column has kept its type, so that a copy has nothing to alter."""
+        return self.topic == "converted" and self.former is None
+
     def save(self, store: State, system: str) -> None:
         store.rows.put(self._key(system), msgspec.to_builtins(self) | {"fill": self.fill})  # in its own type
 
@@ -106,3 +111,15 @@ def followed_by(store: State, system: str) -> dict[str, float] | None:
     """Return None for a copy whose node has never started, or runs a release that knows no notes."""
     times: dict[str, float] | None = store.rows.get(FOLLOWED + system)
     return times
+
+
+def note_delivery(store: State, flow: Flow) -> None:
+    """Count a copy that has just taken a write as having followed the notes that are only about values.
+
+    Its application sees the new values from now on, and the next look at its tables may be a minute away.  Hold the
+    pipeline's lock.
+    """
+    if ids := [each.id for each in load_notes(store, flow.table_like, flow.entity) if each.is_only_of_values]:
+        before = followed_by(store, flow.system) or {}
+        if (times := dict.fromkeys(ids, store.clock.time()) | before) != before:
+            store.rows.put(FOLLOWED + flow.system, times)

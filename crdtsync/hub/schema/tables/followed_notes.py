@@ -23,18 +23,20 @@ def store(look: Look) -> None:
     """Call it once the look has altered the tables."""
     if not any(map(look.config.two_way, look.wanted)):
         return
-    before, times = followed_by(look.store, look.copies.system), {}
     likenesses = {(each.flow.table_like, each.flow.entity): each for each in look.followed}
-    for model, note in look.notes:
-        likeness = likenesses.get((model, note.entity))
-        if before and note.id in before:
-            times[note.id] = before[note.id]
-        elif likeness and (followed_at := _followed_at(look, likeness, note)) is not None:
-            times[note.id] = followed_at
-        elif likeness and look.copies.is_own(likeness.flow):
-            look.is_unfinished = True
-    if times != before:
-        look.store.rows.put(FOLLOWED + look.copies.system, times)
+    with look.copies.pipeline.lock:  # a delivery also adds times, even for notes that are newer than the look
+        before = followed_by(look.store, look.copies.system)
+        ids = {note.id for model in look.models.systems for note in load_notes(look.store, model)}
+        times = {id: time for id, time in (before or {}).items() if id in ids}
+        for model, note in look.notes:
+            if note.id in times or (likeness := likenesses.get((model, note.entity))) is None:
+                continue
+            if (followed_at := _followed_at(look, likeness, note)) is not None:
+                times[note.id] = followed_at
+            elif look.copies.is_own(likeness.flow):
+                look.is_unfinished = True
+        if times != before:
+            look.store.rows.put(FOLLOWED + look.copies.system, times)
 
 
 def _followed_at(look: Look, likeness: Likeness, note: ColumnNote) -> float | None:

@@ -21,6 +21,7 @@ from crdtsync.hub.records.unmerged import is_merged, with_unmerged_edits
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.reverted import is_lost_row, note_unseen_fields
 from crdtsync.hub.rules.extension import Levels, extension_of
+from crdtsync.hub.rules.migrations.column_notes import note_delivery
 from crdtsync.hub.rules.privacy.dependents import Dependents
 from crdtsync.hub.rules.privacy.screen import Level, Outside, Withheld
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -373,6 +374,8 @@ class TwoWay:
             self._learn_spellings(work, items, results)
             watch_totals(work, self._route, items, results)
             note_unseen_fields(work, self._route, items)
+            if self._flow.table_like and any(each.status == "ok" for each in results):
+                note_delivery(work.state, self._flow)
             creations = self._pipeline.in_flight.creations[self._flow.entity].pop(self._route.link_prefix, None)
             left = self._settled.confirm(work.entity(self._flow.entity), items, results, creations, now)
             for index in sorted(set(range(len(items))).difference(left)) if self.failures.any else ():
