@@ -174,16 +174,16 @@ def test_every_metric_of_a_running_node_is_documented(pair: tuple[Node, Node, Me
     assert len(exported) > 40
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_documented_events_are_counted_in_the_source() -> None:
     text = DOCS.read_text()
-    table = text[text.index("Among the events:") : text.index("## Logs")]
-    source = "\n".join(path.read_text() for path in (DOCS.parents[2] / "crdtsync").rglob("*.py"))
+    table = text[text.index("values of the label `name`") : text.index("## Logs")]
+    paths = {*(DOCS.parents[2] / "crdtsync").rglob("*.py")} - {DOCS.parents[2] / "crdtsync/web/metrics/samples.py"}
+    source = "\n".join(path.read_text() for path in paths)
     names = [name for row in re.findall(r"^\| (`.*?) \|", table, re.MULTILINE) for name in re.findall(r"`(\w+)`", row)]
     assert set(samples.ALWAYS) <= set(names)
     for name in names:
-        counted = source.replace((DOCS.parents[2] / "crdtsync/web/metrics/samples.py").read_text(), "")
-        assert f'"{name}"' in counted or name.startswith("transfers_"), name
+        assert f'"{name}"' in source or name.startswith("transfers_"), name
 
 
 def test_consumer_metrics_are_exported(node: Node) -> None:
