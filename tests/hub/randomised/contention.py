@@ -164,7 +164,11 @@ class Contention:
         self._add(dice.choice(self._trial.writers), dice.choice(self._accounts), "quantity", dice.choice((-1, -1, 1)))
 
     def _count_visit(self, dice):
-        self._add(dice.choice(self._trial.writers), dice.choice(HOT_ROWS), "visits", 1)
+        self.visit(dice.choice(self._trial.writers), dice.choice(HOT_ROWS))
+
+    def visit(self, site, tag):
+        self._trial.questions.lost_visits.note_visit(site, tag)
+        self._add(site, tag, "visits", 1)
 
     def _award_points(self, dice):
         """While the column is no counter, each row gets its points from only one site."""

@@ -13,6 +13,7 @@ from itertools import product
 from tests.hub.randomised import commands
 from tests.hub.randomised.contention import IS_COUNTER
 from tests.hub.randomised.dialects import quoted
+from tests.hub.randomised.lost_visits import LostVisits
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE
 from tests.hub.randomised.sites import Site
@@ -65,7 +66,7 @@ class Questions:
 
     def __init__(self, trial):
         self.answer, self._trial = "follow", trial
-        self.stranded_edits = StrandedEdits(trial)
+        self.stranded_edits, self.lost_visits = StrandedEdits(trial), LostVisits(trial)
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
         self._rekeyed = []  # the tables that have got another key since then
@@ -147,6 +148,7 @@ class Questions:
 
     def note_agreement(self):
         self.stranded_edits.note_agreement()
+        self.lost_visits.note_agreement()
         self._has_saved_whole |= self._may_save_whole()
         self._rekeyed, self._had_rows = [], [(table, self._tags(table)) for table in self._trial.schema.values()]
         self._expected, self._replaced, self._unexplained, self._views = [], [], [], []
@@ -197,6 +199,7 @@ class Questions:
         if self._views:
             self._drop_views()
         self.stranded_edits.drop_reports()
+        self.lost_visits.correct()
         is_awaited = self._replaced or self._unexplained or not all(each.answered for each in self._expected)
         if is_awaited or self._trial.setup.is_contended or self._trial.setup.has_subsets:
             for conflict in self._trial.hub.conflicts():
@@ -252,6 +255,8 @@ class Questions:
         name = next(each for each in self._numbers if each in conflict["reason"])
         if self._resolve(conflict, sides["yes" if IS_COUNTER[name] else "no"]):
             del self._numbers[name]
+            if IS_COUNTER[name]:
+                self.lost_visits.note_answer(conflict)
 
     def _answer_about_rename(self, conflict):
         if conflict["sides"][-1]["system"] == "one-by-one":
