@@ -13,7 +13,7 @@ depend on the settings, so it also uses the methods of a connector that names no
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
@@ -241,6 +241,14 @@ class CanLookUp(Capability, Protocol):
 
     def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
         """The rows that `look_up` counts in the cascades of these deletions, parents first, in bounded memory."""
+
+    def referring_rows(
+        self, flow: Flow, writes: Sequence[Write], child: Flow, columns: Mapping[str, str]
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
+        """Yield the rows of `child` that refer to those of the writes, each as its write's key and a scan's data.
+
+        `columns` has the referenced column for each column of the foreign key.
+        """
 
     def part_of(self, content: Any, names: Sequence[str], *, if_blank: bool) -> Any:
         """The `content` of a `WholeRow`, for `put_back` to change only these keys of its `data` in a row that exists.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
@@ -125,6 +125,11 @@ class Defaults:
         raise NotImplementedError
 
     def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
+        raise NotImplementedError
+
+    def referring_rows(
+        self, flow: Flow, writes: Sequence[Write], child: Flow, columns: Mapping[str, str]
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
         raise NotImplementedError
 
     def part_of(self, content: Any, names: Sequence[str], *, if_blank: bool) -> Any:

@@ -14,7 +14,6 @@ from tests.hub.whole_databases.databases import status_of
 
 pytestmark = pytest.mark.long
 
-NAMES = ("shelf", "box", "note", "slot", "tool")
 TABLES = (
     "CREATE TABLE shelf (id {key} PRIMARY KEY, name text)",
     "CREATE TABLE box (label text PRIMARY KEY, shelf {key} REFERENCES shelf ON UPDATE CASCADE)",
@@ -53,35 +52,61 @@ REMOVALS = {
         "UPDATE slot SET shelf = {a} WHERE place = 2",
     ],
 }
-TEXT_KEYS = {"key": "text"} | {name: f"'{name}'" for name in "abcd"}
+
+
+def move_children(old, new):
+    return [f"UPDATE {table} SET shelf = {{{new}}} WHERE shelf = {{{old}}}" for table in ("box", "slot", "note")]
+
+
+def rename(old, new):
+    return f"UPDATE shelf SET id = {{{new}}} WHERE id = {{{old}}}"
+
+
+NEW_SHELF = "INSERT INTO shelf VALUES ({d}, 'new')"
+MERGES = {
+    "their new parent takes its key": [*move_children("a", "b"), DELETE, rename("b", "a")],
+    "a new row takes its key": [NEW_SHELF, *move_children("a", "d"), DELETE, rename("d", "a")],
+    "the keys close up": [*move_children("a", "c"), DELETE, rename("b", "a"), rename("c", "b")],
+    "their parent is new": [NEW_SHELF, *move_children("a", "d"), DELETE, rename("b", "a")],
+    "their parent is new, and takes its unique value": [
+        NEW_SHELF,
+        *move_children("a", "d"),
+        rename("a", "e"),
+        DELETE,
+        "UPDATE shelf SET name = 'first' WHERE id = {d}",
+    ],
+}
+UNIQUE_NAMES = "CREATE UNIQUE INDEX names ON shelf (name)"
+TEXT_KEYS = {"key": "text"} | {name: f"'{name}'" for name in "abcde"}
 BINARY_KEYS = {"key": "blob"} | {name: f"x'0{name}'" for name in "abcd"}
 
 
-def rows_of(database):
-    tables = [name for (name,) in database.run("SELECT name FROM sqlite_master") if name in NAMES]
+def rows_of(database, setup):
+    tables = [statement.split()[2] for statement in setup if statement.startswith("CREATE TABLE")]
     return sorted(((table, *row) for table in tables for row in database.run(f"SELECT * FROM {table}")), key=repr)
 
 
 @pytest.fixture
-def play(database, connect, hub):
+def play(database, connect, hub, caplog):
     """`play(story, options, keys)` runs the statements while the hub is stopped, and checks both databases then."""
 
-    def run(story, options, keys=TEXT_KEYS, setup=(*TABLES, *ROWS)):
-        source, target = database("sqlite", "main"), database("sqlite")
+    def run(story, options, keys=TEXT_KEYS, setup=(*TABLES, *ROWS), kind="sqlite"):
+        source, target = database("sqlite", "main"), database(kind)
         source.run(*(each.format(**keys) for each in setup))
         running = connect(source, target, options=options)
         become_equal(source, target)
         running.stop()
         source.run(*(each.format(**keys) for each in story))
-        expected = rows_of(source)
+        expected = rows_of(source, setup)
         clock.sleep(1)
         running = hub(running.pipeline.config)
         with suppress(AssertionError):  # the last line says more
-            until(lambda: rows_of(target) == expected, 30)
+            until(lambda: rows_of(target, setup) == expected, 30)
         until(lambda: not rows(running, state.PLACES) and not rows(running, state.DEAD_LETTERS), 30)
         clock.sleep(1)
         assert status_of(running)["open_conflicts"] == 0
-        assert rows_of(source) == rows_of(target) == expected
+        assert rows_of(source, setup) == rows_of(target, setup) == expected
+        assert "verification repairs" not in caplog.text
 
     return run
 
@@ -97,6 +122,46 @@ def test_each_child_ends_with_its_own_parent(play, story, way):
 @pytest.mark.parametrize("story", REMOVALS)
 def test_a_deleted_parent_that_is_out_of_place_spares_the_children_that_have_left(play, story, on_delete, way):
     play(REMOVALS[story], WAYS[way], TEXT_KEYS | {"on_delete": on_delete}, (*DELETING_TABLES, *ROWS, *LOWER_ROWS))
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("on_delete", ["CASCADE", "SET NULL"])
+@pytest.mark.parametrize("story", MERGES)
+def test_a_deleted_parent_spares_the_children_that_their_flows_cannot_move(play, story, on_delete, way):
+    setup = (*DELETING_TABLES, UNIQUE_NAMES, *ROWS, *LOWER_ROWS)
+    play(MERGES[story], WAYS[way], TEXT_KEYS | {"on_delete": on_delete}, setup)
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
+@pytest.mark.parametrize("story", ["their new parent takes its key", "a new row takes its key"])
+def test_a_server_keeps_the_children_of_merged_parents(play, story, kind, way):
+    setup = [each.replace(" text", " varchar(20)") for each in (*DELETING_TABLES, *ROWS, *LOWER_ROWS)]
+    play(MERGES[story], WAYS[way], TEXT_KEYS | {"key": "varchar(20)", "on_delete": "CASCADE"}, setup, kind)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_deleted_parent_that_is_out_of_place_stays_while_a_childs_move_is_refused(database, connect, hub, way):
+    keys, setup = TEXT_KEYS | {"on_delete": "CASCADE"}, (*DELETING_TABLES, *ROWS, *LOWER_ROWS)
+    source, target = database("sqlite", "main"), database("sqlite")
+    source.run(*(each.format(**keys) for each in setup))
+    running = connect(source, target, options=WAYS[way])
+    become_equal(source, target)
+    running.stop()
+    target.run("CREATE TRIGGER fixed BEFORE UPDATE OF shelf ON box BEGIN SELECT raise(ABORT, 'It is fixed.'); END")
+    source.run(*(each.format(**keys) for each in REMOVALS["it was renamed"]))
+    expected, running = rows_of(source, setup), hub(running.pipeline.config)
+    until(lambda: any("would change box:one" in each["reason"] for each in rows(running, state.DEAD_LETTERS)), 30)
+    assert target.run("SELECT * FROM tool") == [("saw", "one")]
+    target.run("DROP TRIGGER fixed")
+    until(lambda: rows_of(target, setup) == expected and not rows(running, state.PLACES), 60)
+    until(lambda: not rows(running, state.DEAD_LETTERS), 30)
+    assert rows_of(source, setup) == expected
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_child_without_a_key_can_keep_its_reference_through_a_swap(play, way):
+    play([*SWAP, "UPDATE note SET shelf = {b} WHERE words = 'other'"], WAYS[way])
 
 
 @pytest.mark.parametrize("way", WAYS)

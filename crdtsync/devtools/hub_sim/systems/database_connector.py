@@ -6,7 +6,7 @@ fence, the catalogue, local ids and whole rows.  Its stream and its identity are
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -141,6 +141,13 @@ class DatabaseConnector(MemoryConnector[Database], SQLite):
         with self.call("cascaded_rows"):  # all at once, since the engine keeps no snapshot while others work
             pages = list(super().cascaded_rows(flow, writes))
         yield from pages
+
+    def referring_rows(
+        self, flow: Flow, writes: Sequence[Write], child: Flow, columns: Mapping[str, str]
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
+        with self.call("referring_rows"):
+            rows = list(super().referring_rows(flow, writes, child, columns))
+        yield from rows
 
     def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
         self._database.cause = "put_back"

@@ -18,6 +18,7 @@ from typing import Any
 from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, ForeignKey, Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.tables import Address, Table
 from crdtsync.hub.kit import codec
+from crdtsync.hub.kit.batching import chunks
 
 PAGE_ROWS, PAGE_BYTES = 500, 256 << 10
 # `place` is the table's, and `owner` the deletion's that has reached the row first.  `referring` lists the columns of
@@ -73,6 +74,38 @@ class Reached:
 
 def acting_keys(db: SqlRows[Any], table: Table) -> list[ForeignKey]:
     return [key for key in db.foreign_keys_to(table) if key.on_delete != "none"]
+
+
+def referring_rows(
+    db: SqlRows[Any], table: Table, parents: Mapping[str, Row], child: Table, columns: Mapping[str, str]
+) -> Iterator[tuple[str, Row]]:
+    """Yield the whole rows that refer to some parents, each with its parent's name.  Raises Unreadable."""
+    names, width = {codec.pack(values): name for name, values in parents.items()}, len(columns)
+    for keys in chunks([values for values in parents.values() if None not in values], KEYS_AT_ONCE):
+        for row in list(db.read(child, _children(db, table, table.rows, keys, child, columns, child.columns))):
+            if (name := names.get(codec.pack(row[:width]))) is not None:
+                yield name, row[width:]
+
+
+def _children(
+    db: SqlRows[Any],
+    table: Table,
+    rows: str,
+    keys: Sequence[Row],
+    child: Table,
+    columns: Mapping[str, str],
+    selected: Iterable[str],
+) -> str:
+    """Return a query for the parent's values and the child's.  The server compares them, since collations matter."""
+    referenced = list(columns.values())
+    named = ", ".join(
+        f"{table.quote(n)} AS crdtsync_r{i}, {db.selection(table, n)} AS crdtsync_v{i}"
+        for i, n in enumerate(referenced)
+    )
+    parents = f"SELECT {named} FROM {rows} WHERE {db.any_of(table, referenced, keys)}"
+    refers = " AND ".join(f"p.crdtsync_r{number} = c.{table.quote(name)}" for number, name in enumerate(columns))
+    values = ", ".join([*(f"p.crdtsync_v{i}" for i in range(len(columns))), db.selections(child, selected)])
+    return f"SELECT {values} FROM ({parents}) p JOIN {child.rows} c ON {refers}"
 
 
 class Cascade:
@@ -188,7 +221,9 @@ class Cascade:
         child, is_hidden = self._nodes.get(key.child), key.hides_rows
         if child is not None and wanted:
             origins, width = {codec.pack(values): (owner, via) for owner, via, values in wanted}, len(key.referenced)
-            found = self._db.read(child.table, self._children(table, key, child, [each[2] for each in wanted]))
+            columns, keys = dict(zip(key.columns, key.referenced, strict=True)), [each[2] for each in wanted]
+            query = _children(self._db, table, key.parent_rows, keys, child.table, columns, child.columns)
+            found = self._db.read(child.table, query)
             rows = ((*origin, row[width:]) for row in found if (origin := origins.get(codec.pack(row[:width]))))
             self._queries += 1
             try:
@@ -197,16 +232,3 @@ class Cascade:
                 is_hidden = True
         if is_hidden or child is None:
             self._hidden.update((owner, key.label) for owner, _, _ in wanted)
-
-    def _children(self, table: Table, key: ForeignKey, child: _Node, keys: Sequence[Row]) -> str:
-        """A query for the parent's values and the child's.  The server compares them, since a collation may matter."""
-        db, numbered = self._db, list(enumerate(key.referenced))
-        named = ", ".join(
-            f"{table.quote(n)} AS crdtsync_r{i}, {db.selection(table, n)} AS crdtsync_v{i}" for i, n in numbered
-        )
-        parents = f"SELECT {named} FROM {key.parent_rows} WHERE {db.any_of(table, key.referenced, keys)}"
-        refers = " AND ".join(
-            f"p.crdtsync_r{number} = c.{table.quote(name)}" for number, name in enumerate(key.columns)
-        )
-        values = ", ".join([*(f"p.crdtsync_v{i}" for i, _ in numbered), db.selections(child.table, child.columns)])
-        return f"SELECT {values} FROM ({parents}) p JOIN {child.table.rows} c ON {refers}"

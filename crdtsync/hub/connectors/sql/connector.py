@@ -13,7 +13,7 @@ from crdtsync.hub.capabilities import CanLookUp
 from crdtsync.hub.connector import Connector, Event, Gap, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import table_modes
-from crdtsync.hub.connectors.sql.cascade import Cascade, Reached, acting_keys
+from crdtsync.hub.connectors.sql.cascade import Cascade, Reached, acting_keys, referring_rows
 from crdtsync.hub.connectors.sql.dialect import Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.multisets import Multiset
 from crdtsync.hub.connectors.sql.put_back import Content, PutBack
@@ -77,6 +77,21 @@ class SqlConnector(Connector, CanLookUp):
                 for page in cascade.pages():
                     key, content = deletions[page.owner].key, _cascaded_content(page)
                     yield CascadedRows(key, page.table.label, len(page.rows), content, page.records, page.resource)
+
+    def referring_rows(
+        self, flow: Flow, writes: Sequence[Write], child: Flow, columns: Mapping[str, str]
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
+        with self._reading(flow) as (db, table):
+            below, places = db.table_of(child.resource), table.places(list(columns.values()))
+            multiset = self._multiset(db, child) if child.is_keyless else None
+            parents = {
+                writes[index].key: [row[at] for at in places] for index, row in self._find(db, flow, table, writes)
+            }
+            for key, row in referring_rows(db, table, parents, below, columns):
+                if multiset is None:
+                    yield key, db.data(below, child.resource, row)
+                else:
+                    yield key, multiset.named(db.logged_data(below, child.resource, row), 1)
 
     def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
         return PutBack(self.whole_rows(), flow, contents, self.flows).results()

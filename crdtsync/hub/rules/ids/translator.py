@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from operator import attrgetter
@@ -175,6 +175,14 @@ class Translator(Connector):
             events = iter(self._reader.present(rows))
             for page in pages:
                 yield dataclasses.replace(page, records={resource: next(events).data for resource in page.records})
+
+    def referring_rows(
+        self, flow: Flow, writes: Sequence[Write], child: Flow, columns: Mapping[str, str]
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
+        located = list(self._located(flow, writes).values()) if self._translates(flow) else writes
+        rows = list(self._inner.referring_rows(flow, located, child, columns))
+        events = self._reader.present([Event(child.resource, data) for _, data in rows])
+        yield from ((key, event.data) for (key, _), event in zip(rows, events, strict=True))
 
     def with_local_ids(self, flow: Flow, row: dict[str, Any]) -> dict[str, Any] | None:
         """Return a row with the database's ids in place of the hub's keys, unless one of those has none."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import islice
@@ -26,6 +26,7 @@ from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, Positions
 from crdtsync.hub.stages.outbound.dues import Due, DueSource
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.first_copy import FirstCopy
+from crdtsync.hub.stages.outbound.giving_way import send_or_queue
 from crdtsync.hub.stages.outbound.moves import Mover
 from crdtsync.hub.stages.outbound.numbers import Numbers
 from crdtsync.hub.stages.outbound.old_files import OldFiles
@@ -135,6 +136,7 @@ class Delivery:
         is_plain = isinstance(parts.planner, OneWay | TwoWay) and not (flow.dry_run or flow.has_subset or self._spans)
         self.takes_whole_pages = is_plain and flow.creates and self.first_copy.is_new
         self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
+        self._is_sending_apart = False
         self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
         self._requested = Due()  # what an earlier turn has taken, and left to the next
 
@@ -303,14 +305,31 @@ class Delivery:
             self._mover.release_deletions()
         clock = self._pipeline.clock
         deadline = clock.monotonic() + MOVING_SECONDS
-        with self._sending():
+        with self._sending_apart():
             self._is_moving = yield from self._mover.advance(due.carried, due.relatives)
             while self._is_moving and clock.monotonic() < deadline:
                 if self.reason_to_wait() or self.worker.stopping:
                     break
                 self._is_moving = yield from self._mover.advance(due.carried, due.relatives)
-        self._note_confirmed()
         self.take_moved(due)
+
+    def divert_rows(self, moves: Mapping[str, str], below: Sequence[CarriedRows]) -> Steps[None]:
+        """Give rows other keys, by their present ones, until their parents have moved."""
+        if self._mover is not None:
+            self._has_places = self.is_unfinished = True
+            with self._sending_apart():
+                yield from self._mover.divert(moves, below)
+
+    def write_interim(self, items: list[Item]) -> None:
+        """Commit writes that are not their records' state.  Only a two-way flow notes them, to know their echoes."""
+        with self._sending_apart():
+            try:
+                results = send_or_queue(self.worker.connector, self.writer.send, items)
+            except Exception:
+                self.unanswered(items)
+                raise
+            if self.route.two_way:
+                self.planner.confirm(items, results, Counter())
 
     def take_moved(self, due: Due) -> None:
         """Make the records due whose moves have ended."""
@@ -438,6 +457,18 @@ class Delivery:
             if self._numbers is not None:
                 self._numbers.note_sending(self.flow, self.worker)
             yield
+
+    @contextmanager
+    def _sending_apart(self) -> Iterator[None]:
+        """Surround writes that store their own results.  In a table that refers to itself, these are nested."""
+        is_nested, self._is_sending_apart = self._is_sending_apart, True
+        try:
+            with self._sending():
+                yield
+        finally:
+            self._is_sending_apart = is_nested
+        if not is_nested:
+            self._note_confirmed()
 
     def _note_confirmed(self) -> None:
         if self._numbers is not None:

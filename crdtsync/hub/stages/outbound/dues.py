@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Set
+from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Connector
+from crdtsync.hub.connector import Connector, Result
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -18,7 +18,7 @@ from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs import cursors, queues
 from crdtsync.hub.store.logs.change_log import ends_prefix
 from crdtsync.hub.store.logs.cursors import Cursor
-from crdtsync.hub.tasks.steps import Signal
+from crdtsync.hub.tasks.steps import Signal, Steps
 
 if TYPE_CHECKING:
     from crdtsync.hub.stages.outbound.carried_rows import CarriedRows
@@ -61,6 +61,13 @@ class WholePages(Protocol):
         """Return how many are delivered.  The others stay due for a later turn.  Raises Unavailable."""
 
 
+class Heir(NamedTuple):
+    """A new record gets the row of a deleted one, since it needs that row's children, and its key or unique value."""
+
+    key: str
+    row: dict[str, Any]  # as a scan has it
+
+
 class Relatives(Protocol):
     """Tells a mover about the flows that foreign keys connect with its own."""
 
@@ -69,6 +76,12 @@ class Relatives(Protocol):
 
     def holds_move(self, flow: str, item: Item) -> bool:
         """Return whether a move has to wait, since the new key would refer to the wrong parent."""
+
+    def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, Heir | Result]]:
+        """Take the rows that are to stay out of the reach of moves and removals, which are by their rows' keys.
+
+        Returns the removals that must not be sent, each with its refusal or with the record that gets the row.
+        """
 
 
 class DueSource(Protocol):

@@ -9,13 +9,14 @@ For the same reason, the place of a row that the system has deleted lasts until 
 
 A deleted record's row that is out of place is removed here, and not in a transaction of its flow.  If that can cascade,
 it waits for the flows of the rows below, which may have got other parents; see `ordered/moving_parents.py`.
+Those that are left then, and whose records go on, are spared; see `ordered/staying_rows.py`.
 """
 
 from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 
@@ -40,7 +41,7 @@ from crdtsync.hub.stages.inbound.rereads import fetch
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, hand_over
-from crdtsync.hub.stages.outbound.dues import Relatives
+from crdtsync.hub.stages.outbound.dues import Heir, Relatives
 from crdtsync.hub.stages.outbound.giving_way import GivingWay, send_apart
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.replication import Replication
@@ -139,8 +140,24 @@ class Mover:
             items = {key: item for key in keys if (item := self._look_at(work, key, walked, relatives))}
         for deleted in (True, False):
             if batch := {key: item for key, item in items.items() if item.write.deleted == deleted}:
-                yield from self._send(batch, below)
+                self.notice(list(batch))  # to repeat them if a write fails, and to go on from the keys that it frees
+                if batch := batch if relatives is None else (yield from self._make_way(batch, relatives)):
+                    yield from self._send(batch, below)
         return True
+
+    def divert(self, moves: Mapping[str, str], below: Sequence[CarriedRows]) -> Steps[None]:
+        """Move rows to keys under which they wait for their parents' moves.  A key that is in use is left out."""
+        for some in chunks(moves.items(), self._size):
+            with self._pipeline.work() as work:
+                work.atomic, places, batch = True, Places(work, self._route), {}
+                for key, to in some:
+                    has_row = places.records_at(to) == [to] and work.record(self._flow.entity, to).merged.exists
+                    if not (has_row or places.get(key).move or places.get(to).is_taken):
+                        batch[key] = self._item(work, key, to)
+                        places.start_move(key, to)
+            if batch:
+                self.notice(list(batch))
+                yield from self._send(batch, below)
 
     def delivered(self, keys: Iterable[str]) -> None:
         """Remove the places of those delivered keys that are in `freed`."""
@@ -325,9 +342,35 @@ class Mover:
 
     # -- write
 
+    def _make_way(self, batch: dict[str, Item], relatives: Relatives) -> Steps[dict[str, Item]]:
+        """Return the part of a batch that can be sent without harm to the rows below."""
+        if not (kept := (yield from relatives.make_way(self._flow.name, batch))):
+            return batch
+        with self._pipeline.work() as work:
+            work.atomic = True
+            for key, outcome in kept.items():
+                if not isinstance(outcome, Heir):
+                    self._confirm(work, key, batch[key], outcome)
+                elif Places(work, self._route).get(key).move is not None:  # or the system has changed the row itself
+                    self._bequeath(work, key, outcome)
+        return {key: item for key, item in batch.items() if key not in kept}
+
+    def _bequeath(self, work: Work, key: str, heir: Heir) -> None:
+        """End a removal by giving the row to a record that has none.  Its next write replaces the row's values."""
+        places = Places(work, self._route)
+        former = places.records_at(key)
+        self.notice([key, heir.key, *former, *filter(None, [places.get(heir.key).location])])
+        places.finish_move(key, "")
+        places.relocate(heir.key, key)
+        self._attempts.pop(key, None)
+        self.inherited.add(heir.key)
+        if isinstance(self._planner, OneWay):
+            self._planner.moved(work, key, key)
+        else:
+            self._planner.pass_row(work, former, heir.key, heir.row)
+
     def _send(self, batch: dict[str, Item], below: Sequence[CarriedRows]) -> Steps[None]:
         """`batch` is by the rows' present keys."""
-        self.notice(list(batch))  # to repeat them if the write fails, and to go on from the keys that it frees
         yield from self._writer.keep_rate(len(batch))
         places = Places(Work(self._pipeline.state), self._route)
         new_keys = {key: move.to for key in batch if (move := places.get(key).move) and move.to} if below else {}

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
+from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result, Write
@@ -42,9 +43,10 @@ from crdtsync.hub.stages.outbound.subsets import Subset
 from crdtsync.hub.stages.outbound.taken_keys import TakenKeys
 from crdtsync.hub.stages.outbound.updates import Updates
 from crdtsync.hub.store.links import histories, observation, own_writes
-from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
+from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, REMOVED, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.intent import Creations, Intent
 from crdtsync.hub.store.links.link import TRY_AGAIN, Link
+from crdtsync.hub.store.links.moves import without_row
 from crdtsync.hub.store.logs import verifications
 
 
@@ -115,6 +117,30 @@ class TwoWay:
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
             self._pipeline.in_flight.creations[self._flow.entity][self._route.link_prefix] = creations
         return plan
+
+    def plan_interim(self, writes: Mapping[str, Snapshot]) -> list[Item]:
+        """Plan values, by key, that rows get only until their parents have moved.  A deletion is no record's end."""
+        items = []
+        with self._pipeline.work() as work:
+            for record in work.records(self._flow.entity, list(writes)):
+                link, values = work.link(record, self._route.link_prefix), writes[record.key]
+                times = {name: REMOVED if name == EXISTS else record.merged.time_of(name) for name in values}
+                known = {name: had for name in values.keys() - {EXISTS} if (had := link.present(name)) is not UNKNOWN}
+                intent = Intent(work.clock.unique_id(), values, times, known, link.version)
+                if item := self._item(record, record.merged, link, intent):
+                    items.append(item)
+            items = self._pipeline.in_flight.items[self._route.link_prefix] = self._prepare_updates(work, items)
+        return items
+
+    def pass_row(self, work: Work, former: list[str], key: str, row: dict[str, Any]) -> None:
+        """Note that the row of some deleted records belongs to a record that had none.  Its values are no edits."""
+        prefix = self._route.link_prefix
+        for record in work.records(self._flow.entity, former):
+            record.links[prefix] = without_row(work.link(record, prefix))
+            self._store_link(record, [])
+        link = work.link(heir := work.record(self._flow.entity, key), prefix)
+        observation.rewind(link, self._route.rules, self._snapshot(key, Event("", row), {}) or {EXISTS: True})
+        self._forget_refusal(work, heir, link)
 
     def _without_waiting_removals(self, work: Work, keys: Sequence[str]) -> Sequence[str]:
         """Also expand the records outside the subset, since the compiled routine knows of none."""

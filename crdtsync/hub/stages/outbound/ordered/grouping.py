@@ -28,6 +28,7 @@ from crdtsync.hub.stages.outbound.ordered.log_places import LogPlaces
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.moving_turns import MovingTurns
 from crdtsync.hub.stages.outbound.ordered.overtaking import Overtaking
+from crdtsync.hub.stages.outbound.ordered.staying_rows import StayingRows
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
 from crdtsync.hub.stages.outbound.retries import Retries
@@ -155,7 +156,7 @@ class Grouping(Batches):
                 due.created = frozenset()  # the gate would take such a row for another's, if a trigger has changed it
         if renaming := [each for each, due in dues.items() if each.notice_renames(due)]:
             renaming = self._with_carried(dues, set(renaming))
-            relatives = MovingParents(self._pipeline.state, self._read_tables(), self._system)
+            relatives = StayingRows(self._pipeline.state, self._read_tables(), self._system)
             for each in renaming:
                 dues[each].relatives = relatives
         if self._moving_turns.moves_first(dues, renaming) if is_between else renaming:

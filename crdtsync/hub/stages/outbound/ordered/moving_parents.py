@@ -10,7 +10,6 @@ rows that have yet to leave it.  Meanwhile no row may come to refer to its key, 
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -46,15 +45,6 @@ class MovingParents:
                         reason = f"It refers to {parent.flow.entity}:{key}, and another row has yet to leave that key."
                         held[item.write.key] = Result("rejected", reason, curable=True)
         return held
-
-    def holds_move(self, flow: str, item: Item) -> bool:
-        """Parents move first, unless a removal keeps them waiting."""
-        is_early = any(self._deliveries[name].has_waiting_removals for name in self._tables[flow].ancestors)
-        return is_early and bool(self.held(flow, [item]))
-
-    def delivered_below(self, flow: str) -> float:
-        reached = self._tables.reached_by_deletions(flow)
-        return min((self._deliveries[name].delivered_until for name in reached), default=math.inf)
 
     def take_deletions(self, dues: Dues, renaming: Sequence[Delivery]) -> Piece:
         """Take out of `dues` the deletions that have to precede the moves of these flows."""
