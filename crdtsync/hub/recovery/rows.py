@@ -92,10 +92,9 @@ class Recovery:
         is_unread = not (gap.is_log_whole or self._is_compared) or self._may_be_reverted
         self._is_unseen = is_unread and link.synced <= max(gap.since, gap.lost_at)
         self._is_unseen |= gap.at_takeover and arrival.origin.kind == "scan"
-        is_from_before = self._is_unseen and not gap.may_have_gone_back
-        echoed = [each.seen for each in link.written.values()] if is_from_before else []
+        echoed = [each.seen for each in link.written.values()] if self._is_unseen else []
         self._received_until = max(echoed, default=NEVER)  # the time of the last edit that it had got before the gap
-        self._shown_at = max(map(time_of, link.edits.values()), default=NEVER) if is_from_before else NEVER
+        self._shown_at = max(map(time_of, link.edits.values()), default=NEVER) if self._is_unseen else NEVER
         self._unshown = set(link.versions)  # the fields that the row's last own edit may not have shown then
         self._is_new_row = not link.known.get(EXISTS)
         self._may_be_copy = gap.at_takeover

@@ -10,6 +10,7 @@ from tests.hub.randomised.events.file_changes import give_map
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.setups import SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
+from tests.hub.site_schemas.test_files import rebuilt
 
 pytestmark = pytest.mark.long
 
@@ -181,6 +182,36 @@ def test_an_edit_in_a_gap_follows_an_equal_edit_that_was_never_sent(start):
     source.run("UPDATE item SET price = 2")
     assert rows_of(trial, "SELECT price FROM item") == [[(2,)], [(2,)]]
     assert not trial.hub.conflicts()
+
+
+def rebuild_after_a_repeated_null(start, selection):
+    """The copy enters a row again, in which the hub sends only the size.  Then the source's table is built again."""
+    columns = "name text PRIMARY KEY, price int, size int"
+    trial = start(f"CREATE TABLE item ({columns})", "INSERT INTO item VALUES ('lamp', 1, 1)")
+    source, copy = trial.sites
+    source.run("UPDATE item SET price = NULL")
+    clock.sleep(3)
+    copy.run("REPLACE INTO item VALUES ('lamp', NULL, 2)")
+    clock.sleep(3)
+    trial.hub.stop()
+    for statement in rebuilt("item", columns, selection):
+        source.run(statement)
+    return trial
+
+
+def test_an_edit_of_a_rebuilt_table_follows_a_null_that_was_repeated_before(start):
+    trial = rebuild_after_a_repeated_null(start, "*")
+    trial.source.run("UPDATE item SET price = 3")
+    trial.start_hub()
+    assert rows_of(trial, "SELECT * FROM item") == [[("lamp", 3, 2)]] * 2
+    assert not trial.hub.conflicts()
+
+
+def test_an_older_dump_does_not_replace_a_repeated_null_without_a_question(start):
+    trial = rebuild_after_a_repeated_null(start, "name, 1, 1")
+    trial.start_hub()
+    assert rows_of(trial, "SELECT * FROM item") == [[("lamp", 1, 1)], [("lamp", None, 2)]]
+    assert trial.hub.conflicts()
 
 
 def test_an_edit_just_after_the_copys_conversion_is_not_taken_back(start):
