@@ -52,6 +52,7 @@ class Column:
     longest: int = 0  # characters in any row, of a text in a key that has no `size`.  See `Catalogue.fitted`
     is_pointer: bool = False  # its numbers stand for what only this database has, such as PostgreSQL's large objects
     has_default: bool = field(default=False, compare=False)  # other than NULL, even one that `default` cannot express
+    literal: str = field(default="", compare=False)  # a constant default, portable or not; see `ddl.literal_default`
 
 
 @dataclass(frozen=True, slots=True)

@@ -174,6 +174,49 @@ def test_a_new_row_gets_the_value_of_all_earlier_ones_and_a_dropped_value_is_lis
 
 @pytest.mark.long
 @pytest.mark.parametrize(
+    ("kind", "declared", "default", "entered"),
+    [
+        ("sqlite", "blob", "X'fffe'", "X'ff'"),
+        ("sqlite", "text", r"'a\b'", "'ab'"),
+        ("sqlite", "real", "1e22", "1e21"),
+        ("sqlite", "", "7", "8"),
+        ("postgres", "bytea", r"'\xfffe'", r"'\xff'"),
+        ("mariadb", "varchar(9)", "'5%'", "'6%'"),
+    ],
+)
+def test_a_dropped_default_that_other_kinds_of_database_lack_is_not_listed(request, kind, declared, default, entered):
+    table = f"CREATE TABLE goods ({KEY}, title varchar(20), legacy {declared} DEFAULT {default})"
+    statements = [table, "INSERT INTO goods (code) VALUES ('tea')"]
+    sites, both = leave(request, kind, STOPPED_HUB, statements, "SELECT code FROM goods")
+    both[1].run("INSERT INTO goods (code) VALUES ('ale')", f"INSERT INTO goods VALUES ('gin', 'Gin', {entered})")
+    both[0].run("ALTER TABLE goods DROP COLUMN legacy")
+    sites.return_again()
+    sites.have(both, "SELECT code FROM goods ORDER BY code", [("ale",), ("gin",), ("tea",)])
+    until(lambda: listed(sites))
+    assert [key for _, key, _ in listed(sites)] == ["gin"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("default", ["'none'", "NULL"])
+def test_a_row_that_is_inserted_again_without_a_dropped_column_is_not_listed(request, default):
+    table = f"CREATE TABLE goods ({KEY}, title text, legacy text DEFAULT {default})"
+    rows = "INSERT INTO goods (code, legacy) VALUES ('ale', 'a'), ('gin', 'g'), ('jam', 'j'), ('tea', 't')"
+    sites, both = leave(request, "sqlite", STOPPED_HUB, [table, rows], "SELECT code FROM goods")
+    both[1].run(
+        "DELETE FROM goods WHERE code = 'ale'",
+        "REPLACE INTO goods (code, title) VALUES ('ale', 'Ale'), ('gin', 'Gin')",
+        "REPLACE INTO goods VALUES ('jam', 'Jam', 'entered')",
+        f"UPDATE goods SET title = 'Tea', legacy = {default} WHERE code = 'tea'",
+    )
+    both[0].run("ALTER TABLE goods DROP COLUMN legacy")
+    sites.return_again()
+    sites.have(both, "SELECT title FROM goods ORDER BY code", [("Ale",), ("Gin",), ("Jam",), ("Tea",)])
+    until(lambda: len(listed(sites)) >= 2)
+    assert [key for _, key, _ in listed(sites)] == ["jam", "tea"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
     ("backfill", "wanted"),
     [("'shop'", "shop"), ("name", None), ("CASE name WHEN 'tea' THEN NULL ELSE 'shop' END", None)],
     ids=["one value", "several", "a null"],

@@ -441,4 +441,5 @@ class MySQLCatalogue(Catalogue):
             default=ddl.portable_default(kind, default),
             dialect=MySQLDialect.name,
             has_default=ddl.is_default(default),
+            literal="" if "\\" in (default or "") else ddl.literal_default(kind, default),  # MySQL has its own escapes
         )

@@ -394,6 +394,11 @@ def _default(kind: ColumnKind, expression: str, *, is_array: bool) -> str:
     return ddl.portable_default(kind, CAST.sub("", expression.replace("'::text)", "')")))
 
 
+def _literal(kind: ColumnKind, expression: str) -> str:
+    text = CAST.sub("", expression)
+    return ddl.literal_default(kind, text.replace("'\\x", "X'", 1) if kind == "bytes" else text)
+
+
 def _column(found: dict[str, Any]) -> Column:
     type_name, default = found["type"], found["default"] or ""
     kind: ColumnKind = "json" if found["array"] else "text" if found["enum"] else KINDS.get(type_name, "other")
@@ -409,6 +414,7 @@ def _column(found: dict[str, Any]) -> Column:
         dialect=PostgresDialect.name if found["built_in"] else "",
         is_pointer=type_name in POINTERS,
         has_default=found["identity"] or ddl.is_default(found["default"]),
+        literal="" if found["computed"] else _literal(kind, default),
     )
     modifiers = [int(number) for number in re.findall(r"(?<=[(,])-?\d+", found["declared"])]
     if found["enum"]:

@@ -21,6 +21,7 @@ NAME_STEM_BYTES = 48  # with a digest, it fits the 63 bytes of a name in Postgre
 SAMPLE_ROWS = 100_000
 NUMBER = re.compile(r"'?(-?\d{1,15}(?:\.\d{1,15})?)'?")
 TEXT = re.compile(r"'(?:[^'\\%]|'')*'")  # MySQL reads a backslash as an escape, and drivers a % as a parameter
+LITERAL = re.compile(r"'(?:[^']|'')*'|[Xx]'(?:[0-9A-Fa-f]{2})*'|-?\d+(?:\.\d+)?(?:[Ee][-+]?\d+)?")
 CLOCK = r"(?:(?:current|utc|clock|statement|transaction)_timestamp|localtimestamp|now)(?:\(\d?\))?"
 NOW = rf"{CLOCK}|{CLOCK} AT TIME ZONE 'utc'|timezone\('utc'::text, {CLOCK}\)|datetime\('now'\)"
 UUID = "UUID()"  # as a default
@@ -61,6 +62,16 @@ def portable_default(kind: ColumnKind, expression: str | None) -> str:
         return text if kind != "json" or _is_json(text[1:-1].replace("''", "'")) else ""
     default, pattern = COMPUTED.get(kind, ("", ""))
     return default if re.fullmatch(rf"\(*(?:{pattern})(?:::text)?\)*", text, re.IGNORECASE) else ""
+
+
+def literal_default(kind: ColumnKind, expression: str | None) -> str:
+    """Return a default that is a text, bytes or a number in standard SQL, or else an empty string.
+
+    It serves only to recognise the value, and is never put into a statement.
+    """
+    text = (expression or "").strip()
+    is_readable = kind != "json" or _is_json(text[1:-1].replace("''", "'"))
+    return text if LITERAL.fullmatch(text) and is_readable else ""
 
 
 def _is_json(text: str) -> bool:

@@ -307,4 +307,5 @@ def _column(layout: Layout, name: str) -> Column:
         default=ddl.portable_default(kind, column.default),
         dialect=SQLiteDialect.name if re.fullmatch(r"[\w ]*(\([\d, ]+\))?", declared) else "",
         has_default=ddl.is_default(column.default),
+        literal=ddl.literal_default(kind, column.default),
     )

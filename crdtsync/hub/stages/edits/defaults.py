@@ -200,7 +200,9 @@ def _added_column(work: Work, flow: Flow, field: str) -> tuple[Column | None, Ti
 
 
 def is_constant_default(column: Column, value: Any) -> bool:
-    default = column.default
+    default = column.default if value is None else column.default or column.literal  # NULL can stand in for 'NaN'
+    if default.startswith(("X'", "x'")):
+        return bool(value == bytes.fromhex(default[2:-1]))
     if default.startswith("'"):
         text = default[1:-1].replace("''", "'")
         return same(value, text) or (isinstance(value, str) and value == text.ljust(column.size or 0))

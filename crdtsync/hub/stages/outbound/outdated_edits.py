@@ -33,7 +33,17 @@ from crdtsync.hub.stages.edits.defaults import is_constant_default, mark_as_firs
 from crdtsync.hub.stages.outbound.migrated_values import MigratedValues, may_be_part_of
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import corrections
-from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, REPLACING, Edit, is_dated, just_after, time_of
+from crdtsync.hub.store.links.edit import (
+    EXISTS,
+    INITIAL,
+    NEVER,
+    REPLACING,
+    Edit,
+    is_dated,
+    is_reinsertion,
+    just_after,
+    time_of,
+)
 from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import dead_letters
@@ -158,7 +168,7 @@ class OutdatedEdits:
             return False
         is_undelivered = _has_won(record, found) and not model.has(note.field, record.merged.values.get(note.field))
         if note.topic == "dropped":
-            return is_undelivered and not (edit.old is None and is_constant_default(note.column, edit.value))
+            return is_undelivered and not _is_left_out(found, link)
         rival = model.edits.get(note.field)
         if rival is None or not may_be_part_of(note, rival.time):
             return is_undelivered
@@ -238,6 +248,13 @@ class OutdatedEdits:
         record.dirty[self._route.link_prefix] = self._route.rules
         record.touch([name])
         return link
+
+
+def _is_left_out(found: _Outdated, link: Link) -> bool:
+    """Return whether the value is only what an insert gets that does not name the column, even in place of a row."""
+    edit, existence = found.edit, link.edits.get(EXISTS)
+    is_first = edit.old is None or (is_reinsertion(existence) and edit.time <= time_of(existence))
+    return is_first and (edit.value is None or is_constant_default(found.note.column, edit.value))
 
 
 def _has_won(record: Record, found: _Outdated) -> bool:
