@@ -98,7 +98,13 @@ def has_nothing_at_stake(store: State, route: Route, question: Row) -> bool:
     """Return whether later changes have taken away all the results that a question about this route lists."""
     work, results = Work(store), question["sides"][0].get("results", ())
     at_stake = partial(_is_at_stake, work, lambda record: work.link(record, route.link_prefix), question)
-    return bool(results) and not any(map(at_stake, results))
+    return bool(results) and not any(map(at_stake, results)) and not _awaits_new_row(work, route, question)
+
+
+def _awaits_new_row(work: Work, route: Route, question: Row) -> bool:
+    """Return whether a returned row's record has been created again, and the hub has yet to write it there."""
+    returned = ((work.record(*name.split(":", 1)), synced) for name, synced in question.get("synced", {}).items())
+    return any(each.merged.exists and work.link(each, route.link_prefix).synced <= synced for each, synced in returned)
 
 
 def _is_at_stake(work: Work, link_of: Callable[[Record], Link], question: Row, found: Row) -> bool:

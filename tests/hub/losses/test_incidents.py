@@ -115,8 +115,10 @@ def test_the_total_of_two_restored_databases_is_shown_as_it_will_be(site, side):
     ("system", "statement"),
     [("erp", "DELETE FROM items WHERE id = '2'"), ("branch", "INSERT INTO items VALUES ('2', 'Bob', 5)")],
 )
-def test_the_question_about_a_returned_row_lapses_once_that_is_deleted_or_created_again(site, system, statement):
+@pytest.mark.parametrize("delay", [0, 0.3, 0.7])  # which decides whether the verifier or the delivery wakes first
+def test_the_question_about_a_returned_row_lapses_once_that_is_deleted_or_created_again(site, system, statement, delay):
     erp, branch = start_pair(site)
+    site.wait(delay)
     backup = erp.back_up()
     execute(erp, "DELETE FROM items WHERE id = '2'")
     site.wait(3)
