@@ -95,3 +95,26 @@ def test_following_a_restore_brings_rows_back_under_the_new_key_of_their_parent(
     source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
     expected = sorted((item.replace("lamp", "light"), words) for item, words in everything)
     assert answer_much_later(trial, "copy") == [expected] * 2
+
+
+@pytest.mark.parametrize("is_two_way", [True, False])
+def test_a_new_key_waits_for_the_childrens_changes_while_a_long_transaction_is_read(start, is_two_way):
+    trial = start(*SHOP, "CREATE TABLE sale (id int PRIMARY KEY)", is_two_way=is_two_way, starts_two_way=is_two_way)
+    trial.source.run("UPDATE remark SET words = 'new' WHERE words != 'kept'")
+    trial.source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
+    trial.source.run(
+        "WITH RECURSIVE n (i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 6000) INSERT INTO sale SELECT i FROM n"
+    )
+    expected = sorted(trial.source.run("SELECT * FROM remark"))
+    assert rows_of(trial, "SELECT * FROM remark") == [expected] * 2
+
+
+def test_a_new_key_does_not_join_the_move_that_is_under_way(start):
+    trial = start(*SHOP)
+    source, copy = trial.sites
+    source.run("UPDATE item SET name = 'table' WHERE name = 'desk'")
+    clock.virtual.run_until(lambda: copy.run("SELECT * FROM item WHERE name = 'table'"), 5)
+    source.run("UPDATE remark SET words = 'new' WHERE words != 'kept'")
+    source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
+    expected = sorted(source.run("SELECT * FROM remark"))
+    assert rows_of(trial, "SELECT * FROM remark") == [expected] * 2

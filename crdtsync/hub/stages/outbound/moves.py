@@ -92,6 +92,19 @@ class Mover:
             self._attempts.clear()
         self._agenda |= dict.fromkeys(keys)
 
+    def review(self, places: Places) -> None:
+        """Notice the next batch of all places, whether or not their keys are due.
+
+        Call it while a turn takes its changes.  A later call would find renames that are newer than those, and their
+        cascades would reach rows that have yet to get their earlier changes.
+        """
+        if not self._agenda and self._review is None and self._clock.monotonic() > self._next_review:
+            self._review = places.all_keys()
+        if not self._agenda and self._review is not None:
+            self.notice(list(itertools.islice(self._review, self._size)))
+            if not self._agenda:
+                self._review, self._next_review = None, self._clock.monotonic() + REVIEW_SECONDS
+
     @property
     def has_postponed(self) -> bool:
         return bool(self._postponed)
@@ -173,12 +186,6 @@ class Mover:
         self._unechoed.difference_update(ended)
         self.notice(ended)
         self.notice([key for key, since in self._emptied.items() if self._source.has_read_until(since)])
-        if not self._agenda and self._review is None and self._clock.monotonic() > self._next_review:
-            self._review = places.all_keys()
-        if not self._agenda and self._review is not None:
-            self.notice(list(itertools.islice(self._review, self._size)))
-            if not self._agenda:
-                self._review, self._next_review = None, self._clock.monotonic() + REVIEW_SECONDS
         keys = list(itertools.islice(self._agenda, self._size))
         for key in keys:
             del self._agenda[key]
