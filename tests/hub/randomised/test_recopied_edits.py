@@ -45,3 +45,28 @@ def test_a_keyless_deletion_around_a_migration_is_no_lost_edit(start, statement,
     clock.sleep(5)
     assert rows_of(trial, "SELECT * FROM sale") == [[(*row, 7) for row in expected]] * 2
     assert trial.dead_letters() == []
+
+
+@pytest.mark.parametrize("parent", ["room (name)", "shelf (room)"])
+def test_a_busy_hub_lets_no_new_key_cascade_to_a_table_that_is_copied_again(start, parent):
+    columns = f"room text REFERENCES {parent} ON UPDATE CASCADE, words text NOT NULL UNIQUE"
+    trial = start(
+        ITEMS,
+        "CREATE TABLE room (name text PRIMARY KEY)",
+        "CREATE TABLE shelf (room text PRIMARY KEY REFERENCES room (name) ON UPDATE CASCADE)",
+        f"CREATE TABLE note ({columns})",
+        "INSERT INTO room VALUES ('hall')",
+        "INSERT INTO shelf VALUES ('hall')",
+        "INSERT INTO note VALUES ('hall', 'kept'), ('hall', 'deleted')",
+    )
+    source, copy = trial.sites
+    source.run("INSERT INTO item VALUES ('lamp', 1)")
+    clock.virtual.run_until(lambda: copy.run("SELECT * FROM item"), 5)  # so the next turn comes without a review
+    source.run("UPDATE room SET name = 'attic'")
+    source.run(f"CREATE TABLE new ({columns}, id integer PRIMARY KEY)")
+    source.run("INSERT INTO new SELECT *, NULL FROM note WHERE words = 'kept'")
+    source.run("DROP TABLE note")
+    source.run("ALTER TABLE new RENAME TO note")
+    clock.sleep(5)
+    assert rows_of(trial, "SELECT room, words FROM note") == [[("attic", "kept")]] * 2
+    assert trial.dead_letters() == []

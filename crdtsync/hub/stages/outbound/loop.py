@@ -206,6 +206,7 @@ class DeliveryLoop:
 
     def _move_rows(self, dues: Dues, renaming: Sequence[Delivery]) -> Steps[bool]:
         """Return whether the turn ends with the moves, and leaves all its records to the next."""
+        self._go_on(dues)  # a cascade must not reach a table that has had to wait since the flows were chosen
         has_written = any(due.pages is not None for due in dues.values())
         for piece in self._batches.before_moves(dues, renaming):
             has_written = True

@@ -120,8 +120,8 @@ class Tables:
         return found
 
     def neighbours(self, flow: str) -> set[str]:
-        """Itself, the flows that its rows need, and those that its deletions reach."""
-        return {flow, *self[flow].ancestors, *(child for child, _ in self[flow].cascades)}
+        """Return the flow, those that its rows need, and those that its deletions or changes of key reach."""
+        return {flow, *self[flow].ancestors, *(child for child, _ in self[flow].cascades), *self.followers_of([flow])}
 
     def reached_by_deletions(self, flow: str) -> list[str]:
         """Return the flows that the cascades of a flow's deletions reach, at any depth."""
