@@ -2,6 +2,8 @@
 
 import pytest
 
+from crdtsync.hub.operations import actions
+from crdtsync.hub.operations.status import status
 from crdtsync.hub.recovery import waits
 from tests.hub.clock import clock
 from tests.hub.randomised import backups, commands
@@ -117,4 +119,19 @@ def test_a_new_key_does_not_join_the_move_that_is_under_way(start):
     source.run("UPDATE remark SET words = 'new' WHERE words != 'kept'")
     source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
     expected = sorted(source.run("SELECT * FROM remark"))
+    assert rows_of(trial, "SELECT * FROM remark") == [expected] * 2
+
+
+@pytest.mark.parametrize("is_two_way", [True, False])
+@pytest.mark.parametrize("paused", ["source.remark.remark", "copy.remark.remark"])
+def test_a_new_key_waits_while_the_childrens_flow_is_paused(start, is_two_way, paused):
+    trial = start(*SHOP, is_two_way=is_two_way, starts_two_way=is_two_way)
+    actions.pause(trial.hub.store, paused)
+    trial.source.run("UPDATE remark SET words = 'new' WHERE words != 'kept'")
+    trial.source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
+    expected = sorted(trial.source.run("SELECT * FROM remark"))
+    clock.sleep(20)
+    assert f"could cascade to rows of {paused}" in str(status(trial.hub.store)["flows"])
+    actions.resume(trial.hub.store, paused)
+    clock.sleep(5)
     assert rows_of(trial, "SELECT * FROM remark") == [expected] * 2

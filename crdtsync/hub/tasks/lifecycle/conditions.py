@@ -237,8 +237,8 @@ GAP = _define(
 )
 CHILD_ROWS = _define(
     "child_rows",
-    "A change of key could cascade to rows of {subject}, whose table has no key. Answer the open conflict about "
-    "those rows first.",
+    "A change of key could cascade to rows of {subject}, whose table has no key. First answer the open conflict "
+    "about those rows, or resume that flow if it is paused.",
     Awaited.PERSON,
     None,
     Phase.NEEDS_PERSON,

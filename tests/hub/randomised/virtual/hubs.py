@@ -86,6 +86,10 @@ class VirtualHub(Hub):
     def is_running(self):
         return self._running is not None
 
+    @property
+    def store(self):
+        return self._running.pipeline.state
+
     def start(self):
         """Like a process, it ends at once if it refuses its file."""
         if self.is_running:

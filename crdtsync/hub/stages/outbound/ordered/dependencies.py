@@ -70,11 +70,13 @@ class Dependencies:
         return waiting
 
     def for_children(self, flows: Sequence[Delivery]) -> Reasons:
-        """Return the flows whose moves would cascade to a table without a key whose rows a gap leaves in doubt."""
+        """Return the flows whose moves would cascade to a table without a key whose rows are not up to date."""
         pipeline, reasons = self._pipeline, Reasons()
         for child in self._keyless:
-            readers = (pipeline.routes[each.name] for each in pipeline.config.flows_about(child.entity) if each.inbound)
-            if reason := waits.reason_to_hold_moves(pipeline.state, readers):
+            readers = [pipeline.routes[each.name] for each in pipeline.config.flows_about(child.entity) if each.inbound]
+            names = (child.name, *(each.flow.name for each in readers))
+            paused = (conditions.CHILD_ROWS.about(name) for name in names if pipeline.state.is_paused(name))
+            if reason := next(paused, None) or waits.reason_to_hold_moves(pipeline.state, readers):
                 moving = (each for each in flows if each.has_moves)
                 reasons |= {
                     each: reason for each in moving if child.name in self._tables().followers_of([each.flow.name])
