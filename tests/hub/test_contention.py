@@ -172,6 +172,37 @@ def test_a_row_that_a_late_deletion_hits_after_it_was_saved_returns_with_its_val
     assert agreed(sites) == {"stock": 93, "state": "sent"}
 
 
+def put_and_deliver(source, target, row):
+    """Write a row in the source and deliver it, but leave the target's log unread."""
+    source.put(row)
+    source.read()
+    assert target.deliver()
+
+
+def test_a_deletion_beats_an_earlier_save_of_a_row_whose_insert_has_had_no_echo(new_sites):
+    a, b, _ = sites = new_sites()
+    a.put(None)
+    agreed(sites)
+    put_and_deliver(a, b, {"stock": 100, "state": "new"})
+    b.reinsert(state="sent")
+    put_and_deliver(a, b, None)
+    assert agreed(sites) is None
+
+
+@pytest.mark.parametrize("change", ["update", "save", "deletion"])
+def test_a_new_row_beats_an_earlier_change_of_a_row_whose_deletion_has_had_no_echo(new_sites, change):
+    a, b, _ = sites = new_sites()
+    if change == "deletion":
+        b.put(None)
+    else:
+        (b.set if change == "update" else b.reinsert)(state="sent")
+    changes = len(b.log)
+    put_and_deliver(a, b, None)
+    put_and_deliver(a, b, {"stock": 100, "state": "new"})
+    b.read(changes)
+    assert agreed(sites) == {"stock": 100, "state": "new"}
+
+
 def test_increments_that_cancel_each_other_are_not_repeated_while_their_echoes_arrive(new_sites):
     a, b, _ = new_sites()
     for amount in (1, -1, 1):

@@ -88,7 +88,7 @@ def note_answer(
         link.written = {}
     has_place = not rules.history and version is not None and EXISTS not in intent.values
     for name, value in stored.items():
-        echoed = not has_place and equal(link.known.get(name, UNKNOWN), value)
+        echoed = not has_place and _is_echoed(link, name, value)
         seen = intent.times[name] if echoed else link.last_seen(name)
         link.written[name] = Written(intent.values[name], value, intent.times[name], seen)
     link.intent, link.stamped_write, link.synced = None, None, time
@@ -103,6 +103,15 @@ def note_answer(
         link.pending |= stored
         link.pending_versions = {name: each for name, each in link.pending_versions.items() if name not in stored}
     return []
+
+
+def _is_echoed(link: Link, name: str, value: Any) -> bool:
+    """Return whether the log has shown the value of a write that has just been answered.
+
+    A known value that a pending write has replaced, or whose row it has deleted, is from before both writes.
+    """
+    is_outdated = any(not equal(link.present(each), link.known.get(each, UNKNOWN)) for each in (EXISTS, name))
+    return not is_outdated and equal(link.known.get(name, UNKNOWN), value)
 
 
 def note_refusals(link: Link, values: Snapshot) -> None:
