@@ -205,7 +205,12 @@ def _beside_the_file(file: HubConfig, addition: Addition) -> Addition:
 
 
 def note_written_tables(config: HubConfig, store: State) -> None:
-    """A table that has had an entity in the file stays out once that is removed.  Call it at every start."""
+    """A table that has had an entity in the file stays out once that is removed.  Call it at every start.
+
+    Without the file's text, a configuration cannot tell the file's entities from the added ones, so nothing is noted.
+    """
+    if config.written is None:
+        return
     file = config.without_additions
     for system in file.systems:
         additions = stored_additions(store, system)  # those that follow go on without `new_tables`

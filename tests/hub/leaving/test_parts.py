@@ -94,6 +94,31 @@ def test_a_table_that_a_migration_has_brought_stays_out(database, write_file, st
     assert branch.run("SELECT * FROM later") == [("a",)] and is_healthy(running)
 
 
+@pytest.mark.parametrize("table", ["sale", "other"])
+def test_a_table_that_a_migration_has_brought_stays_when_another_goes_from_a_stopped_node(
+    database, write_file, start, tmp_path, table
+):
+    (office,), branch = shops(database, "sqlite"), database("sqlite")
+    write_file(office, branch)
+    with crdtsync.open(tmp_path / "data") as node, start(node=node):
+        has(branch, STOCK, [(100,)])
+        clock.sleep(5)
+        for name in ("later", "other"):
+            office.run(f"CREATE TABLE {name} (code text PRIMARY KEY)", f"INSERT INTO {name} VALUES ('a')")
+        for name in ("later", "other"):
+            has(branch, f"SELECT * FROM {name}", [("a",)])
+    done = call(
+        "hub", "remove", str(tmp_path / "hub.toml"), "--node", str(tmp_path / "data"), "--yes", "--table", table
+    )
+    assert done.code == 0, done.err
+    office.run("INSERT INTO later VALUES ('b')")
+    branch.run("INSERT INTO later VALUES ('c')")
+    with crdtsync.open(tmp_path / "data") as node, start(node=node) as running:
+        assert "later" in running.config.entities and table not in running.config.entities
+        for each in (office, branch):
+            has(each, "SELECT * FROM later ORDER BY code", [("a",), ("b",), ("c",)])
+
+
 def test_the_source_leaves_and_the_others_keep_the_tables_that_its_migrations_have_brought(database, write_file, start):
     office, branch, till = (database("sqlite") for _ in range(3))
     office.run(*PEOPLE)

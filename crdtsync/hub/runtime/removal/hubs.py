@@ -76,7 +76,10 @@ class Hubs:
             draining.end(self._store)
 
     def _without_new_flows(self, config: HubConfig) -> HubConfig:
-        """A hub that runs only to deliver must set nothing up, and accept no webhooks."""
+        """A hub that runs only to deliver must set nothing up, and accept no webhooks.
+
+        The result has no text and no original, or the hub would build the whole file from them again.
+        """
         hub = describe(self._store)
         have_run = {(flow.system, flow.entity) for flow in (*hub.flows, *hub.partitioned_flows)}
         flows = [flow for flow in config.flows if (flow.system, flow.entity) in have_run]
