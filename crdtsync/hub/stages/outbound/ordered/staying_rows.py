@@ -204,29 +204,31 @@ class StayingRows:
         for some in chunks(rows if child.flow.creates and child.flow.deletes else []):
             queues.put(self._store, queues.outbox(child.flow.name), {"keys": [row.record for row in some]}, len(some))
             self._store.node.sync()
-            self._write(child, some, None)
+            self._write(child, some, {})
 
-    def _write(self, child: Delivery, rows: list[_Row], updates: Mapping[str, Data] | None) -> None:
-        """Update rows by their keys, or else delete them."""
+    def _write(self, child: Delivery, rows: list[_Row], updates: Mapping[str, Data]) -> None:
+        """Update rows by their keys, and delete those that have no update."""
         for some in chunks(rows, child.size):
             keys = {row.record: row.key for row in some}
             if isinstance(child.planner, TwoWay):
-                changes = {record: _fields(child, updates and updates[key]) for record, key in keys.items()}
+                changes = {record: _fields(child, updates.get(key)) for record, key in keys.items()}
                 items = child.planner.plan_interim(changes)
             else:
-                items = [_one_way_item(record, updates and updates[key]) for record, key in keys.items()]
+                items = [_one_way_item(record, updates.get(key)) for record, key in keys.items()]
             for item in items:
                 item.write.key_data = child.route.mapper.key_data(keys[item.write.key])
             child.write_interim(items)
 
 
 def _fields(child: Delivery, columns: Data | None) -> Data:
-    return {field_of(child.flow, name): value for name, value in columns.items()} if columns else {EXISTS: False}
+    if columns is None:
+        return {EXISTS: False}
+    return {field_of(child.flow, name): value for name, value in columns.items()}
 
 
 def _one_way_item(key: str, columns: Data | None) -> Item:
     data = columns or {}
-    return Item(Write(key, {}, data, data, deleted=not data, only_existing=bool(data)), {})
+    return Item(Write(key, {}, data, data, deleted=columns is None, only_existing=columns is not None), {})
 
 
 def _whole(delivery: Delivery, key: str, merged: Merged) -> list[Item]:
@@ -238,7 +240,7 @@ def _whole(delivery: Delivery, key: str, merged: Merged) -> list[Item]:
 
 
 def _look_up(delivery: Delivery, keys: Mapping[str, Data]) -> dict[str, Data]:
-    found = {}
+    found: dict[str, Data] = {}
     for writes in chunks(Write(name, data, {}, {}) for name, data in keys.items()):
         rows = zip(writes, delivery.worker.connector.look_up(delivery.flow, writes), strict=True)
         found |= {write.key: row.data for write, row in rows if row is not None}
