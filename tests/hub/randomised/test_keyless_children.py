@@ -19,6 +19,13 @@ SHOP = (
     "INSERT INTO item VALUES ('lamp', 'A lamp'), ('desk', 'A desk')",
     "INSERT INTO remark VALUES ('lamp', 'deleted'), ('lamp', 'old'), ('lamp', 'kept'), ('desk', 'kept')",
 )
+CHILDREN_WITH_KEYS = (
+    "CREATE TABLE price (item text REFERENCES item (name) ON UPDATE CASCADE, size int, PRIMARY KEY (item, size))",
+    "CREATE TABLE sale (id int PRIMARY KEY, item text REFERENCES item (name) ON UPDATE CASCADE)",
+    "INSERT INTO price VALUES ('lamp', 1), ('desk', 2)",
+    "INSERT INTO sale VALUES (1, 'lamp'), (2, 'desk')",
+)
+RENAMES = {"new key": [("lamp", "light")], "swap": [("lamp", "spare"), ("desk", "lamp"), ("spare", "desk")]}
 
 
 @pytest.mark.parametrize("loses_all_logs", [False, True])
@@ -135,3 +142,20 @@ def test_a_new_key_waits_while_the_childrens_flow_is_paused(start, is_two_way, p
     actions.resume(trial.hub.store, paused)
     clock.sleep(5)
     assert rows_of(trial, "SELECT * FROM remark") == [expected] * 2
+
+
+@pytest.mark.parametrize("renames", RENAMES)
+@pytest.mark.parametrize("direction", ["--one-way", "--two-way"])
+def test_a_new_key_waits_while_a_changed_flow_copies_the_children_again(start, direction, renames):
+    trial = start(*SHOP, *CHILDREN_WITH_KEYS, starts_two_way=direction == "--one-way")
+    trial.hub.stop()
+    commands.edit_with_init(trial, "--to", "copy", direction)
+    trial.source.run("UPDATE remark SET words = 'new' WHERE words != 'kept'")
+    for old, new in RENAMES[renames]:
+        trial.source.run(f"UPDATE item SET name = '{new}' WHERE name = '{old}'")
+    queries = [f"SELECT * FROM {table}" for table in ("item", "remark", "price", "sale")]
+    expected = [[sorted(trial.source.run(query))] * 2 for query in queries]
+    trial.start_hub()
+    clock.sleep(20)
+    assert [[sorted(site.run(query)) for site in trial.sites] for query in queries] == expected
+    assert not trial.hub.conflicts() and not trial.dead_letters()

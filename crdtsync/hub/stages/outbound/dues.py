@@ -75,7 +75,7 @@ class Relatives(Protocol):
         """Return the time until which all flows that its deletions reach have delivered.  It is infinite for none."""
 
     def holds_move(self, flow: str, item: Item) -> bool:
-        """Return whether a move has to wait, since the new key would refer to the wrong parent."""
+        """Return whether a move has to wait, since it would refer to the wrong parent or cascade too early."""
 
     def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, Heir | Result]]:
         """Take the rows that are to stay out of the reach of moves and removals, which are by their rows' keys.

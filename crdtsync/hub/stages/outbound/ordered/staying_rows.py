@@ -12,6 +12,7 @@ to the parent, and each is compared with its record.  Before a removal:
 | is any other, or the row could not be spared                | the removal is refused, and is tried again           |
 
 A row of a table without a key cannot be followed, so it is deleted and inserted again.  That also precedes a move.
+Its deletion knows it only by its old values, so no move is made until that table's first copy has sent all deletions.
 """
 
 from __future__ import annotations
@@ -63,10 +64,17 @@ class StayingRows:
         """`deliveries` are all flows into the database."""
         self._store, self._tables, self._parents = store, tables, MovingParents(store, tables, deliveries)
         self._deliveries = {each.flow.name: each for each in deliveries}
+        self._uncopied = {each.flow.name for each in deliveries if each.flow.is_keyless and not each.first_copy.is_done}
 
     def holds_move(self, flow: str, item: Item) -> bool:
-        """Parents move first, unless a removal keeps them waiting."""
-        is_early = any(self._deliveries[name].has_waiting_removals for name in self._tables[flow].ancestors)
+        """Parents move first, unless a removal or the first copy of a table without a key keeps them waiting.
+
+        The parent's whole flow cannot wait for that copy, which begins only after the parent's own.
+        """
+        ancestors = self._tables[flow].ancestors
+        if self._uncopied and not self._uncopied.isdisjoint(self._tables.followers_of([flow, *ancestors])):
+            return True
+        is_early = any(self._deliveries[name].has_waiting_removals for name in ancestors)
         return is_early and bool(self._parents.held(flow, [item]))
 
     def delivered_below(self, flow: str) -> float:
