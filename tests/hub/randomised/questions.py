@@ -68,6 +68,8 @@ class Questions:
         self.answer, self._trial = "follow", trial
         self.stranded_edits, self.lost_visits = StrandedEdits(trial), LostVisits(trial)
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
+        self._migrated_again = []  # since then, the tables that a migration has changed after they had lost rows
+        self._causes = set()  # of the questions about lost rows that have been answered since then
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
         self._rekeyed = []  # the tables that have got another key since then
         self._had_rows = []  # (table, tags) at the last agreement, and at each change of key since then
@@ -127,6 +129,15 @@ class Questions:
         """The table may lose rows whose deletion is not in the log."""
         self._unexplained.append(table)
 
+    def note_migration(self, table):
+        """The hub may notice it only after an answer about lost rows, which then no longer holds.
+
+        A rename also changes the definitions of the tables that refer to this one.
+        """
+        for each in {id(each): each for each in self._unexplained}.values():
+            if each is table or any(reference.parent == table.name for reference in each.references):
+                self._migrated_again.append(each)
+
     def _follows_drops(self):
         return self._trial.hub.file.exists() and FOLLOW_DROPS in self._trial.hub.file.read_text()
 
@@ -152,6 +163,7 @@ class Questions:
         self._has_saved_whole |= self._may_save_whole()
         self._rekeyed, self._had_rows = [], [(table, self._tags(table)) for table in self._trial.schema.values()]
         self._expected, self._replaced, self._unexplained, self._views = [], [], [], []
+        self._migrated_again, self._causes = [], set()
         self._copied = {(table.name, name) for table in self._trial.schema.values() for name in table.columns}
 
     def outstanding(self):
@@ -200,7 +212,8 @@ class Questions:
             self._drop_views()
         self.stranded_edits.drop_reports()
         self.lost_visits.correct()
-        is_awaited = self._replaced or self._unexplained or not all(each.answered for each in self._expected)
+        may_lack_rows = self._replaced or self._unexplained or self._migrated_again
+        is_awaited = may_lack_rows or not all(each.answered for each in self._expected)
         if is_awaited or self._trial.setup.is_contended or self._trial.setup.has_subsets:
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":
@@ -269,10 +282,17 @@ class Questions:
             self._resolve(conflict, conflict["sides"][0 if any(names <= set(names_of(e)) for e in things) else 1])
 
     def _answer_about_replacement(self, conflict):
-        """The hub must not guess why a new table lacks rows or has earlier values.  It may ask once about each."""
-        table = next((each for each in self._unexplained if _mention(conflict["cause"], each)), None)
-        if table and self._resolve(conflict, conflict["sides"][0]):
-            self._unexplained.remove(table)
+        """The hub must not guess why a new table lacks rows or has earlier values.  It may ask once about each.
+
+        It may ask once more for each later migration of that table or a parent, if it gives another cause.
+        """
+        cause = conflict["cause"]
+        for tables in self._unexplained, [] if cause in self._causes else self._migrated_again:
+            if table := next((each for each in tables if _mention(cause, each)), None):
+                if self._resolve(conflict, conflict["sides"][0]):
+                    tables.remove(table)
+                    self._causes.add(cause)
+                return
 
     def _resolve(self, conflict, side, *options):
         """Return whether the hub has taken the answer."""

@@ -34,6 +34,7 @@ def migration(choices, *, is_exclusive=False, when=lambda setup: True):
                 views, table.views = table.views, []
                 trial.questions.note_dropped_views(views)
                 trial.migrate([f"DROP VIEW {name}" for name in views])
+            trial.questions.note_migration(table)
             change(trial, dice, table, dice.choice(choices(trial, table)))
 
         MIGRATIONS[change.__name__] = Migration(choices, is_exclusive)
