@@ -38,6 +38,7 @@ class OpenGap(Struct):
     is_only_of_table: bool = False  # as after a migration: the system has kept its log, and the hub its state
     lost_at: float = 0  # when the hub last heard that the log has lost changes
     was_dropped: bool = False  # the table has been created again, so its rows need not come from any backup
+    whole_until: float = 0  # the log had shown every change from before this time, if that is known
 
     @property
     def may_have_gone_back(self) -> bool:
@@ -85,6 +86,7 @@ def note_gap(
     is_only_of_table: bool = False,
     was_dropped: bool = False,
     state_time: float = 0,
+    whole_until: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
     earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time(), is_log_whole=True)
@@ -100,6 +102,7 @@ def note_gap(
     gap.is_only_of_table = is_only_of_table and (earlier.is_only_of_table or not earlier.kinds)
     gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()
     gap.state_time = earlier.state_time or state_time
+    gap.whole_until = min(earlier.whole_until, whole_until) if earlier.kinds else whole_until
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 

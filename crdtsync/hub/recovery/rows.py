@@ -333,14 +333,17 @@ class Recovery:
     def _note_unsent_predecessor(self, name: str) -> None:
         """Let an edit follow one that was not sent since it repeated the row's value, if that one preceded the gap.
 
-        It did if a later edit had arrived by then, or if an edit of the row or a comparison has shown the value since.
+        It did if the log was still whole after it, if a later edit had arrived by then, or if an edit of the row or a
+        comparison has shown the value since.
         The same holds for an edit whose delivery a restored hub has forgotten.
         """
         edit, merged = self._link.edits[name], self._record.merged
         if edit.after >= merged.time_of(name) or not equal(edit.old, merged.values.get(name)):
             return
         is_shown_later = name not in self._unshown and merged.time_of(name) < self._shown_at
-        if is_shown_later or merged.time_of(name) <= max(self._received_until, self._last_compared_at()):
+        is_before_gap = merged.time_of(name) < self._gap.whole_until
+        is_before_gap |= merged.time_of(name) <= max(self._received_until, self._last_compared_at())
+        if is_shown_later or is_before_gap:
             corrections.date_edit(self._link, name, edit.time, after=merged.time_of(name))
 
     def _last_compared_at(self) -> float:

@@ -1,14 +1,20 @@
 """What seeds have found, in virtual time and mostly cut down to a few statements."""
 
+import json
 from contextlib import ExitStack
 
 import pytest
 
 from tests.hub.clock import clock
-from tests.hub.randomised import backups, catalogues, commands, verdicts
+from tests.hub.randomised import alterations, backups, catalogues, commands, dialects, verdicts
+from tests.hub.randomised.column_types import AMOUNT, TAG
+from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.events.file_changes import give_map
+from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.plan import Plan
+from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE, Setup
+from tests.hub.randomised.statements import Insert
 from tests.hub.randomised.trial import trial_of
 from tests.hub.site_schemas.test_files import rebuilt
 
@@ -182,6 +188,63 @@ def test_an_edit_in_a_gap_follows_an_equal_edit_that_was_never_sent(start):
     source.run("UPDATE item SET price = 2")
     assert rows_of(trial, "SELECT price FROM item") == [[(2,)], [(2,)]]
     assert not trial.hub.conflicts()
+
+
+def rebuild_and_edit(source):
+    for statement in [*rebuilt("item", "name text PRIMARY KEY, price int", "*"), "UPDATE item SET price = 3"]:
+        source.run(statement)
+
+
+SET_AND_CLEARED = "UPDATE item SET price = 1", "UPDATE item SET price = NULL"
+ENTERED_AGAIN = ("REPLACE INTO item SELECT * FROM item",)
+
+
+@pytest.mark.parametrize(("price", "statements"), [("NULL", SET_AND_CLEARED), ("1", ENTERED_AGAIN)])
+def test_an_edit_in_a_gap_follows_an_unsent_edit_from_before_the_log_was_last_read_whole(start, price, statements):
+    trial = start(ITEMS, f"INSERT INTO item VALUES ('lamp', {price})")
+    for statement in statements:
+        trial.sites[1].run(statement)
+    clock.sleep(3)
+    rebuild_and_edit(trial.source)
+    assert rows_of(trial, "SELECT price FROM item") == [[(3,)], [(3,)]]
+    assert not trial.hub.conflicts()
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_an_unsent_edit_that_may_follow_an_edit_in_a_gap_is_asked_about(start, is_stopped):
+    """The source's log has a change before the gap, so the hub reads on for a page before it hears of the gap."""
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', NULL)")
+    if is_stopped:
+        trial.hub.stop()
+    trial.source.run("INSERT INTO item VALUES ('desk', 3)")
+    rebuild_and_edit(trial.source)
+    clock.sleep(2 * is_stopped)
+    for statement in SET_AND_CLEARED:
+        trial.sites[1].run(statement)
+    clock.sleep(2 * is_stopped)
+    trial.start_hub()
+    assert rows_of(trial, "SELECT price FROM item WHERE name = 'lamp'") == [[(3,)], [(None,)]]
+    assert trial.hub.conflicts()
+
+
+def test_the_operator_answers_again_if_a_migration_has_outdated_the_answer(tmp_path):
+    """The first answer comes after the column is dropped, and before the hub has noticed that."""
+    with trial_of(Plan(1, Setup((SQLITE, SQLITE), is_virtual=True), ()), tmp_path, None, SETTLING_SECONDS) as trial:
+        trial._prepare(Dice(1))
+        table = trial.schema["item"] = Table("item", key=("tag",))
+        table.add(Column("tag", TAG, is_nullable=False))
+        for name in "order", "price":
+            table.add(Column(name, AMOUNT))
+        trial.migrate([dialects.create_table(table, trial.schema, SQLITE, Dice(1))])
+        with trial.application.transaction(trial.source) as transaction:
+            transaction.run(Insert(table, [{"tag": tag} for tag in ("bed", "desk", "lamp")]))
+        trial.agree()
+        alterations.rebuild(trial, table, edits=lambda name: [f"DELETE FROM {name} WHERE tag = 'bed'"])
+        trial.await_none(lambda: [] if trial.hub.conflicts() else ["The hub has not asked."])
+        EVENTS["drop_column"].run(trial, Dice(1))
+        trial.agree()
+        answered = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
+        assert [each["kind"] for each in answered].count("deletions") == 2
 
 
 def rebuild_after_a_repeated_null(start, selection):
