@@ -28,7 +28,7 @@ from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.openings import Openings
 from crdtsync.hub.stages.edits.reinsertions import Reinsertions
 from crdtsync.hub.stages.edits.removals import Removals
-from crdtsync.hub.stages.edits.returning_fields import returning_fields, take_unread_echoes
+from crdtsync.hub.stages.edits.returning_fields import returning_fields, take_unread_echoes, take_unread_first_writes
 from crdtsync.hub.store.links import assumptions, corrections
 from crdtsync.hub.store.links.edit import (
     BLANK,
@@ -209,6 +209,8 @@ class EditFinder:
         before = dict(link.edits) if event.own and work.entity(record.entity).layout.copies else None
         is_current, is_baseline = bool(event.current), sighting.is_baseline
         edited = observe(link, rules, snapshot, arrival.version, arrival.time, current=is_current, baseline=is_baseline)
+        if take_unread_first_writes(self._route, link, arrival.version):
+            record.dirty[self._route.link_prefix] = self._route.rules
         if edited:
             self._date_edits(sighting, edited)
         self._reinsertions.keep_totals(work, record, snapshot)

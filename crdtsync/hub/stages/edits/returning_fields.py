@@ -13,7 +13,7 @@ from crdtsync.hub.kit import codec
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import pending_writes
-from crdtsync.hub.store.links.edit import Version, fields_of
+from crdtsync.hub.store.links.edit import EXISTS, Version, fields_of, time_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
 
@@ -66,3 +66,24 @@ def take_unread_echoes(route: Route, link: Link, version: Version) -> bool:
     for name in echoed:
         pending_writes.take_echo(link, name, link.pending[name])
     return bool(echoed)
+
+
+def take_unread_first_writes(route: Route, link: Link, version: Version) -> bool:
+    """Note the writes, such as an insert's, whose fields were left out before any event showed them.
+
+    Return whether there are any.  Call it after the link has observed the row.  Otherwise an edit of a field that
+    returns would be a first value, and lose to the value that it has replaced.
+    """
+    flow = route.flow
+    if not (flow.map and flow.outbound and route.exact and link.known.get(EXISTS)) or flow.transform:
+        return False
+    inserted_at = time_of(link.edits.get(EXISTS))  # by the application, whose row lacks all earlier writes
+    taken = False
+    for name in link.written.keys() - link.known.keys() - flow.map.keys():
+        written = link.written[name]
+        if written.time > max(written.seen, inserted_at) and not link.is_written_after(name, version):
+            if route.rules.policies.get(name) == "sum":  # the answer's total may include the application's increments
+                pending_writes.deny_rounding(link, name)
+            pending_writes.take_echo(link, name, written.stored)
+            taken = True
+    return taken
