@@ -48,7 +48,6 @@ class Question:
     values: dict = field(default_factory=dict)  # by tag, those that the copy would lose
     read: object = str  # the `read` of their type
     is_required: bool = False
-    may_be_dump: bool = False  # so the hub may ask in spite of an answer for always
     answered: str = ""  # the id of its conflict
     is_kept: bool = False  # the operator has yet to drop the column or the table
     saved: str = ""  # the end of the name of a table that the hub has promised, and the operator has yet to drop
@@ -68,6 +67,7 @@ class Questions:
         self.answer, self._trial = "follow", trial
         self.stranded_edits, self.lost_visits = StrandedEdits(trial), LostVisits(trial)
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
+        self._covered = []  # since then, the questions that an answer for always rules out so far
         self._migrated_again = []  # since then, the tables that a migration has changed after they had lost rows
         self._causes = set()  # of the questions about lost rows that have been answered since then
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
@@ -122,8 +122,13 @@ class Questions:
         self.note_lost_rows(table)
 
     def note_loaded(self, *tables):
-        """For a day, what these tables lack may be missing from an older dump."""
+        """For a day, what these tables lack may be missing from an older dump.
+
+        That includes what was dropped just before, because the hub may notice the drop and the load together.
+        """
         self._loaded += tables
+        self._expected += filter(self._may_be_asked, self._covered)
+        self._covered = [each for each in self._covered if not self._may_be_asked(each)]
 
     def note_lost_rows(self, table):
         """The table may lose rows whose deletion is not in the log."""
@@ -144,12 +149,13 @@ class Questions:
     def _expect(self, topic, table, *details):
         if self._follows_drops():
             return
-        may_be_dump = any(each is table for each in self._loaded)
-        questions = (Question(site, topic, table, *details, may_be_dump=may_be_dump) for site in self._trial.sites[1:])
-        self._expected += filter(self._may_be_asked, questions)
+        for site in self._trial.sites[1:]:
+            question = Question(site, topic, table, *details)
+            (self._expected if self._may_be_asked(question) else self._covered).append(question)
 
     def _may_be_asked(self, question):
-        return question.may_be_dump or (question.site, question.topic) not in self._always
+        may_be_dump = any(each is question.table for each in self._loaded)
+        return may_be_dump or (question.site, question.topic) not in self._always
 
     def _values(self, table, column):
         rows = self._trial.oracle.read(table, ["tag", column.name])
@@ -163,7 +169,7 @@ class Questions:
         self._has_saved_whole |= self._may_save_whole()
         self._rekeyed, self._had_rows = [], [(table, self._tags(table)) for table in self._trial.schema.values()]
         self._expected, self._replaced, self._unexplained, self._views = [], [], [], []
-        self._migrated_again, self._causes = [], set()
+        self._covered, self._migrated_again, self._causes = [], [], set()
         self._copied = {(table.name, name) for table in self._trial.schema.values() for name in table.columns}
 
     def outstanding(self):

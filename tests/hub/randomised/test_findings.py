@@ -227,24 +227,46 @@ def test_an_unsent_edit_that_may_follow_an_edit_in_a_gap_is_asked_about(start, i
     assert trial.hub.conflicts()
 
 
+def create_items(trial, *columns):
+    """Return a table with three rows that the oracle knows, once all sites have it."""
+    trial._prepare(Dice(1))
+    table = trial.schema["item"] = Table("item", key=("tag",))
+    table.add(Column("tag", TAG, is_nullable=False))
+    for name in "order", *columns:
+        table.add(Column(name, AMOUNT))
+    trial.migrate([dialects.create_table(table, trial.schema, SQLITE, Dice(1))])
+    with trial.application.transaction(trial.source) as transaction:
+        transaction.run(Insert(table, [{"tag": tag} for tag in ("bed", "desk", "lamp")]))
+    trial.agree()
+    return table
+
+
 def test_the_operator_answers_again_if_a_migration_has_outdated_the_answer(tmp_path):
     """The first answer comes after the column is dropped, and before the hub has noticed that."""
     with trial_of(Plan(1, Setup((SQLITE, SQLITE), is_virtual=True), ()), tmp_path, None, SETTLING_SECONDS) as trial:
-        trial._prepare(Dice(1))
-        table = trial.schema["item"] = Table("item", key=("tag",))
-        table.add(Column("tag", TAG, is_nullable=False))
-        for name in "order", "price":
-            table.add(Column(name, AMOUNT))
-        trial.migrate([dialects.create_table(table, trial.schema, SQLITE, Dice(1))])
-        with trial.application.transaction(trial.source) as transaction:
-            transaction.run(Insert(table, [{"tag": tag} for tag in ("bed", "desk", "lamp")]))
-        trial.agree()
+        table = create_items(trial, "price")
         alterations.rebuild(trial, table, edits=lambda name: [f"DELETE FROM {name} WHERE tag = 'bed'"])
         trial.await_none(lambda: [] if trial.hub.conflicts() else ["The hub has not asked."])
         EVENTS["drop_column"].run(trial, Dice(1))
         trial.agree()
         answered = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
         assert [each["kind"] for each in answered].count("deletions") == 2
+
+
+def test_the_operator_answers_in_spite_of_always_if_a_rebuild_follows_the_drop(tmp_path):
+    """The hub notices both at once, so it cannot tell them from the load of an older dump."""
+    setup = Setup((SQLITE, SQLITE), is_virtual=True, asks_about_drops=True)
+    with trial_of(Plan(1, setup, ()), tmp_path, None, SETTLING_SECONDS) as trial:
+        table = create_items(trial, "price", "size", "weight")
+        trial.questions.answer = "always"
+        for _ in range(2):  # the second needs no question
+            EVENTS["drop_column"].run(trial, Dice(1))
+            trial.agree()
+        EVENTS["drop_column"].run(trial, Dice(1))
+        alterations.rebuild(trial, table)
+        trial.agree()
+        answered = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
+        assert [each["kind"] for each in answered] == ["dropped", "dropped"]
 
 
 def rebuild_after_a_repeated_null(start, selection):
