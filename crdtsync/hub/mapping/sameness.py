@@ -15,6 +15,7 @@ from crdtsync.hub.mapping.values import TYPES
 
 DAY = 86_400
 DOUBLE_PRECISION = 1e-15  # MySQL does not always find the nearest one
+SQLITE_PRECISION = 1e-14  # it keeps 15 digits of a long decimal
 END_OF_DAY = "24:00:00"  # a time in PostgreSQL, and a duration in MySQL
 
 
@@ -71,6 +72,13 @@ def is_stored_form(found: Any, written: Any) -> bool:
     except (ValueError, TypeError, ArithmeticError):
         return False
     return False
+
+
+def is_sqlite_form(found: Any, written: Any) -> bool:
+    """Return `is_stored_form` for SQLite, which pads no text, and rounds a number only to make a double of it."""
+    if isinstance(found, str) or not is_stored_form(found, written):
+        return False
+    return isinstance(found, date) or math.isclose(found, TYPES["decimal"](written), rel_tol=SQLITE_PRECISION)
 
 
 def _precision_of(moment: datetime) -> timedelta:

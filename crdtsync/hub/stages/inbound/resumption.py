@@ -20,7 +20,7 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.mapping.pages import Invalid, Reading
-from crdtsync.hub.mapping.sameness import is_stored_form, same
+from crdtsync.hub.mapping.sameness import is_sqlite_form, is_stored_form, same
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -124,6 +124,7 @@ class _CopiedRows:
         self._config, self._work, self._route, self._copy = pipeline.config, work, route, copy
         self._flow, self._fields = route.flow, route.mapper.fields
         self._has_json_null = copies_json_null(self._config, self._flow)
+        self._is_sqlite = self._config.systems[self._flow.system].type == "sqlite"
 
     def link(self, readings: list[Reading]) -> None:
         work, firsts = self._work, dict[str, Reading]()
@@ -175,7 +176,7 @@ class _CopiedRows:
 
         SQLite logs a REPLACE as one, with no deletion of the row that the hub had delivered.
         """
-        if self._config.systems[self._flow.system].type != "sqlite":
+        if not self._is_sqlite:
             return False
         is_filtered = any(each.where or each.restriction for each in self._config.flows_on(self._flow.link))
         return record.merged.exists and record.merged.version < self._copy.delivered_until and not is_filtered
@@ -224,10 +225,10 @@ class _CopiedRows:
             # When the hub moves a parent, the cascade gives a row that is behind a value that its record never had.
             is_cascade = reading.arrival.follows_move and self._route.two_way and history.may_be_behind_in(name)
             is_earlier = is_cascade or any(name in each and self._is_form(found, each[name]) for each in states)
-            # An earlier value can look like a form of the present one, as 2 does of 2.4.
-            if found == ours or (self._is_form(found, ours) and not history.may_be_behind_in(name)):
+            # What only looks like a rounding, as 2 does of 2.4, is written again.  The answer shows whether it is one.
+            if found == ours or (self._is_same(found, ours) and not history.may_be_behind_in(name)):
                 self._assume_written(record, link, name, ours, found)
-            elif has_edits and not is_earlier:
+            elif has_edits and not (is_earlier or self._is_form(found, ours)):
                 self._assume_written(record, link, name, ours, ours)
             elif ours is not None or merged.time_of(name) > BLANK:  # a value that replaces none counts
                 assumptions.assume(link, name, found)
@@ -241,8 +242,13 @@ class _CopiedRows:
         else:
             assumptions.assume_form(link, name, value, stored, time)
 
-    def _is_form(self, found: object, written: object) -> bool:
-        """Return whether a table can have one value after the hub has written the other."""
+    def _is_same(self, found: object, written: object) -> bool:
+        """Return whether a table's value is the written one, apart from its spelling."""
         if self._has_json_null and (found, written) in ((JSON_NULL, None), (None, JSON_NULL)):
             return False
-        return same(found, written) or (None not in (found, written) and is_stored_form(found, written))
+        return same(found, written)
+
+    def _is_form(self, found: object, written: object) -> bool:
+        """Return whether a table can have one value after the hub has written the other."""
+        is_form = is_sqlite_form if self._is_sqlite and not (self._flow.map or self._flow.transform) else is_stored_form
+        return self._is_same(found, written) or (None not in (found, written) and is_form(found, written))
