@@ -21,7 +21,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records import stored
-from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.merged import Merged, is_parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.rivals import Rival
@@ -63,6 +63,8 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival],
     records = work.entity(record.entity)
     stored_links = {prefix: work.link(record, prefix) for prefix in records.layout.links}
     shown = _Side(records.row(record.key), record.merged, stored_links, Rival())
+    if is_parking_key(record.key) and shown.row is None and all(map(_has_only_removed, rivals)):
+        return  # a join would leave an empty record under the temporary key
     copied = [_side_of(records, rival) for rival in rivals if not rival.former_key]
     sides = _of_one_record(shown, copied)
     latest = max(sides, key=lambda side: side.rank)
@@ -95,6 +97,10 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival],
     _restore_map(record, present, stale, has_ledgers=bool(merger.fields.ledgers))
     if record.merged.version == latest.merged.version:
         _publish_again(records, record, shown.merged)
+
+
+def _has_only_removed(rival: Rival) -> bool:
+    return not (rival.former_key or rival.has_renamed or any(rival.rows.values()))
 
 
 def _place_created_row(places: Places, route: Route, key: str, renamer: _Side, other: _Side) -> None:
