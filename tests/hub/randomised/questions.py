@@ -122,7 +122,7 @@ class Questions:
         self.note_lost_rows(table)
 
     def note_loaded(self, *tables):
-        """For a day, what these tables lack may be missing from an older dump.
+        """Expect questions about these tables, since for a day the hub cannot tell a drop from an older dump.
 
         That includes what was dropped just before, because the hub may notice the drop and the load together.
         """
