@@ -25,7 +25,6 @@ from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same, seconds_of
 from crdtsync.hub.mapping.stage import FlowMapping
-from crdtsync.hub.operations.storage_classes import StorageClasses
 from crdtsync.hub.operations.unsent_edits import UnsentEdits
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.places import Places
@@ -34,6 +33,7 @@ from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.stored import load_published, read_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Outside, Screen, Withheld
+from crdtsync.hub.rules.storage_classes import StorageClasses
 from crdtsync.hub.stages.outbound.ignored_values import has_false_form
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot

@@ -22,6 +22,7 @@ from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen
+from crdtsync.hub.rules.storage_classes import has_other_class
 from crdtsync.hub.stages.edits import cascades, deletions, echoes, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
@@ -155,16 +156,18 @@ class EditFinder:
             if sighting.snapshot[EXISTS] and sighting.are_all_rows_linked:
                 reused_keys.note_free_key(work, self._route, record, arrival)
             self.openings.assume_totals(record, link, sighting.snapshot)
-            self._assume_forms(record, link, sighting.snapshot)
+            self._assume_forms(work, record, link, sighting.snapshot)
         self.openings.take(work, record, link, values, arrival)
 
-    def _assume_forms(self, record: Record, link: Link, snapshot: Snapshot) -> None:
+    def _assume_forms(self, work: Work, record: Record, link: Link, snapshot: Snapshot) -> None:
         """A database's first value may be the record's in another type, as a time is text in SQLite."""
         if link.known or link.written or not (self._route.exact and self._route.two_way):
             return
         for name, value in record.merged.values.items():
             own = snapshot.get(name, value)
-            if own != value and None not in (own, value) and name not in self._written_amounts and same(own, value):
+            if own == value or None in (own, value) or name in self._written_amounts:
+                continue
+            if same(own, value) and not has_other_class(work, self._flow, name, own, value):
                 assumptions.assume_form(link, name, value, own, record.merged.time_of(name))
 
     # -- step 3

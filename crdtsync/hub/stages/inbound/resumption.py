@@ -26,6 +26,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.rules.ids.former_copies import History, Row, is_alike, may_have_outlived_deletion
+from crdtsync.hub.rules.storage_classes import has_other_class
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
@@ -224,11 +225,11 @@ class _CopiedRows:
             found, ours = values[name], merged.values[name]
             # When the hub moves a parent, the cascade gives a row that is behind a value that its record never had.
             is_cascade = reading.arrival.follows_move and self._route.two_way and history.may_be_behind_in(name)
-            is_earlier = is_cascade or any(name in each and self._is_form(found, each[name]) for each in states)
+            is_earlier = is_cascade or any(name in each and self._is_form(name, found, each[name]) for each in states)
             # What only looks like a rounding, as 2 does of 2.4, is written again.  The answer shows whether it is one.
-            if found == ours or (self._is_same(found, ours) and not history.may_be_behind_in(name)):
+            if found == ours or (self._is_same(name, found, ours) and not history.may_be_behind_in(name)):
                 self._assume_written(record, link, name, ours, found)
-            elif has_edits and not (is_earlier or self._is_form(found, ours)):
+            elif has_edits and not (is_earlier or self._is_form(name, found, ours)):
                 self._assume_written(record, link, name, ours, ours)
             elif ours is not None or merged.time_of(name) > BLANK:  # a value that replaces none counts
                 assumptions.assume(link, name, found)
@@ -242,13 +243,15 @@ class _CopiedRows:
         else:
             assumptions.assume_form(link, name, value, stored, time)
 
-    def _is_same(self, found: object, written: object) -> bool:
+    def _is_same(self, name: str, found: object, written: object) -> bool:
         """Return whether a table's value is the written one, apart from its spelling."""
         if self._has_json_null and (found, written) in ((JSON_NULL, None), (None, JSON_NULL)):
             return False
-        return same(found, written)
+        return same(found, written) and not has_other_class(self._work, self._flow, name, found, written)
 
-    def _is_form(self, found: object, written: object) -> bool:
+    def _is_form(self, name: str, found: object, written: object) -> bool:
         """Return whether a table can have one value after the hub has written the other."""
+        if has_other_class(self._work, self._flow, name, found, written):
+            return False
         is_form = is_sqlite_form if self._is_sqlite and not (self._flow.map or self._flow.transform) else is_stored_form
-        return self._is_same(found, written) or (None not in (found, written) and is_form(found, written))
+        return self._is_same(name, found, written) or (None not in (found, written) and is_form(found, written))

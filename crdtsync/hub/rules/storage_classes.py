@@ -1,4 +1,4 @@
-"""Finds the values of a SQLite target that read like the record's, but are of another storage class.
+"""Finds the values of a SQLite table that read like the record's, but are of another storage class.
 
 Other systems return a value in the type of its column, so `sameness.same` takes the text '7' for the number 7 and for
 the byte 0x37.  In SQLite these are three values, which one column can hold side by side.  No column turns bytes into
@@ -10,9 +10,12 @@ from __future__ import annotations
 from functools import cached_property
 from typing import Any
 
+from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.spec import Flow
 
 CLASSES = {str: "text", bytes: "blob", int: "number", float: "number"}  # SQLite takes 7 and 7.0 for equal
@@ -26,13 +29,9 @@ class StorageClasses:
 
     def differ(self, name: str, found: Any, written: Any) -> bool:
         """Return whether a column has a class in which it cannot have stored the written value."""
-        classes = {_class_of(found), _class_of(written)}
-        if len(classes) == 1 or None in classes or self._table is None:
+        if not _are_two_classes(found, written) or self._table is None:
             return False
-        column = self._table.column(name)
-        if column is None or column.kind == "json" or column.name in sql.key_columns(self._flow):
-            return False  # the hub writes documents and keys as text
-        return "blob" in classes or not _has_affinity(column)
+        return _keeps_apart(self._flow, self._table.column(name), found, written)
 
     @cached_property
     def _table(self) -> TableDefinition | None:
@@ -40,6 +39,28 @@ class StorageClasses:
         if self._connector.system.type != "sqlite" or not self._connector.can("catalogue"):
             return None
         return self._connector.catalogue().table(self._flow.resource)
+
+
+def has_other_class(work: Work, flow: Flow, field: str, found: Any, written: Any) -> bool:
+    """Return `StorageClasses.differ` for a field of a table that the hub reads, by that table's stored model."""
+    if flow.transform or not _are_two_classes(found, written):
+        return False
+    model = model_in(work.cached, flow.system, flow.resource)
+    name = column_of(flow.map[field]) if field in flow.map else flow.column_for(field)
+    column = model.table.column(name) if model else None
+    return column is not None and column.dialect == "sqlite" and _keeps_apart(flow, column, found, written)
+
+
+def _are_two_classes(found: Any, written: Any) -> bool:
+    classes = {_class_of(found), _class_of(written)}
+    return len(classes) == 2 and None not in classes
+
+
+def _keeps_apart(flow: Flow, column: Column | None, found: Any, written: Any) -> bool:
+    """Return whether a column converts neither of two classes into the other."""
+    if column is None or column.kind == "json" or column.name in sql.key_columns(flow):
+        return False  # the hub writes documents and keys as text
+    return bytes in (type(found), type(written)) or not _has_affinity(column)
 
 
 def _class_of(value: Any) -> str | None:
