@@ -62,12 +62,15 @@ def _follow(copies: Copies, case: Case, name: str, row_key: RowKey | None) -> No
     case, is_replaced = judged or case, case.entity in successions(copies.pipeline.state, case.model)
     if table is not None and (judged or is_replaced) and case.answer != "keep" and not case.conflict:
         stranded_edits.list_edits(copies, case)  # once, since the table is now dropped or asked about
+    if case.answer or is_replaced or table is None:  # until then, the model's table may return and take its letters
+        _forget_deliveries(copies, case.model, case.entity)
     if case.answer == "follow" and not is_in_use:
         drop(copies, case, name)
     elif (case.answer == "save" or is_replaced) and not is_in_use:
         case = replace(case, detail=_digest_if_empty(copies, name)) if table else case
         drop(copies, case, name, copies.prepare_saving(case, name, row_key))
     elif table is None:
+        _forget_deliveries(copies, copies.system, case.entity)
         copies.cases.lapse(case, "The table is gone, or has a flow again.")
         copies.cases.put(replace(case, conflict="", is_done=True))
     elif judged and not (case.answer or case.conflict):
@@ -103,7 +106,7 @@ def drop(copies: Copies, case: Case, name: str, saved_as: str = "") -> None:
     copies.alterations.drop_table(name, saved_as, case.detail)
     copies.catalogue.forget()
     _forget_model(copies, name)
-    _forget_deliveries(copies, case.entity)
+    _forget_deliveries(copies, copies.system, case.entity)
     copies.retained.remove(name)
     if not (is_saved := bool(saved_as and copies.catalogue.table(saved_as))):
         copies.retained.remove(saved_as)
@@ -113,9 +116,9 @@ def drop(copies: Copies, case: Case, name: str, saved_as: str = "") -> None:
     copies.cases.put(replace(case, conflict="", is_done=True))
 
 
-def _forget_deliveries(copies: Copies, entity: str) -> None:
-    """No later delivery would remove the dead letters of the rows that the table has refused."""
-    rows, wanted = copies.pipeline.state.rows, ("delivery", copies.system, entity)
+def _forget_deliveries(copies: Copies, system: str, entity: str) -> None:
+    """Remove the dead letters of the rows that a system's dropped table has refused, since no later delivery will."""
+    rows, wanted = copies.pipeline.state.rows, ("delivery", system, entity)
     letters = rows.items(state.DEAD_LETTERS)
     ids = [id for id, letter in letters if (letter["kind"], letter["system"], letter["entity"]) == wanted]
     rows.delete_all([state.DEAD_LETTERS + id for id in ids])
