@@ -200,7 +200,9 @@ class Recovery:
         is_answered = bool(link.pending.get(EXISTS) and link.synced)
         sent = {name: value for name, value in (merged.values | link.pending).items() if name in link.written}
         sent = {name: value for name, value in sent.items() if name in row and name != EXISTS}
-        is_ours = self._route.flow.has_local_ids or (is_answered and not self._gap.may_lack_deliveries)
+        has_arrived = is_answered and not self._gap.may_lack_deliveries
+        delivered = {name for name in sent if has_arrived and self._is_delivered(name)}
+        is_ours = self._route.flow.has_local_ids or has_arrived
         is_ours |= self._event.own or (bool(sent) and sent.items() <= row.items())
         if not (is_ours or (merged.exists and not keys_can_clash(self._work.state, self._route))):
             self._may_be_copy |= self._event.type != "insert"  # then the comparison knows that it is none
@@ -211,8 +213,8 @@ class Recovery:
             if merged.time_of(name) <= merged.time_of(EXISTS):
                 time = merged.time_of(name)
                 assumptions.assume_written(link, name, Written(sent[name], sent[name], time, time))
-            elif row[name] != sent[name] and self._policy(name) not in ACCUMULATING:
-                # The field has been edited since, so it is unknown which of its values the row has got.
+            elif name not in delivered and row[name] != sent[name] and self._policy(name) not in ACCUMULATING:
+                # The field has been edited since, and no answer shows which of its values the row has got.
                 gaps.doubt_created_value(link, name)
                 self._doubted.add(name)
 

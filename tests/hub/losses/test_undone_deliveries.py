@@ -72,6 +72,23 @@ def test_a_field_that_is_set_back_after_an_answered_delivery_is_an_edit(site, pa
     assert [[row[1] for row in rows(each)] for each in pair] == [["Lamp", "Torch"]] * 2
 
 
+@pytest.mark.parametrize("name", first_few(["Desk", "Bench"]))
+@pytest.mark.parametrize("pause", first_few([0, 1]))
+def test_an_edit_follows_the_answered_deliveries_of_a_new_row(site, pair, pause, name):
+    """Without a pause, the hub's insert already has the second name."""
+    erp, branch = pair
+    branch.log_delay = 60
+    execute(erp, "INSERT INTO items (id, name, quantity) VALUES ('3', 'Desk', 5)")
+    if pause:
+        site.wait(pause)
+    deliver_without_echo(site, pair, "UPDATE items SET name = 'Table' WHERE id = '3'")
+    rename(branch, name, "3")
+    branch.lose_log()
+    site.start(FLOWS, entities=ENTITIES)
+    until_quantity(site, pair, 100)
+    assert [rows(each)[-1][1] for each in pair] == [name, name]
+
+
 @pytest.mark.parametrize("side", first_few(["branch", "erp"]))
 @pytest.mark.parametrize("row", first_few([("1", "Lamp", 100), ("1", "Rug", 7)]))
 def test_a_row_that_is_inserted_after_an_answered_deletion_is_asked_about(site, pair, row, side):
