@@ -6,7 +6,7 @@ from crdtsync import errors
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.recovery.open_gaps import note_gap
-from crdtsync.hub.runtime import requests
+from crdtsync.hub.runtime import keyless, requests
 from crdtsync.hub.stages.commit import forks
 from crdtsync.hub.stages.merge.reunion import reunite
 from crdtsync.hub.store import state
@@ -126,6 +126,24 @@ def test_a_deleted_record_does_not_return_through_the_other_nodes_map(start, is_
     second()
     failover.reunite()
     hub.assert_everywhere()
+
+
+def test_a_record_that_both_nodes_have_removed_leaves_no_row(start):
+    failover, hub = start({})
+
+    def remove():
+        """Forget the record as a table without a key does when it gets new references."""
+        with hub.pipeline.work() as work:
+            keyless._Renamer(hub.pipeline, "item", [], ["x"]).move(work, work.record("item", "K"), {})
+
+    failover.heal()
+    hub.a.backfill(K=ROW)
+    failover.cut()
+    remove()
+    failover.take_over()
+    remove()
+    failover.reunite()
+    assert (hub.all_keys(), hub.records) == ([], {})
 
 
 def test_an_erasure_wins_and_leaves_no_value_in_a_link(start):

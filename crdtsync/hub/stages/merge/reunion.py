@@ -21,7 +21,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records import stored
-from crdtsync.hub.records.merged import Merged, is_parking_key
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.rivals import Rival
@@ -63,8 +63,8 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival],
     records = work.entity(record.entity)
     stored_links = {prefix: work.link(record, prefix) for prefix in records.layout.links}
     shown = _Side(records.row(record.key), record.merged, stored_links, Rival())
-    if is_parking_key(record.key) and shown.row is None and all(map(_has_only_removed, rivals)):
-        return  # a join would leave an empty record under the temporary key
+    if shown.row is None and all(map(_has_only_removed, rivals)):
+        return  # all nodes have removed the record, and a join would store an empty one
     copied = [_side_of(records, rival) for rival in rivals if not rival.former_key]
     sides = _of_one_record(shown, copied)
     latest = max(sides, key=lambda side: side.rank)
