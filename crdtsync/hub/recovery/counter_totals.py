@@ -17,7 +17,7 @@ from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store.links.edit import is_dated, moved, total
 from crdtsync.hub.store.links.link import Link, Written
-from crdtsync.hub.store.links.marks import Mark
+from crdtsync.hub.store.links.marks import Basis, Mark
 
 UNCOUNTED = (
     "This counter has moved in a gap, and the hub cannot tell which changes each system has got from the others. "
@@ -28,6 +28,17 @@ REVERTED = (
     "choose the restored system to drop them, or give the true total."
 )
 SUM = "sum"
+
+
+def found_changes(links: Mapping[str, Link], name: str, *, is_asked: bool) -> dict[str, Mark]:
+    """Return by link the marks of a counter's changes that only a row has shown.
+
+    A mark without a share is from before the field became a counter, and doubts only the time of a value.  The switch
+    has kept the value that won, so such a mark matters only while its question is open.
+    """
+    marks = {link: each.marks[name] for link, each in links.items() if name in each.marks and name in each.edits}
+    found = {link: mark for link, mark in marks.items() if mark.basis is Basis.FOUND}
+    return {link: mark for link, mark in found.items() if mark.share is not None} or (found if is_asked else {})
 
 
 class DoubtedCounter:
@@ -76,7 +87,8 @@ class DoubtedCounter:
 
     def _sides_of_rows(self) -> list[Candidate]:
         """Nothing is delivered while the question is open, so all changes since it was asked are new to the others."""
-        earlier = self._asked_shares | {link: mark.share for link, mark in self._marks.items()}
+        marked = {link: mark.share for link, mark in self._marks.items() if mark.share is not None}
+        earlier = self._asked_shares | marked
         logged = {link: moved(0, earlier[link], share) for link, share in self._shares.items() if link in earlier}
         sides = []
         for link, system in self._systems.items():

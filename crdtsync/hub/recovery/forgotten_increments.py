@@ -89,7 +89,8 @@ class UnansweredDelivery:
 def doubt(work: Work, route: Route, record: Record, name: str, since: float) -> None:
     """Give a counter a found change of zero, unless its row has shown another since that time."""
     link = work.link(record, route.link_prefix)
-    is_found = name in link.marks and link.marks[name].time > since
+    mark = link.marks.get(name)
+    is_found = mark is not None and mark.share is not None and mark.time > since
     if is_found or record.merged.open_conflict(name) or link.known.get(name) is None:
         return
     value = link.known[name]

@@ -20,7 +20,7 @@ from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settling import without_doubts
 from crdtsync.hub.records.work import EntityWork
-from crdtsync.hub.recovery.counter_totals import DoubtedCounter
+from crdtsync.hub.recovery.counter_totals import DoubtedCounter, found_changes
 from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
@@ -189,8 +189,7 @@ class UndatedEdits:
 
     def _asks_about_counter(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> bool:
         links = {link: self._link(record, link) for link, route in self._routes.items() if route.two_way}
-        marks = {link: each.marks[name] for link, each in links.items() if name in each.marks and name in each.edits}
-        if not (marks := {link: mark for link, mark in marks.items() if mark.basis is Basis.FOUND}):
+        if not (marks := found_changes(links, name, is_asked=record.merged.open_conflict(name) == "manual")):
             return False
         asked = self._conflicts.open_row(record, name) or {}
         judged_until = asked.get("judged_until", self._judged_until(record, name))

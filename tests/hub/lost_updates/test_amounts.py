@@ -6,6 +6,7 @@ from crdtsync.hub.config.counters import store_answer
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.records.counter_forms import Forms, store_forms
 from crdtsync.hub.recovery.lost_time import RESTORED
+from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.stages.merge.lost_updates import LOST
 from crdtsync.hub.stages.merge.oversold import suspects
 from tests.hub.clock import clock
@@ -161,6 +162,43 @@ def test_a_switch_keeps_a_persons_and_a_services_values(driven):
     hub.a.put("K", n=21)
     hub.a.put("L", n=31)
     hub.assert_everywhere(K={"n": 21}, L={"n": 31})
+
+
+def find_after_gap(hub, **values):
+    """Let each system's row get a value in a lost log, and show it to the hub as verification does."""
+    for name in values:
+        note_gap(hub.store, f"{name}.item", "lost", "The log is lost.")
+    for name, value in values.items():
+        table = getattr(hub, name)
+        table.put("K", n=value)
+        table.read(kind="scan", flow=table.flow.name)
+    hub.sync()
+
+
+def test_a_value_that_was_found_before_a_switch_raises_no_question_about_the_counter(driven):
+    hub = driven(PLAIN, rows=ROWS)
+    hub.a.put("K", n=9)
+    hub.sync()
+    find_after_gap(hub, b=7)
+    hub.assert_everywhere(K={"n": 7})
+    switch(hub, PLAIN, COUNTER)
+    sell_at_once(hub, 6, 5)
+    assert hub.questions == []
+    hub.assert_everywhere(K={"n": 4})
+
+
+def test_a_question_about_found_values_outlasts_a_switch_and_offers_the_rows(driven):
+    hub = driven(PLAIN, rows=ROWS)
+    find_after_gap(hub, a=7, b=9)
+    assert hub.questions == [("manual", "n")]
+    switch(hub, PLAIN, COUNTER)
+    hub.a.put("K", n=6)
+    hub.sync()
+    (question,) = hub.open_conflicts
+    assert [side["value"] for side in question["sides"] if side["system"] == "a"] == [6]
+    hub.resolve(value=5)
+    hub.assert_everywhere(K={"n": 5})
+    sell_at_once(hub, 4, 3).assert_everywhere(K={"n": 2})
 
 
 @pytest.mark.parametrize("merging", [True, False])
