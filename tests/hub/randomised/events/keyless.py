@@ -28,7 +28,10 @@ def _migration_of(is_suitable):
     def register(change):
         def run(trial, dice, table, _):
             trial.claim(("table", table.name), *(("table", each.parent) for each in table.references))
+            key = _identifying_columns(table)
             change(trial, dice, table)
+            if _identifying_columns(table) != key:
+                trial.questions.note_new_key(table)
             with trial.application.transaction(trial.source) as transaction:
                 for write in (writes.insert, writes.update, writes.delete):
                     write(transaction, table, dice)
@@ -40,6 +43,11 @@ def _migration_of(is_suitable):
         return migration(choices, is_exclusive=True, when=lambda setup: setup.reshapes)(run)
 
     return register
+
+
+def _identifying_columns(table):
+    """Return the columns by which the hub knows the rows, as objects, so that a rename changes nothing."""
+    return [table.columns[name] for name in table.rules[0]] if table.rules else []
 
 
 @_migration_of(lambda trial, table: not table.rules)
