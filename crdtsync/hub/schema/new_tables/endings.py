@@ -62,6 +62,7 @@ class Endings:
         replaced = {name for each in stored for name in each.replaces}
         self._ended = {each.entity: each.ending for each in stored if each.ending and each.entity not in replaced}
         self._held = {entity: hold for entity, hold in holds.held.items() if hold.condition in REPLACING}
+        self._has_holds = bool(holds.held)  # an answer can turn any of them into one that ends with a successor
         present = {*tables, *(hold.table for hold in holds.held.values())}
         self._missing = {name: flow for name, flow in flows.items() if name not in present and flow.inbound}
         self.returned = {each.table: entity for entity, each in self._ended.items() if each.table in tables}
@@ -71,7 +72,7 @@ class Endings:
     @property
     def is_open(self) -> bool:
         """Return whether more may become possible without another change of the tables."""
-        return bool(self._missing or self._held or self.returned)
+        return bool(self._missing or self._has_holds or self.returned)
 
     # -- dropped and returning tables
 
