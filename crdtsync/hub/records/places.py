@@ -58,7 +58,7 @@ class Place(Struct, array_like=True, frozen=True):
 
     # About the system's row under this key.
     records: tuple[str, ...] = ()  # the records that it belongs to, earliest first.  Several rows can share a key
-    doomed: bool = False  # its record was deleted, and another has that record's key now
+    doomed: bool = False  # its record was deleted, and another has that record's key or unique value now
     move: Move | None = None
     awaits: str = ""  # the key of a row that is being moved here
     refusal: Refusal | None = None
@@ -242,7 +242,7 @@ class Places:
             self._set_location(key, "")
 
     def doom(self, key: str) -> None:
-        """Have the row of a deleted record removed, since the record's key is needed for another."""
+        """Have the row of a deleted record removed, since another record needs its key or a unique value."""
         if (location := self.system_key(key)) is not None:
             others = tuple(each for each in self.get(location).records if each != key)
             self._set_location(key, "")

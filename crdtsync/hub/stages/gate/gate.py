@@ -118,6 +118,11 @@ class Gate:
         survey = self._claims.survey() or Survey(is_done=True)
         return survey.is_done and not (self._is_changing(survey) or self._claims.any)
 
+    def awaits_review(self, item: Item) -> bool:
+        """Return whether a deletion is a repair that would be withheld, since no review has allowed it yet."""
+        claim = self._claims_on([item]).get(item.write.key)
+        return self._cause(item, "event") == "repair" and (claim is None or claim.status != "allowed")
+
     def save_before_repair(self, connector: Connector, writes: list[Write]) -> set[str]:
         """Save the rows that these writes will replace, and return the keys that have one.  Raises Unavailable."""
         rows = _look_up(connector, self._route, writes)

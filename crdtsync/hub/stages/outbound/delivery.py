@@ -123,8 +123,8 @@ class Delivery:
         self.plans_at_once |= flow.has_subset and not route.two_way  # it has no window to rewind to
         self._parts, self._pipeline, self.planner = parts, pipeline, parts.planner
         self._numbers = parts.numbers
-        gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
-        self.writer = Writer(route, gate, self.failures, self.worker, parts.source)
+        self.gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
+        self.writer = Writer(route, self.gate, self.failures, self.worker, parts.source)
         self.replication = Replication(pipeline, route, self.worker)
         self._mover: Mover | None = None
         if route.moves_rows and isinstance(parts.planner, OneWay | TwoWay):
@@ -324,6 +324,12 @@ class Delivery:
             self._has_places = self.is_unfinished = True
             with self._sending_apart():
                 yield from self._mover.divert(moves, below)
+
+    def leave_to_mover(self, deleted: list[str]) -> None:
+        """Have the rows of deleted records removed by the mover, which first spares the rows below that are to stay."""
+        if self._mover is not None and not self.flow.is_keyless:
+            self._mover.take_removals(deleted)
+            self._has_places = self.is_unfinished = True
 
     def write_interim(self, items: list[Item]) -> None:
         """Commit writes that are not their records' state.  Only a two-way flow notes them, to know their echoes."""

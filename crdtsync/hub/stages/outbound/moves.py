@@ -7,8 +7,9 @@ Shifted keys move one after another, and one row of a cycle waits under a spare 
 In a system that the hub reads, a move lasts until the system's events show it, since earlier ones have the old key.
 For the same reason, the place of a row that the system has deleted lasts until the log is read to its end.
 
-A deleted record's row that is out of place is removed here, and not in a transaction of its flow.  If that can cascade,
-it waits for the flows of the rows below, which may have got other parents; see `ordered/moving_parents.py`.
+A deleted record's row is removed here, and not in a transaction of its flow, if it is out of place or if rows refer to
+a value of it that another record needs.  If that can cascade, it waits for the flows of the rows below, which may have
+got other parents; see `ordered/moving_parents.py`.
 Those that are left then, and whose records go on, are spared; see `ordered/staying_rows.py`.
 """
 
@@ -171,6 +172,18 @@ class Mover:
             if batch:
                 self.notice(list(batch))
                 yield from self._send(batch, below)
+
+    def take_removals(self, keys: list[str]) -> None:
+        """Take over the deletions that the flow's transaction has refused, together with their dead letters."""
+        for some in chunks(keys, KEYS_AT_ONCE):
+            with self._pipeline.work() as work:
+                work.atomic, places = True, Places(work, self._route)
+                for key in (each for each in some if self._is_deleted(work, each) and not places.is_moving(each)):
+                    places.doom(key)
+                    self.notice([key])
+                    self.failures.remove(work, key)
+                    if isinstance(self._planner, TwoWay):
+                        self._planner.forget_rows(work, [key])
 
     def delivered(self, keys: Iterable[str]) -> None:
         """Remove the places of those delivered keys that are in `freed`."""

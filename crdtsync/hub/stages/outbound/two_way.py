@@ -132,13 +132,17 @@ class TwoWay:
             items = self._pipeline.in_flight.items[self._route.link_prefix] = self._prepare_updates(work, items)
         return items
 
-    def pass_row(self, work: Work, former: list[str], key: str, row: dict[str, Any]) -> None:
-        """Note that the row of some deleted records belongs to a record that had none.  Its values are no edits."""
+    def forget_rows(self, work: Work, keys: list[str]) -> None:
+        """Note that the rows of these deleted records no longer belong to them."""
         prefix = self._route.link_prefix
-        for record in work.records(self._flow.entity, former):
+        for record in work.records(self._flow.entity, keys):
             record.links[prefix] = without_row(work.link(record, prefix))
             self._store_link(record, [])
-        link = work.link(heir := work.record(self._flow.entity, key), prefix)
+
+    def pass_row(self, work: Work, former: list[str], key: str, row: dict[str, Any]) -> None:
+        """Note that the row of some deleted records belongs to a record that had none.  Its values are no edits."""
+        self.forget_rows(work, former)
+        link = work.link(heir := work.record(self._flow.entity, key), self._route.link_prefix)
         observation.rewind(link, self._route.rules, self._snapshot(key, Event("", row), {}) or {EXISTS: True})
         self._forget_refusal(work, heir, link)
 

@@ -5,11 +5,12 @@ A source has moved a row to another parent, and has deleted the old one.  Until 
 
 The move may be unwritten, because its flow is behind, the target has refused it, or a conflict holds it.  Or a gap or a
 restore hides it from the hub until the child's table has been verified, and the repairs have been written.
+Or there is none to write, since the new parent takes over the value that the row refers to; see `reused_values.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from itertools import chain
@@ -17,6 +18,7 @@ from itertools import chain
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.claims import Claims
@@ -24,6 +26,12 @@ from crdtsync.hub.recovery import waits
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.ordered.reused_values import (
+    AWAITS_NEXT_OWNER,
+    VALUE_IS_REUSED,
+    refused_writes,
+    waiting_rows,
+)
 from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables, texts_of
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import fields_of
@@ -67,6 +75,7 @@ class Cascades:
             if unwritten := [key for key in waiting if key not in going]:
                 held |= self._referred_to(flow, deletions, child, reference, unwritten)
         held |= (self._in_doubt(flow, deletions, parts) if children else {}) | refused
+        held |= self._with_reused_values(parts[flow], [write.key for write in deletions if write.key not in held])
         newly_held = list(held)
         while newly_held:  # in a table that refers to itself, they keep their own parents
             deletions, found = [write for write in deletions if write.key not in held], dict[str, Result]()
@@ -74,6 +83,20 @@ class Cascades:
                 found |= self._referred_to(flow, deletions, self._deliveries[flow], reference, newly_held)
             held, newly_held = held | found, list(found)
         return held
+
+    def _with_reused_values(self, part: Part, deleted: list[str]) -> dict[str, Result]:
+        """Refuse the deletions that reach rows, if an unwritten record is to get a value by which rows can refer."""
+        parent, flow, gate = part.delivery, part.delivery.flow.name, part.delivery.gate
+        if not (deleted and (keys := {reference.referenced for _, reference in self._tables[flow].cascades_by_value})):
+            return {}
+        waiting = chain(refused_writes(part), waiting_rows(parent, _unwritten(parent, part.results)))
+        if not (wanted := {value for row in waiting for value in _plain_values(row, keys)}):
+            return {}
+        rows = _known_rows(self._pipeline, parent, deleted)
+        reused = {row.key for row in rows if not wanted.isdisjoint(_plain_values(row, keys))}
+        # The gate would not know a repair from a source's deletion once the mover has taken it over.
+        deletions = [each.write for each in part.items if each.write.key in reused and not gate.awaits_review(each)]
+        return dict.fromkeys(self.reaching_rows(flow, deletions, ""), VALUE_IS_REUSED)
 
     def _disputed(self, child: Delivery, reference: Reference) -> Iterator[str]:
         """The records whose reference is not written until a person has answered its conflict."""
@@ -146,9 +169,16 @@ def _is_behind(child: Delivery, parent: Delivery, *, takes_part: bool) -> bool:
 
 def _unwritten(child: Delivery, results: Mapping[str, Result]) -> list[str]:
     """Return the records whose last write has failed, and those whose repair the gate has yet to let through."""
-    failed = [key for key, result in results.items() if not result.is_written]
+    failed = [key for key, result in results.items() if not (result.is_written or result is AWAITS_NEXT_OWNER)]
     earlier = chain(child.failures.lettered(), Claims(child.worker.context.store, child.flow).withheld_repairs())
     return failed + [key for key in earlier if key not in results]
+
+
+def _plain_values(row: Write, keys: Iterable[tuple[str, ...]]) -> Iterator[tuple[str, ...]]:
+    """Yield a row's values in some unique keys, each after its columns.  The table may ignore their case."""
+    for columns in keys:
+        if (texts := texts_of(row, columns)) is not None:
+            yield *columns, *map(plain_form, texts)
 
 
 def _refusal(reached: str) -> Result:

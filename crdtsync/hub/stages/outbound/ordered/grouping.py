@@ -28,6 +28,7 @@ from crdtsync.hub.stages.outbound.ordered.log_places import LogPlaces
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.moving_turns import MovingTurns
 from crdtsync.hub.stages.outbound.ordered.overtaking import Overtaking
+from crdtsync.hub.stages.outbound.ordered.reused_values import VALUE_IS_REUSED
 from crdtsync.hub.stages.outbound.ordered.staying_rows import StayingRows
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
@@ -157,7 +158,7 @@ class Grouping(Batches):
         ahead = self._above_untaken_rows(dues)
         if renaming := [each for each, due in dues.items() if each.notice_renames(due, only_due=each in ahead)]:
             renaming = self._with_carried(dues, set(renaming))
-            relatives = StayingRows(self._pipeline.state, self._read_tables(), self._system)
+            relatives = StayingRows(self._pipeline.state, self._read_tables(), self._system, dues)
             for each in renaming:
                 dues[each].relatives = relatives
         if self._moving_turns.moves_first(dues, renaming) if is_between else renaming:
@@ -330,6 +331,9 @@ class Grouping(Batches):
         }
         if "ok" in statuses:
             self._retries.notice_write()
+        for part in batch.parts.values() if "rejected" in statuses else ():
+            if keys := [key for key, result in part.results.items() if result is VALUE_IS_REUSED]:
+                part.delivery.leave_to_mover(keys)
         kept_for = DOUBTED_SECONDS if statuses - {"ok"} else CATALOGUE_SECONDS
         if self._clock.monotonic() > self._tables_read_at + kept_for:
             self._tables = None

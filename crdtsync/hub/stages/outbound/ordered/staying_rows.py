@@ -1,8 +1,8 @@
 """Spares the rows that a parent's removal or move would take along, although their records have another parent.
 
 Their own flows cannot be relied on for that.  The target may have refused a write.  Or there is none to make, since the
-record refers to the same key as before, and means that key's next owner.  So the target is asked which rows still refer
-to the parent, and each is compared with its record.  Before a removal:
+record refers to the same key or unique value as before, and means its next owner.  So the target is asked which rows
+still refer to the parent, and each is compared with its record.  Before a removal:
 
 | the record's parent                                         | what happens                                         |
 |-------------------------------------------------------------|------------------------------------------------------|
@@ -28,14 +28,14 @@ from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.mapping.pages import Invalid, Item
-from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.outbound.batches import Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Heir
-from crdtsync.hub.stages.outbound.items import item_for
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents, parent_keys
+from crdtsync.hub.stages.outbound.ordered.reused_values import creation_of, waiting_rows
 from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables, texts_of
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store.links.edit import EXISTS
@@ -44,6 +44,7 @@ from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps
 
 Data = dict[str, Any]
+Referrer = tuple[str, Write]  # the key of the row that a row refers to, and its own values in the target
 
 
 class _Row(NamedTuple):
@@ -60,10 +61,10 @@ class _Row(NamedTuple):
 class StayingRows:
     """Serves the movers of one turn."""
 
-    def __init__(self, store: State, tables: Tables, deliveries: Sequence[Delivery]) -> None:
+    def __init__(self, store: State, tables: Tables, deliveries: Sequence[Delivery], dues: Dues) -> None:
         """`deliveries` are all flows into the database."""
         self._store, self._tables, self._parents = store, tables, MovingParents(store, tables, deliveries)
-        self._deliveries = {each.flow.name: each for each in deliveries}
+        self._deliveries, self._dues = {each.flow.name: each for each in deliveries}, dues
         self._uncopied = {each.flow.name for each in deliveries if each.flow.is_keyless and not each.first_copy.is_done}
 
     def holds_move(self, flow: str, item: Item) -> bool:
@@ -84,7 +85,8 @@ class StayingRows:
     def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, Heir | Result]]:
         parent, table = self._deliveries[flow], self._tables[flow]
         writes = {key: item.write for key, item in batch.items() if not (item.error or item.write.erase)}
-        if keyless := [each for each in table.followers if self._deliveries[each[0]].flow.is_keyless]:
+        followers = (each for each in table.followers if each not in table.cascades_by_value)
+        if keyless := [each for each in followers if self._deliveries[each[0]].flow.is_keyless]:
             moves = {key: write.previous for key, write in writes.items() if write.previous}
             self._before_moves(parent, keyless, moves)
         removals = {key: write.key_data for key, write in writes.items() if write.deleted}
@@ -115,19 +117,20 @@ class StayingRows:
         """Return none if the connector cannot tell."""
         writes, rows = [Write(key, data, {}, {}) for key, data in leaving.items()], list[_Row]()
         for name, reference in children if writes else ():
-            child, found = self._deliveries[name], dict[str, str]()
+            child, found = self._deliveries[name], dict[str, Referrer]()
             columns = dict(zip(reference.columns, reference.referenced, strict=True))
             with suppress(NotImplementedError):
                 for key, data in parent.worker.connector.referring_rows(parent.flow, writes, child.flow, columns):
                     with suppress(Invalid):
                         if (own := child.route.mapper.key(data)) and not (child is parent and own in leaving):
-                            found[own] = key
+                            found[own] = key, Write(own, {}, data, {})
             rows += self._staying(child, reference, found) if found else ()
         return rows
 
-    def _staying(self, child: Delivery, reference: Reference, found: Mapping[str, str]) -> Iterator[_Row]:
-        """`found` has the key that each row refers to."""
+    def _staying(self, child: Delivery, reference: Reference, found: Mapping[str, Referrer]) -> Iterator[_Row]:
+        """Yield those of the rows, which are by their keys, that the cascade must not take."""
         lettered, fields = set(child.failures.lettered()), [field_of(child.flow, name) for name in reference.columns]
+        owners = self._next_owners(reference) if self._is_by_value(child, reference) else None
         for keys in chunks(found):
             work = Work(self._store)
             for key in keys:
@@ -135,15 +138,30 @@ class StayingRows:
                     continue
                 merged = work.record(child.flow.entity, record).merged
                 is_disputed = any(merged.open_conflict(name) for name in fields if name)
-                parent = "" if is_disputed else self._parent_of(work, child, reference, record, merged)
-                if parent or is_disputed or record in lettered:
-                    yield _Row(child, reference, found[key], key, record, parent)
+                (leaving, row), items = found[key], creation_of(child, record, merged)
+                if owners is None:
+                    parent, has_left = self._parent_by_key(work, reference, items), False
+                else:
+                    value = texts_of(items[0].write, reference.columns) if items else None
+                    parent = owners.get(value or (), "")
+                    has_left = value not in (None, texts_of(row, reference.columns))
+                if parent or has_left or is_disputed or record in lettered:
+                    yield _Row(child, reference, leaving, key, record, "" if is_disputed else parent)
 
-    def _parent_of(self, work: Work, child: Delivery, reference: Reference, key: str, merged: Merged) -> str:
-        """Return the record that another refers to, provided that both exist."""
+    def _is_by_value(self, child: Delivery, reference: Reference) -> bool:
+        return (child.flow.name, reference) in self._tables[reference.parent].cascades_by_value
+
+    def _parent_by_key(self, work: Work, reference: Reference, items: list[Item]) -> str:
+        """Return the record that the items refer to, provided that it exists."""
         parent = self._deliveries[reference.parent]
-        keys = (each for _, each in parent_keys(_whole(child, key, merged), reference, parent))
+        keys = (each for _, each in parent_keys(items, reference, parent))
         return next((each for each in keys if work.record(parent.flow.entity, each).merged.exists), "")
+
+    def _next_owners(self, reference: Reference) -> dict[tuple[str, ...], str]:
+        """Return the parents that have yet to be written, by their values in the referenced columns."""
+        parent = self._deliveries[reference.parent]
+        rows = waiting_rows(parent, [*parent.failures.lettered(), *self._dues[parent].keys])
+        return {value: row.key for row in rows if (value := texts_of(row, reference.referenced))}
 
     def _rows_of(self, parent: Delivery, records: set[str]) -> dict[str, Data]:
         """Return the rows of those records that have one in the target."""
@@ -159,7 +177,8 @@ class StayingRows:
         for key, data in _look_up(parent, {key: removals[key] for key in wanted}).items():
             taken = {heir.key for heir in heirs.values()}
             for record in sorted({row.parent for row in wanted[key]} - taken, key=lambda each: (each != key, each)):
-                can_move = record == key or all(row.reference.follows_key for row in wanted[key])
+                by_key = (row for row in wanted[key] if not self._is_by_value(row.child, row.reference))
+                can_move = record == key or all(row.reference.follows_key for row in by_key)
                 if can_move and self._needs_row(work, parent, record, data):
                     heirs[key] = Heir(record, data)
                     break
@@ -176,7 +195,7 @@ class StayingRows:
         row, unique_keys = Write("", {}, data, {}), self._tables[parent.flow.name].unique_keys
         return places.get(key).is_taken or any(
             texts_of(row, columns) is not None and texts_of(row, columns) == texts_of(item.write, columns)
-            for item in _whole(parent, key, record.merged)
+            for item in creation_of(parent, key, record.merged)
             for columns in unique_keys
         )
 
@@ -185,13 +204,14 @@ class StayingRows:
     def _redirect(
         self, child: Delivery, rows: list[_Row], parents: Mapping[str, Data], removals: Mapping[str, Data]
     ) -> Steps[None]:
-        """Let rows refer to the keys that their parents' rows have now."""
+        """Let rows refer to the keys or values that their parents' rows have now."""
         work, mapper, own_key = Work(self._store), child.route.mapper, set(self._tables[child.flow.name].key)
         moves, updates = dict[str, str](), defaultdict[str, Data](dict)
         for row in rows:
             present, former, reference = parents[row.parent], removals[row.leaving], row.reference
-            if not reference.follows_key and self._deliveries[reference.parent].route.mapper.key(present) != row.parent:
-                continue
+            has_moved = self._deliveries[reference.parent].route.mapper.key(present) == row.parent
+            if not reference.follows_key and (self._is_by_value(child, reference) or not has_moved):
+                continue  # the row would keep its parent from getting the final key or value
             values = {
                 column: present[name]
                 for column, name in zip(reference.columns, reference.referenced, strict=True)
@@ -237,14 +257,6 @@ def _fields(child: Delivery, columns: Data | None) -> Data:
 def _one_way_item(key: str, columns: Data | None) -> Item:
     data = columns or {}
     return Item(Write(key, {}, data, data, deleted=columns is None, only_existing=columns is not None), {})
-
-
-def _whole(delivery: Delivery, key: str, merged: Merged) -> list[Item]:
-    """Return the item that would create a record's row, if there is one."""
-    mapper = delivery.route.mapper
-    values = mapper.select(merged.values)
-    item = item_for(mapper, key, merged, values, values) if merged.exists else None
-    return [item] if item is not None and not item.error else []
 
 
 def _look_up(delivery: Delivery, keys: Mapping[str, Data]) -> dict[str, Data]:

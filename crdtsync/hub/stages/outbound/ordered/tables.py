@@ -49,6 +49,7 @@ class Table:
     cycle: Sequence[str] = ()  # the flows that it is in a cycle with, and itself, if some of their rows need each other
     cascades: list[tuple[str, Reference]] = field(default_factory=list)  # that its deletions set off, with their flows
     followers: list[tuple[str, Reference]] = field(default_factory=list)  # the same for a change of its key
+    cascades_by_value: list[tuple[str, Reference]] = field(default_factory=list)  # the `cascades` not via its key
 
 
 class Tables:
@@ -69,6 +70,8 @@ class Tables:
                 self._tables[reference.parent].referenced.update(reference.referenced)
                 if reference.cascades:
                     self._tables[reference.parent].cascades.append((name, reference))
+                    if not set(self._tables[reference.parent].key).issubset(reference.referenced):
+                        self._tables[reference.parent].cascades_by_value.append((name, reference))
                 if reference.follows_key:
                     self._tables[reference.parent].followers.append((name, reference))
         needs = {name: [(each.parent, not each.nullable) for each in self[name].references] for name in self._tables}

@@ -4,7 +4,7 @@ An ordinary batch is one request; see `at_once.py`.  Any other takes these steps
 
 1. Rows are created and updated, parents first.  If one is refused, the rows that it refers to are added.
    Rows that need each other are written together; see `cycles.py`.  A row waits while another record's row has
-   its parent's key; see `moving_parents.py` and `disputed_parents.py`.
+   its parent's key; see `moving_parents.py` and `disputed_parents.py`.  For other columns, see `reused_values.py`.
 2. Rows are deleted, children first, unless their deletions are held; see `held_deletions.py`.
 3. What was refused is repeated for as long as that helps.
 4. Rows that are still in each other's way take a detour; see `detours.py`.  If the real write of one fails after all,
@@ -35,6 +35,7 @@ from crdtsync.hub.stages.outbound.ordered.held_deletions import HeldDeletions
 from crdtsync.hub.stages.outbound.ordered.late_plans import LatePlans
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
+from crdtsync.hub.stages.outbound.ordered.reused_values import held_new_rows
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.window import RECORDS_MAX
 from crdtsync.hub.stages.outbound.subsets import Subset
@@ -333,7 +334,8 @@ class Transaction(Batch):
         return self._deletions.may_hold(flow) or bool(self._held_for_parents(flow, self.parts[flow].items))
 
     def _held_for_parents(self, flow: str, items: Sequence[Item]) -> dict[str, Result]:
-        return self._disputes.held(flow, items) | self._moving_parents.held(flow, items)
+        held = held_new_rows(flow, items, self.parts, self._tables)
+        return held | self._disputes.held(flow, items) | self._moving_parents.held(flow, items)
 
     def _call(self, part: Part, items: list[Item]) -> list[Result]:
         """Send items, without what an earlier write of this batch has done already, such as adding to a counter."""
