@@ -311,11 +311,11 @@ class Delivery:
         clock = self._pipeline.clock
         deadline = clock.monotonic() + MOVING_SECONDS
         with self._sending_apart():
-            self._is_moving = yield from self._mover.advance(due.carried, due.relatives)
+            self._is_moving = yield from self._mover.advance(due.carried, due.related)
             while self._is_moving and clock.monotonic() < deadline:
                 if self.reason_to_wait() or self.worker.stopping:
                     break
-                self._is_moving = yield from self._mover.advance(due.carried, due.relatives)
+                self._is_moving = yield from self._mover.advance(due.carried, due.related)
         self.take_moved(due)
 
     def divert_rows(self, moves: Mapping[str, str], below: Sequence[CarriedRows]) -> Steps[None]:

@@ -46,7 +46,7 @@ class Due:
     may_have_more: bool = False  # the next changes may not wake the loop, so it looks again soon
     is_judging: bool = False  # it has yet to find all records whose consent has changed with another record
     carried: list[CarriedRows] = field(default_factory=list)  # of the flows whose keys change with this one's
-    relatives: Relatives | None = None  # if it moves rows in a database
+    related: RelatedFlows | None = None  # if it moves rows in a database
     pages: WholePages | None = None  # of a first copy; they are written before the keys
     # Of a flow that takes part in a window of the change log:
     share: Share | None = None
@@ -61,14 +61,14 @@ class WholePages(Protocol):
         """Return how many are delivered.  The others stay due for a later turn.  Raises Unavailable."""
 
 
-class Heir(NamedTuple):
-    """A new record gets the row of a deleted one, since it needs that row's children, and its key or unique value."""
+class RowRecipient(NamedTuple):
+    """Names the new record that gets a deleted one's row, since it needs its children and its key or unique value."""
 
     key: str
     row: dict[str, Any]  # as a scan has it
 
 
-class Relatives(Protocol):
+class RelatedFlows(Protocol):
     """Tells a mover about the flows that foreign keys connect with its own."""
 
     def delivered_below(self, flow: str) -> float:
@@ -77,7 +77,7 @@ class Relatives(Protocol):
     def holds_move(self, flow: str, item: Item) -> bool:
         """Return whether a move has to wait, since it would refer to the wrong parent or cascade too early."""
 
-    def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, Heir | Result]]:
+    def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, RowRecipient | Result]]:
         """Take the rows that are to stay out of the reach of moves and removals, which are by their rows' keys.
 
         Returns the removals that must not be sent, each with its refusal or with the record that gets the row.

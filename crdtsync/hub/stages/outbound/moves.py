@@ -42,7 +42,7 @@ from crdtsync.hub.stages.inbound.rereads import fetch
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, hand_over
-from crdtsync.hub.stages.outbound.dues import Heir, Relatives
+from crdtsync.hub.stages.outbound.dues import RelatedFlows, RowRecipient
 from crdtsync.hub.stages.outbound.giving_way import GivingWay, send_apart
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.replication import Replication
@@ -136,7 +136,7 @@ class Mover:
         self._released |= self._postponed
         self._postponed, self.is_blocked = set(), False
 
-    def advance(self, below: Sequence[CarriedRows], relatives: Relatives | None) -> Steps[bool]:
+    def advance(self, below: Sequence[CarriedRows], related: RelatedFlows | None) -> Steps[bool]:
         """Make one batch of moves, which carry the rows `below`.  Returns whether there was anything to look at."""
         places = Places(Work(self._pipeline.state), self._route)
         if not places.any:
@@ -144,18 +144,18 @@ class Mover:
             self._released, self._postponed, self.inherited, self._emptied = set(), set(), set(), {}
             self._cascading = {}
             return False
-        if relatives is not None and self._cascading:
-            delivered = relatives.delivered_below(self._flow.name)
+        if related is not None and self._cascading:
+            delivered = related.delivered_below(self._flow.name)
             self.notice([key for key, since in self._cascading.items() if since < delivered])
         if not (keys := self._next_keys(places)):
             return False
         with self._pipeline.work() as work:
             work.atomic, walked = True, set[str]()
-            items = {key: item for key in keys if (item := self._look_at(work, key, walked, relatives))}
+            items = {key: item for key in keys if (item := self._look_at(work, key, walked, related))}
         for deleted in (True, False):
             if batch := {key: item for key, item in items.items() if item.write.deleted == deleted}:
                 self.notice(list(batch))  # to repeat them if a write fails, and to go on from the keys that it frees
-                if batch := batch if relatives is None else (yield from self._make_way(batch, relatives)):
+                if batch := batch if related is None else (yield from self._make_way(batch, related)):
                     yield from self._send(batch, below)
         return True
 
@@ -206,7 +206,7 @@ class Mover:
 
     # -- plan
 
-    def _look_at(self, work: Work, key: str, walked: set[str], relatives: Relatives | None) -> Item | None:
+    def _look_at(self, work: Work, key: str, walked: set[str], related: RelatedFlows | None) -> Item | None:
         """The write for the system's row under a key, if that can move now."""
         places = Places(work, self._route)
         places.drop_stale_reservation(key)
@@ -247,9 +247,9 @@ class Mover:
             self._finish(work, key, to)
             return None
         item = self._item(work, key, to)
-        if relatives is not None and to and relatives.holds_move(self._flow.name, item):
+        if related is not None and to and related.holds_move(self._flow.name, item):
             return None
-        if relatives and not (to or item.write.erase) and relatives.delivered_below(self._flow.name) <= waits_since:
+        if related and not (to or item.write.erase) and related.delivered_below(self._flow.name) <= waits_since:
             self._cascading[key] = waits_since
             return None
         places.start_move(key, to)
@@ -362,32 +362,32 @@ class Mover:
 
     # -- write
 
-    def _make_way(self, batch: dict[str, Item], relatives: Relatives) -> Steps[dict[str, Item]]:
+    def _make_way(self, batch: dict[str, Item], related: RelatedFlows) -> Steps[dict[str, Item]]:
         """Return the part of a batch that can be sent without harm to the rows below."""
-        if not (kept := (yield from relatives.make_way(self._flow.name, batch))):
+        if not (kept := (yield from related.make_way(self._flow.name, batch))):
             return batch
         with self._pipeline.work() as work:
             work.atomic = True
             for key, outcome in kept.items():
-                if not isinstance(outcome, Heir):
+                if not isinstance(outcome, RowRecipient):
                     self._confirm(work, key, batch[key], outcome)
                 elif Places(work, self._route).get(key).move is not None:  # or the system has changed the row itself
-                    self._bequeath(work, key, outcome)
+                    self._give_row_to_recipient(work, key, outcome)
         return {key: item for key, item in batch.items() if key not in kept}
 
-    def _bequeath(self, work: Work, key: str, heir: Heir) -> None:
+    def _give_row_to_recipient(self, work: Work, key: str, recipient: RowRecipient) -> None:
         """End a removal by giving the row to a record that has none.  Its next write replaces the row's values."""
         places = Places(work, self._route)
         former = places.records_at(key)
-        self.notice([key, heir.key, *former, *filter(None, [places.get(heir.key).location])])
+        self.notice([key, recipient.key, *former, *filter(None, [places.get(recipient.key).location])])
         places.finish_move(key, "")
-        places.relocate(heir.key, key)
+        places.relocate(recipient.key, key)
         self._attempts.pop(key, None)
-        self.inherited.add(heir.key)
+        self.inherited.add(recipient.key)
         if isinstance(self._planner, OneWay):
             self._planner.moved(work, key, key)
         else:
-            self._planner.pass_row(work, former, heir.key, heir.row)
+            self._planner.pass_row(work, former, recipient.key, recipient.row)
 
     def _send(self, batch: dict[str, Item], below: Sequence[CarriedRows]) -> Steps[None]:
         """`batch` is by the rows' present keys."""

@@ -142,9 +142,9 @@ class TwoWay:
     def pass_row(self, work: Work, former: list[str], key: str, row: dict[str, Any]) -> None:
         """Note that the row of some deleted records belongs to a record that had none.  Its values are no edits."""
         self.forget_rows(work, former)
-        link = work.link(heir := work.record(self._flow.entity, key), self._route.link_prefix)
+        link = work.link(recipient := work.record(self._flow.entity, key), self._route.link_prefix)
         observation.rewind(link, self._route.rules, self._snapshot(key, Event("", row), {}) or {EXISTS: True})
-        self._forget_refusal(work, heir, link)
+        self._forget_refusal(work, recipient, link)
 
     def _without_waiting_removals(self, work: Work, keys: Sequence[str]) -> Sequence[str]:
         """Also expand the records outside the subset, since the compiled routine knows of none."""

@@ -158,9 +158,9 @@ class Grouping(Batches):
         ahead = self._above_untaken_rows(dues)
         if renaming := [each for each, due in dues.items() if each.notice_renames(due, only_due=each in ahead)]:
             renaming = self._with_carried(dues, set(renaming))
-            relatives = StayingRows(self._pipeline.state, self._read_tables(), self._system, dues)
+            related = StayingRows(self._pipeline.state, self._read_tables(), self._system, dues)
             for each in renaming:
-                dues[each].relatives = relatives
+                dues[each].related = related
         if self._moving_turns.moves_first(dues, renaming) if is_between else renaming:
             return renaming, None
         for each in renaming:

@@ -33,7 +33,7 @@ from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.outbound.batches import Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery
-from crdtsync.hub.stages.outbound.dues import Heir
+from crdtsync.hub.stages.outbound.dues import RowRecipient
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents, parent_keys
 from crdtsync.hub.stages.outbound.ordered.reused_values import creation_of, waiting_rows
 from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables, texts_of
@@ -82,7 +82,7 @@ class StayingRows:
         reached = self._tables.reached_by_deletions(flow)
         return min((self._deliveries[name].delivered_until for name in reached), default=math.inf)
 
-    def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, Heir | Result]]:
+    def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, RowRecipient | Result]]:
         parent, table = self._deliveries[flow], self._tables[flow]
         writes = {key: item.write for key, item in batch.items() if not (item.error or item.write.erase)}
         followers = (each for each in table.followers if each not in table.cascades_by_value)
@@ -93,14 +93,15 @@ class StayingRows:
         if not (rows := self._find(parent, table.cascades, removals)):
             return {}
         parents = self._rows_of(parent, {row.parent for row in rows if row.parent})
-        heirs = self._heirs(parent, [row for row in rows if row.parent and row.parent not in parents], removals)
+        without_parent_row = [row for row in rows if row.parent and row.parent not in parents]
+        recipients = self._recipients(parent, without_parent_row, removals)
         for (child, _), some in grouped(rows, lambda row: (row.child, row.reference)).items():
             if child.flow.is_keyless:
                 self._withdraw(child, [row for row in some if row.parent])
             else:
                 yield from self._redirect(child, [row for row in some if row.parent in parents], parents, removals)
         left = self._find(parent, table.cascades, removals)
-        return {**{row.leaving: _refusal(row) for row in left}, **heirs}
+        return {**{row.leaving: _refusal(row) for row in left}, **recipients}
 
     def _before_moves(self, parent: Delivery, keyless: list[tuple[str, Reference]], moves: Mapping[str, Data]) -> None:
         """A row that the target's own application has added means the parent that it has there."""
@@ -114,7 +115,10 @@ class StayingRows:
     # -- finding the rows
 
     def _find(self, parent: Delivery, children: list[tuple[str, Reference]], leaving: Mapping[str, Data]) -> list[_Row]:
-        """Return none if the connector cannot tell."""
+        """Ask the target which rows of `children` refer to the `leaving` rows, and return those that are to stay.
+
+        `leaving` has each parent's key columns, by its key.  A connector without `referring_rows` yields no rows.
+        """
         writes, rows = [Write(key, data, {}, {}) for key, data in leaving.items()], list[_Row]()
         for name, reference in children if writes else ():
             child, found = self._deliveries[name], dict[str, Referrer]()
@@ -170,19 +174,19 @@ class StayingRows:
         located = ((record, places.system_key(record)) for record in sorted(records))
         return _look_up(parent, {record: mapper.key_data(spellings.of(key)) for record, key in located if key})
 
-    def _heirs(self, parent: Delivery, rows: list[_Row], removals: Mapping[str, Data]) -> dict[str, Heir]:
+    def _recipients(self, parent: Delivery, rows: list[_Row], removals: Mapping[str, Data]) -> dict[str, RowRecipient]:
         """Return the records that get the rows to be removed.  The parents of `rows` have no row."""
-        work, heirs = Work(self._store), dict[str, Heir]()
+        work, recipients = Work(self._store), dict[str, RowRecipient]()
         wanted = grouped(rows, lambda row: row.leaving)
         for key, data in _look_up(parent, {key: removals[key] for key in wanted}).items():
-            taken = {heir.key for heir in heirs.values()}
+            taken = {recipient.key for recipient in recipients.values()}
             for record in sorted({row.parent for row in wanted[key]} - taken, key=lambda each: (each != key, each)):
                 by_key = (row for row in wanted[key] if not self._is_by_value(row.child, row.reference))
                 can_move = record == key or all(row.reference.follows_key for row in by_key)
                 if can_move and self._needs_row(work, parent, record, data):
-                    heirs[key] = Heir(record, data)
+                    recipients[key] = RowRecipient(record, data)
                     break
-        return heirs
+        return recipients
 
     def _needs_row(self, work: Work, parent: Delivery, key: str, data: Data) -> bool:
         """Return whether a record without a row may be unable to get one before the row with this data has gone."""
