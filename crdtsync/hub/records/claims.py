@@ -113,6 +113,12 @@ class Claims:
         """When a write was last withheld, or 0 if none waits."""
         return float(self._rows.get(WITHHELD + self._id, 0))
 
+    @property
+    def withholds_deletions(self) -> bool:
+        """Whether a deletion waits for its review, or has yet to be written after it."""
+        claims = (claim for _, claim in self.items()) if self.withheld_at else ()
+        return any(claim.is_deletion and claim.status in ("held", "allowed") for claim in claims)
+
     def withheld_repairs(self) -> Iterator[str]:
         """Yield the keys of the hub's own rows that a repair would delete, once it has been reviewed."""
         for key, claim in self.items() if self.withheld_at else ():

@@ -2,9 +2,11 @@
 
 import pytest
 
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.recovery import waits
+from crdtsync.hub.stages.outbound.writer import Writer
 from tests.hub.clock import clock
 from tests.hub.randomised import backups, commands
 from tests.hub.randomised.test_findings import rows_of, start
@@ -159,3 +161,47 @@ def test_a_new_key_waits_while_a_changed_flow_copies_the_children_again(start, d
     clock.sleep(20)
     assert [[sorted(site.run(query)) for site in trial.sites] for query in queries] == expected
     assert not trial.hub.conflicts() and not trial.dead_letters()
+
+
+@pytest.mark.parametrize("is_two_way", [True, False])
+@pytest.mark.parametrize("obstacle", ["failure", "refusal"])
+def test_a_new_key_waits_while_the_childrens_deletions_fail(start, monkeypatch, obstacle, is_two_way):
+    trial = start(*SHOP, *CHILDREN_WITH_KEYS, is_two_way=is_two_way, starts_two_way=is_two_way)
+    (source, copy), call = trial.sites, Writer._call
+
+    def fail(writer, items):
+        if any(item.write.deleted and "words" in item.write.key for item in items):
+            raise Unavailable("The table is out of reach.")
+        return call(writer, items)
+
+    if obstacle == "failure":
+        monkeypatch.setattr(Writer, "_call", fail)
+    else:
+        copy.run("CREATE TRIGGER kept BEFORE DELETE ON remark BEGIN SELECT raise(ABORT, 'It is kept.'); END")
+    source.run("UPDATE remark SET words = 'new' WHERE words != 'kept'")
+    source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
+    queries = [f"SELECT * FROM {table}" for table in ("item", "remark", "price", "sale")]
+    expected = [[sorted(source.run(query))] * 2 for query in queries]
+    clock.sleep(40)
+    assert ("lamp", "deleted") in copy.run("SELECT * FROM remark")
+    monkeypatch.setattr(Writer, "_call", call)
+    if obstacle == "refusal":
+        copy.run("DROP TRIGGER kept")
+        trial.hub.command("dlq", "replay", "--all")  # the rows under the new key fail once more, and follow later
+    clock.sleep(60)
+    assert [[sorted(site.run(query)) for site in trial.sites] for query in queries] == expected
+    assert not trial.hub.conflicts() and not trial.dead_letters()
+
+
+def test_a_new_key_waits_while_the_deletion_of_children_is_withheld(start, short_wait):
+    many = [("lamp", f"remark {number:03}") for number in range(150)]
+    trial = start(*SHOP, f"INSERT INTO remark VALUES {str(many)[1:-1]}", is_two_way=False, starts_two_way=False)
+    source, copy = trial.sites
+    source.run("DELETE FROM remark WHERE words LIKE 'remark %'")
+    answer_much_later(trial, "source")
+    copy.run(f"INSERT INTO remark VALUES {str(many)[1:-1]}")
+    trial.hub.command("verify")
+    clock.virtual.run_until(trial.hub.conflicts, 60)
+    source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
+    expected = sorted(source.run("SELECT * FROM remark"))
+    assert answer_much_later(trial, "hub") == [expected] * 2

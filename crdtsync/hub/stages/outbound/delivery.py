@@ -271,19 +271,15 @@ class Delivery:
         places = Places(Work(self._pipeline.state), self.route)
         return set(filter(places.is_moving, places.among([*due.keys, *due.forced])))
 
-    def notice_renames(self, due: Due, *, only_due: bool = False) -> bool:
-        """Return whether any of the flow's rows may have to change its key.
-
-        With `only_due`, the mover does not look for renames that the flow has yet to take.
-        """
+    def notice_renames(self, due: Due) -> bool:
+        """Return whether any of the flow's rows may have to change its key."""
         if self._mover is None:
             return False
         self._pipeline.follow_renames()
         places = Places(Work(self._pipeline.state), self.route)
         self._has_places = places.any or self._is_moving
         if self._has_places:
-            if not only_due:
-                self._mover.review(places)
+            self._mover.review(places)
             self._mover.notice(places.among(due.keys))
             self._mover.notice(places.among(due.forced), force=True)
         return self._has_places

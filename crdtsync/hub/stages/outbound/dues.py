@@ -74,8 +74,11 @@ class RelatedFlows(Protocol):
     def delivered_below(self, flow: str) -> float:
         """Return the time until which all flows that its deletions reach have delivered.  It is infinite for none."""
 
+    def keyless_deleted_until(self, flow: str) -> float:
+        """Return the time until which the tables without a key that its moves reach have got their deletions."""
+
     def holds_move(self, flow: str, item: Item) -> bool:
-        """Return whether a move has to wait, since it would refer to the wrong parent or cascade too early."""
+        """Return whether a move has to wait, since it would refer to the wrong parent."""
 
     def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, RowRecipient | Result]]:
         """Take the rows that are to stay out of the reach of moves and removals, which are by their rows' keys.

@@ -79,6 +79,7 @@ class Mover:
         self._unechoed: set[str] = set()  # the old keys of the moves that were answered
         self._emptied: dict[str, float] = {}  # by old key, since when the row is known to be deleted
         self._cascading: dict[str, float] = {}  # by old key, since when the row's removal waits for the flows below
+        self._early: dict[str, float] = {}  # the same for a move, which waits for the tables below that have no key
         self._attempts = Counter[str]()  # by old key
         self._parked_since: dict[str, float] = {}
         self._released: set[str] = set()  # the keys of carried rows whose deletion has waited long enough
@@ -142,11 +143,14 @@ class Mover:
         if not places.any:
             self._agenda, self._review, self._unechoed, self._parked_since = {}, None, set(), {}
             self._released, self._postponed, self.inherited, self._emptied = set(), set(), set(), {}
-            self._cascading = {}
+            self._cascading, self._early = {}, {}
             return False
         if related is not None and self._cascading:
             delivered = related.delivered_below(self._flow.name)
             self.notice([key for key, since in self._cascading.items() if since < delivered])
+        if related is not None and self._early:
+            deleted_until = related.keyless_deleted_until(self._flow.name)
+            self.notice([key for key, since in self._early.items() if since < deleted_until])
         if not (keys := self._next_keys(places)):
             return False
         with self._pipeline.work() as work:
@@ -212,6 +216,7 @@ class Mover:
         places.drop_stale_reservation(key)
         place, emptied_at = places.get(key), self._emptied.pop(key, None)
         waits_since = self._cascading.pop(key, self._clock.time())
+        early_since = self._early.pop(key, self._clock.time())
         if place.location and not place.is_taken:
             self.notice([place.location])
         if not place.is_moving and place.change:
@@ -247,6 +252,9 @@ class Mover:
             self._finish(work, key, to)
             return None
         item = self._item(work, key, to)
+        if related is not None and to and related.keyless_deleted_until(self._flow.name) <= early_since:
+            self._early[key] = early_since
+            return None
         if related is not None and to and related.holds_move(self._flow.name, item):
             return None
         if related and not (to or item.write.erase) and related.delivered_below(self._flow.name) <= waits_since:

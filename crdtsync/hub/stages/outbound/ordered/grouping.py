@@ -155,8 +155,7 @@ class Grouping(Batches):
         for each, due in dues.items():
             if due.created and self._is_written_ahead(each):
                 due.created = frozenset()  # the gate would take such a row for another's, if a trigger has changed it
-        ahead = self._above_untaken_rows(dues)
-        if renaming := [each for each, due in dues.items() if each.notice_renames(due, only_due=each in ahead)]:
+        if renaming := [each for each, due in dues.items() if each.notice_renames(due)]:
             renaming = self._with_carried(dues, set(renaming))
             related = StayingRows(self._pipeline.state, self._read_tables(), self._system, dues)
             for each in renaming:
@@ -191,12 +190,6 @@ class Grouping(Batches):
             if each.route.two_way or each.flow.has_subset:
                 each.postpone_all(dues[each])
         return not waiting
-
-    def _above_untaken_rows(self, dues: Dues) -> set[Delivery]:
-        """Return the flows whose moves would cascade to a table without a key that has not taken all its changes."""
-        if not (behind := {each.flow.name for each, due in dues.items() if each.flow.is_keyless and not due.is_all}):
-            return set()
-        return {each for each in dues if behind & self._read_tables().followers_of([each.flow.name])}
 
     def _is_written_ahead(self, delivery: Delivery) -> bool:
         """Whether its rows may be written before their creations are due: as parents, in the first copy of a cycle."""

@@ -12,7 +12,6 @@ still refer to the parent, and each is compared with its record.  Before a remov
 | is any other, or the row could not be spared                | the removal is refused, and is tried again           |
 
 A row of a table without a key cannot be followed, so it is deleted and inserted again.  That also precedes a move.
-Its deletion knows it only by its old values, so no move is made until that table's first copy has sent all deletions.
 """
 
 from __future__ import annotations
@@ -34,6 +33,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.outbound.batches import Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import RowRecipient
+from crdtsync.hub.stages.outbound.ordered.keyless_children import KeylessChildren
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents, parent_keys
 from crdtsync.hub.stages.outbound.ordered.reused_values import creation_of, waiting_rows
 from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables, texts_of
@@ -65,22 +65,19 @@ class StayingRows:
         """`deliveries` are all flows into the database."""
         self._store, self._tables, self._parents = store, tables, MovingParents(store, tables, deliveries)
         self._deliveries, self._dues = {each.flow.name: each for each in deliveries}, dues
-        self._uncopied = {each.flow.name for each in deliveries if each.flow.is_keyless and not each.first_copy.is_done}
+        self._keyless = KeylessChildren(store, tables, self._deliveries, dues)
 
     def holds_move(self, flow: str, item: Item) -> bool:
-        """Parents move first, unless a removal or the first copy of a table without a key keeps them waiting.
-
-        The parent's whole flow cannot wait for that copy, which begins only after the parent's own.
-        """
-        ancestors = self._tables[flow].ancestors
-        if self._uncopied and not self._uncopied.isdisjoint(self._tables.followers_of([flow, *ancestors])):
-            return True
-        is_early = any(self._deliveries[name].has_waiting_removals for name in ancestors)
+        """Parents move first, unless a removal keeps them waiting."""
+        is_early = any(self._deliveries[name].has_waiting_removals for name in self._tables[flow].ancestors)
         return is_early and bool(self._parents.held(flow, [item]))
 
     def delivered_below(self, flow: str) -> float:
         reached = self._tables.reached_by_deletions(flow)
         return min((self._deliveries[name].delivered_until for name in reached), default=math.inf)
+
+    def keyless_deleted_until(self, flow: str) -> float:
+        return self._keyless.deleted_until(flow)
 
     def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, RowRecipient | Result]]:
         parent, table = self._deliveries[flow], self._tables[flow]
