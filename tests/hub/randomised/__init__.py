@@ -48,6 +48,7 @@ always one right result, and the comparison exempts no row.
 | `questions`    | what the hub must or may ask about a migration, and the answers         |
 | `stranded`     | the reports about edits that a drop has overtaken                       |
 | `lost_visits`  | the operator's correction of amounts that the hub says it does not know |
+| `bare_updates` | the additions that the hub may take for one stock-take at two sites     |
 | `incidents`    | the true answers after a lost log or a restore, which `backups` makes   |
 | `application`  | runs each statement in the oracle, and then in one of the `sites`       |
 | `claims`       | keeps the writers apart                                                 |

@@ -177,6 +177,7 @@ class Contention:
         self._add(site, HOT_ROWS[row], "points", dice.randint(1, 3))
 
     def _add(self, site, tag, column, amount):
+        self._trial.questions.bare_updates.note(site, "accounts", tag, column, amount)
         self._run(site, Add(self._schema["accounts"], tag, column, amount))
 
     def _open_account(self, dice):

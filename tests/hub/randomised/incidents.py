@@ -140,11 +140,10 @@ class Incidents:
                     incident.unwanted[record] = self._sites()[system], table, tag
             name = "hub" if has_lost else system
         elif part["policy"] == "sum":
-            table, tag = self._locate(part)
-            total = next(Decimal(str(row[part["field"]])) for row in truth[table.name] if row["tag"] == tag)
+            total = Decimal(str(self._values(part, self._trial.oracle, truth)[0]))
             name = next((name for name in sides if Decimal(str(sides[name]["results"][0]["value"])) == total), None)
             if name is None:
-                return f"--value={total}"
+                return f"--value={total:f}"
         else:
             name = next((name for name in sides if self._has_true_value(name, part, truth)), None)
             assert name, f"No answer leads to the truth: {json.dumps(part)}"
@@ -153,20 +152,21 @@ class Incidents:
 
     def _exists(self, record, truth):
         entity, _, key = record.partition(":")
-        if entity in (subsets := self._trial.subsets).tables:
-            return bool(subsets.rows_with(self._trial.oracle, entity, self._record(record)["tag"]))
-        table, tag = self._locate({"entity": entity, "key": key})
-        return any(row["tag"] == tag for row in truth[table.name])
+        return bool(self._values({"entity": entity, "key": key, "field": ""}, self._trial.oracle, truth))
 
     def _has_true_value(self, system, part, truth):
         if not (site := self._sites().get(system)):
             return False
-        if (entity := part["entity"]) in (subsets := self._trial.subsets).tables:
-            tag = self._record(f"{entity}:{part['key']}")["tag"]
-            return subsets.rows_with(site, entity, tag) == subsets.rows_with(self._trial.oracle, entity, tag)
-        (table, tag), found = self._locate(part), rows.read(site, self._trial.schema)
-        column = table.columns[part["field"] or "tag"]
-        return rows.values_of(found, table, tag, column) == rows.values_of(truth, table, tag, column)
+        found = rows.read(site, self._trial.schema)
+        return self._values(part, site, found) == self._values(part, self._trial.oracle, truth)
+
+    def _values(self, part, site, found):
+        """Return a site's values of the field that a part is about.  `found` are its rows of the schema's tables."""
+        entity, name, subsets = part["entity"], part["field"] or "tag", self._trial.subsets
+        if entity in subsets.tables:
+            return subsets.values_of(site, entity, self._record(f"{entity}:{part['key']}")["tag"], name)
+        table, tag = self._locate(part)
+        return rows.values_of(found, table, tag, table.columns[name])
 
     def end(self):
         """Call it when the databases agree.  Verification shows that they all have the values of the hub's records."""

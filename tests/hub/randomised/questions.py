@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from itertools import product
 
 from tests.hub.randomised import commands
+from tests.hub.randomised.bare_updates import BareUpdates
 from tests.hub.randomised.contention import IS_COUNTER
 from tests.hub.randomised.dialects import quoted
 from tests.hub.randomised.lost_visits import LostVisits
@@ -66,6 +67,7 @@ class Questions:
     def __init__(self, trial):
         self.answer, self._trial = "follow", trial
         self.stranded_edits, self.lost_visits = StrandedEdits(trial), LostVisits(trial)
+        self.bare_updates = BareUpdates(trial)
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._covered = []  # since then, the questions that an answer for always rules out so far
         self._migrated_again = []  # since then, the tables that a migration has changed after they had lost rows
@@ -260,10 +262,12 @@ class Questions:
         """Return whether the sites' ordinary writes may raise this question, which they also do during an incident.
 
         Two sites may by chance change one row alike, and each move a counter alike a moment before or after.  SQLite's
-        log does not show that those were two transactions.  Sales alone must raise no such question.
+        log does not show that those were two transactions.  Sales alone must raise no such question, except for
+        those of `bare_updates`.
         """
         if conflict["kind"] == "repeat":
-            return bool(re.search("have both (deleted|made the same change to) ", conflict["cause"]))
+            has_common_change = re.search("have both (deleted|made the same change to) ", conflict["cause"])
+            return bool(has_common_change) or self.bare_updates.explain(conflict)
         return conflict["kind"] == "counter" and any(name in conflict["reason"] for name in self._numbers)
 
     def answer_about_writes(self, conflict):

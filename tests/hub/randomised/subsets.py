@@ -118,7 +118,11 @@ class Subsets:
             self._run(site, _set("client", client, "{shop} = " + _shop(dice)))
 
     def _earn(self, site, dice):
-        self._run(site, _set("client", self._pick(site, "client", dice), f"points = points + {dice.randint(1, 99)}"))
+        self.add_points(site, self._pick(site, "client", dice), dice.randint(1, 99))
+
+    def add_points(self, site, client, amount):
+        self._trial.questions.bare_updates.note(site, "client", client, "points", amount)
+        self._run(site, _set("client", client, f"points = points + {amount}"))
 
     def _note(self, site, dice):
         if self._claim(site, ("note", client := self._pick(site, "client", dice))):
@@ -199,8 +203,13 @@ class Subsets:
 
     # -- the comparison
 
-    def rows_with(self, site, table, tag):
-        return [row for row in _read(site, f"SELECT {QUERIES[table][0].format(shop=self.column)}") if row[0] == tag]
+    def values_of(self, site, table, tag, field):
+        """Return a field's values in the rows with that tag.  A reference is shown as the tag of its parent."""
+        is_dividing = table == "client" and field in (FIRST_NAME, LATER_NAME)
+        shown = f"t.{self.column if is_dividing else field}"
+        if is_dividing or field.endswith("_id"):
+            shown = f"(SELECT p.tag FROM {'shop' if is_dividing else field.removesuffix('_id')} p WHERE p.id = {shown})"
+        return [str(value) for (value,) in site.run(f"SELECT {shown} FROM {table} t WHERE t.tag = '{tag}'")]
 
     def wrong_rows(self, site):
         """Yield a sentence for each table that has other rows than the oracle selects for the site."""
