@@ -62,10 +62,9 @@ class RecoveringFinder:
             return False
         _note_doubts(sighting, gap, follows_deletion=follows_deletion)
         restated = dict(sighting.link.restated)
-        row = (
-            Recovery(work, self._route, ordinary.writer, record, arrival, gap) if ordinary.has_rivals(record) else None
-        )
-        if row is not None:
+        row = None
+        if ordinary.has_rivals(record):
+            row = Recovery(work, self._route, ordinary.writer, self._readers, record, arrival, gap)
             sighting.snapshot = row.prepare(sighting.snapshot)
             ordinary.defaults.assume_in_returned_columns(work, record, sighting.link, sighting.snapshot)
         forgotten = self._take_forgotten_writes(sighting) if gap.state_time else []

@@ -39,6 +39,7 @@ class OpenGap(Struct):
     lost_at: float = 0  # when the hub last heard that the log has lost changes
     was_dropped: bool = False  # the table has been created again, so its rows need not come from any backup
     whole_until: float = 0  # the log had shown every change from before this time, if that is known
+    watched_until: float = 0  # when the hub last saw the log whole, or else started.  0 if rows were changed in place
 
     @property
     def may_have_gone_back(self) -> bool:
@@ -87,6 +88,7 @@ def note_gap(
     was_dropped: bool = False,
     state_time: float = 0,
     whole_until: float = 0,
+    watched_until: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
     earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time(), is_log_whole=True)
@@ -103,6 +105,7 @@ def note_gap(
     gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()
     gap.state_time = earlier.state_time or state_time
     gap.whole_until = min(earlier.whole_until, whole_until) if earlier.kinds else whole_until
+    gap.watched_until = min(earlier.watched_until, watched_until) if earlier.kinds else watched_until
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 

@@ -79,10 +79,17 @@ class Recovery:
     """Takes one event of one row during a gap.  Make it and call `prepare` before the link observes the event."""
 
     def __init__(
-        self, work: Work, route: Route, writer: Route | None, record: Record, arrival: Arrival, gap: OpenGap
+        self,
+        work: Work,
+        route: Route,
+        writer: Route | None,
+        readers: Sequence[Route],
+        record: Record,
+        arrival: Arrival,
+        gap: OpenGap,
     ) -> None:
-        """`writer` is the route that writes the same table."""
-        self._work, self._route, self._writer, self._record = work, route, writer, record
+        """`writer` is the route that writes the same table, and `readers` are all routes that read its entity."""
+        self._work, self._route, self._writer, self._readers, self._record = work, route, writer, readers, record
         self._arrival, self._event, self._gap = arrival, arrival.event, gap
         link = self._link = work.link(record, route.link_prefix)
         self._is_compared = is_compared(work.state, route.flow.name, route.fingerprint, gap)
@@ -358,8 +365,17 @@ class Recovery:
         report = verifications.load_report(self._work.state, self._route.flow.name, self._route.fingerprint)
         return (report.finished or report.since) if report and self._event.type == "insert" else 0
 
+    def _deletion_read_at(self) -> float:
+        """Return when the hub heard of the record's last deletion."""
+        deleted_at = self._record.merged.deleted_at
+        links = (self._work.link(self._record, each.link_prefix) for each in self._readers)
+        return min((each.synced for each in links if time_of(each.edits.get(EXISTS)) == deleted_at), default=deleted_at)
+
     def _mark_creation(self) -> None:
-        """A hidden insert gets the earliest time that it can have, so that it undoes no deletion in another system."""
+        """Give a hidden insert the earliest time that it can have, so that it undoes no deletion from during the gap.
+
+        It follows a deletion that the hub had read before, even if this system has never had the deleted row.
+        """
         link, edit, gap = self._link, self._link.edits[EXISTS], self._gap
         if self._event.own or self._event.previous:
             return
@@ -367,7 +383,8 @@ class Recovery:
             corrections.date_edit(link, EXISTS, min(edit.time, edit.after + TICK))
         elif since := gap.state_time or self._last_read_at():
             has_left = ForgottenMoves(self._work, self._route).has_left(self._record.key)
-            after = max(edit.after, self._record.merged.deleted_at if has_left else NEVER)
+            is_key_free = has_left or self._deletion_read_at() < gap.watched_until
+            after = max(edit.after, self._record.merged.deleted_at if is_key_free else NEVER)
             earliest = after + TICK if after > NEVER else NEVER
             corrections.date_edit(link, EXISTS, max(min(edit.time, since), earliest))
         if self._may_be_copy:

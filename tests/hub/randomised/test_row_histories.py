@@ -3,8 +3,9 @@
 import pytest
 
 from tests.hub.clock import clock
-from tests.hub.randomised import backups
+from tests.hub.randomised import backups, commands
 from tests.hub.randomised.test_findings import SETTLING_SECONDS, rows_of, start
+from tests.hub.site_schemas.test_files import rebuilt
 
 __all__ = ["start"]
 pytestmark = pytest.mark.long
@@ -93,3 +94,55 @@ def test_an_edit_in_a_lost_log_follows_an_equal_value_that_the_log_has_shown_lat
     trial.start_hub()
     assert rows_of(trial, EVERYTHING) == [[(1, "blue", 5)], [(1, "blue", 5 if is_shown_later else None)]]
     assert len(trial.hub.conflicts()) == (not is_shown_later)
+
+
+NOTES = "words text, size int, colour text"
+OLD, NEW = ("old", 1, None), ("seen before", 1, None)
+INSERT_NEW = "INSERT INTO note VALUES ('seen before', 1, NULL)"
+
+
+def start_without_key(start):
+    return start(f"CREATE TABLE note ({NOTES})", "INSERT INTO note VALUES ('old', 1, NULL)")
+
+
+def insert_and_delete(site):
+    site.run(INSERT_NEW)
+    site.run("DELETE FROM note WHERE words = 'seen before'")
+
+
+def insert_in_lost_log(trial, site):
+    site.run(INSERT_NEW)
+    backups.remove_log(site, commands.system_of(trial, site))
+
+
+def insert_in_rebuilt_table(trial, site):
+    for statement in [*rebuilt("note", NOTES, "*"), INSERT_NEW]:
+        site.run(statement)
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+@pytest.mark.parametrize("editor", [0, 1])
+@pytest.mark.parametrize("insert", [insert_in_lost_log, insert_in_rebuilt_table])
+def test_an_insert_in_a_gap_follows_the_deletion_of_an_equal_row_that_was_never_sent(start, insert, editor, is_stopped):
+    trial = start_without_key(start)
+    trial.hub.stop()
+    insert_and_delete(trial.sites[1 - editor])
+    trial.start_hub()
+    clock.sleep(SETTLING_SECONDS)
+    if is_stopped:
+        trial.hub.stop()
+    insert(trial, trial.sites[editor])
+    trial.start_hub()
+    assert rows_of(trial, "SELECT * FROM note") == [[OLD, NEW]] * 2
+    assert not trial.hub.conflicts()
+
+
+def test_an_insert_in_a_gap_does_not_undo_the_later_deletion_of_an_equal_row(start):
+    trial = start_without_key(start)
+    trial.hub.stop()
+    insert_in_lost_log(trial, trial.source)
+    clock.sleep(3)
+    insert_and_delete(trial.sites[1])
+    clock.sleep(3)
+    trial.start_hub()
+    assert rows_of(trial, "SELECT * FROM note") == [[OLD]] * 2
