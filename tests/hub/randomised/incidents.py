@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal, InvalidOperation
 
+from crdtsync.hub.kit.spelling import split_key
 from crdtsync.hub.recovery.questions import BLOCKING_ROW
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.clock import clock
@@ -188,10 +189,12 @@ class Incidents:
         return values | {"": "kept" if record["state"] == "exists" else "deleted", BLOCKING_ROW: "absent"}
 
     def _locate(self, part):
-        """Return the table and the tag of the row that a part is about."""
+        """Return the table and the tag of the row that a part is about.  A key's columns are not fields of a record."""
         entity, key = part["entity"], part["key"]
         table = self._table(entity)
-        return table, key if table.key == ("tag",) else self._record(f"{entity}:{key}")["tag"]
+        if "tag" in table.key:
+            return table, split_key(key, len(table.key))[table.key.index("tag")]
+        return table, self._record(f"{entity}:{key}")["tag"]
 
     def _sites(self):
         return {commands.system_of(self._trial, site): site for site in self._trial.sites}

@@ -5,9 +5,11 @@ import json
 import pytest
 
 from tests.hub.clock import clock
-from tests.hub.randomised import backups
+from tests.hub.randomised import backups, dialects
+from tests.hub.randomised.column_types import AMOUNT, TAG
 from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.plan import Plan
+from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
 
@@ -63,3 +65,22 @@ def test_a_question_about_sales_alone_still_fails_an_incident(trial):
     lose_log_after_repeat(trial, [SALE])
     with pytest.raises(AssertionError, match="no part of the incident's question"):
         trial.agree()
+
+
+@pytest.mark.parametrize("key", [("tag", "period"), ("period", "tag")])
+def test_the_operator_finds_a_row_whose_tag_is_part_of_a_wider_key(trial, key):
+    columns = [Column("tag", TAG, is_nullable=False), Column("period", AMOUNT, is_nullable=False), Column("state", TAG)]
+    table = trial.schema["bookings"] = Table("bookings", {each.name: each for each in columns}, key)
+    trial.migrate([dialects.create_table(table, trial.schema, SQLITE, Dice(1))])
+    for site in (trial.source, trial.oracle):
+        site.run("INSERT INTO bookings VALUES ('first', 1, 'new')")
+    trial.agree()
+    trial.hub.stop()
+    for site in trial.sites:
+        for each in (site, trial.oracle):
+            each.run(f"UPDATE bookings SET state = '{site.name}'")
+        backups.remove_log(site, site.name)
+    trial.incidents.begin()
+    trial.agree()
+    closed = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
+    assert [(each["entity"], each["field"]) for each in closed] == [("bookings", "state")]
