@@ -108,14 +108,6 @@ class UndatedEdits:
     def _has_row(self, record: Record, edit: Candidate) -> bool:
         return edit.link in self._routes and self._link(record, edit.link).exists
 
-    def _is_entered_again(self, record: Record, edit: Candidate) -> bool:
-        """Return whether an edit came with a row that was inserted again, so that even its old value competes."""
-        if not self._has_row(record, edit):
-            return False
-        creation = self._link(record, edit.link).edits.get(EXISTS)
-        follows_deletion = creation is not None and creation.old is False and creation.time == edit.time
-        return follows_deletion or edit.value == edit.old
-
     def _basis(self, record: Record, name: str, edit: Candidate) -> Basis:
         return self._link(record, edit.link).basis(name, edit.time) if edit.link in self._routes else Basis.REPORTED
 
@@ -129,8 +121,7 @@ class UndatedEdits:
         rivals = []
         for one in reversed(candidates[:-1]) if since < last.time else ():
             basis = self._basis(record, name, one)
-            is_repeated = basis is Basis.REPORTED and self._is_entered_again(record, one)
-            is_unseen = one.time > max(since, BLANK) and (last.old is None or one.value != last.old or is_repeated)
+            is_unseen = one.time > max(since, BLANK)
             # A first null may only mean that the value which the hub has written elsewhere is yet to come.
             is_edit = basis >= Basis.REPORTED or (basis is Basis.ECHOED and last.value is last.old is None)
             if is_unseen and is_edit and one.value != last.value:

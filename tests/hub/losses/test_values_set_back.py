@@ -121,3 +121,13 @@ def test_an_update_that_would_lose_by_its_rank_needs_no_question(site):
     pair.update(pair.branch, "name = 'Lamp'")
     pair.restore_hub()
     pair.assert_agree("Torch")
+
+
+@pytest.mark.parametrize("late", first_few(["erp", "branch"]))
+def test_a_found_edit_does_not_undo_a_logged_return_to_the_value_of_the_backup(site, late):
+    pair = Pair(site)
+    pair.update(pair.branch, "name = 'Torch'")
+    site.kill("a")
+    pair.update(pair.erp, "name = 'Lamp'")
+    pair.restore_hub(late=late)
+    pair.assert_asks(erp="Lamp", branch="Torch", answer="erp")
