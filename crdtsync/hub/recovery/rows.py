@@ -217,7 +217,8 @@ class Recovery:
         self._is_new_row = False
         self._take({EXISTS: True} | (sent if merged.exists else row))
         for name in sent if merged.exists else ():
-            if merged.time_of(name) <= merged.time_of(EXISTS):
+            # The record may have been created again since this insert, which then lacks the edits of that creation.
+            if merged.time_of(name) <= min(link.created_at, merged.time_of(EXISTS)):
                 time = merged.time_of(name)
                 assumptions.assume_written(link, name, Written(sent[name], sent[name], time, time))
             elif name not in delivered and row[name] != sent[name] and self._policy(name) not in ACCUMULATING:

@@ -373,3 +373,23 @@ def test_the_first_of_two_echoes_that_a_restored_hub_has_yet_to_read_is_no_edit(
     site.start(flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0"))
     site.wait(10)
     assert rows(erp) == rows(branch) == [("1", undelivered or "Torch", 10), ("2", "Desk", 90)]
+
+
+def test_a_missed_edit_of_a_new_copy_is_asked_about_if_the_original_was_inserted_again(site, pair):
+    """The branch has the hub's first insert, and has seen nothing of the second."""
+    erp, branch = pair
+    desk = ("2", "Desk", 90)
+    site.time.may_step = lambda task: not task.name.startswith("stream/branch")
+    execute(erp, f"INSERT INTO items VALUES {desk}")
+    site.until(lambda: rows(branch) == [LAMP, desk])
+    site.wait(1)
+    branch.lose_log()
+    execute(branch, "UPDATE items SET name = 'Table' WHERE id = '2'")
+    site.wait(2)
+    execute(erp, "DELETE FROM items WHERE id = '2'")
+    execute(erp, f"INSERT INTO items VALUES {desk}")
+    site.wait(1)
+    site.time.may_step = lambda task: True
+    site.wait(20)
+    assert (rows(erp), rows(branch)) == ([LAMP, desk], [LAMP, ("2", "Table", 90)])
+    assert "cannot order" in str(site.status())

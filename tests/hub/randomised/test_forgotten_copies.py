@@ -5,6 +5,7 @@ from itertools import product
 
 import pytest
 
+from crdtsync.hub.connectors.sqlite.follower import Follower
 from tests.hub.clock import clock
 from tests.hub.randomised.test_findings import rows_of, start
 
@@ -52,3 +53,29 @@ def test_every_row_keeps_its_number_of_copies(start, backup, last_writer):
     for rows in tables:
         assert {name for name in ROWS if rows.count((name,)) != int(name[3])} <= asked
     assert is_pruned or not conflicts  # without the echoes, only a person can tell which number is the later one
+
+
+@pytest.mark.parametrize("late", ["source", "copy"])
+def test_a_deletion_beats_the_forgotten_second_copy_of_a_row_whose_first_had_no_echo(start, monkeypatch, late):
+    monkeypatch.setattr(Follower, "_prune", lambda *_: None)  # so that the copy's log keeps both echoes
+    trial = start("CREATE TABLE visit (name text)")
+
+    def add_copy():
+        """Kill the hub between the delivery and its echo."""
+        trial.source.run("INSERT INTO visit VALUES ('ann')")
+        assert clock.virtual.run_until(lambda: trial.sites[1].run(EVERYTHING) == trial.source.run(EVERYTHING), 5)
+        trial.hub.kill()
+
+    add_copy()
+    trial.hub.back_up()
+    trial.start_hub()
+    add_copy()
+    clock.sleep(1)
+    trial.hub.restore()
+    trial.source.run("DELETE FROM visit WHERE rowid = 1")
+    clock.stall(f"stream/{late}")
+    trial.start_hub()
+    clock.sleep(1)
+    clock.stall()
+    assert rows_of(trial, EVERYTHING) == [[("ann",)]] * 2
+    assert not trial.hub.conflicts()
