@@ -37,6 +37,15 @@ def restore(site, backup, *, in_place):
         site.server.load(_name(site), backup, in_place=in_place)
 
 
+def advance_ids(site, table, highest):
+    """Make a server generate only ids above `highest`.  It stays in its series."""
+    if site.kind == MARIADB:
+        site.run(f"ALTER TABLE {table} AUTO_INCREMENT = {highest + 1}")
+    else:
+        while site.run(f"SELECT nextval(pg_get_serial_sequence('{table}', 'id'))")[0][0] < highest:
+            pass
+
+
 def remove_log(site, system):
     """`system` is the site's name in the hub file.  All databases of a MariaDB server share one log."""
     if site.kind == POSTGRES:

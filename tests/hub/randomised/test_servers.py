@@ -2,13 +2,16 @@
 
 from contextlib import ExitStack
 from functools import cache
+from types import SimpleNamespace
 
 import pytest
 
-from tests.hub.randomised import verdicts
+from tests.hub.randomised import backups, verdicts
+from tests.hub.randomised.events.restores import restore_database
 from tests.hub.randomised.kept_plans import KEPT_PLANS
 from tests.hub.randomised.plan import Plan
-from tests.hub.randomised.setups import ID_STEP
+from tests.hub.randomised.setups import ID_STEP, MARIADB, POSTGRES, Setup
+from tests.hub.randomised.trial import trial_of
 from tests.hub.servers.mysql import MariaDBServer
 from tests.lengths import long_share
 
@@ -57,3 +60,28 @@ def test_every_database_ends_up_like_the_oracle(seed, server_of, tmp_path):
 def test_a_plan_that_has_found_a_fault_passes(plan, server_of, tmp_path):
     selection = f"pytest {FILE} -m long -k kept{plan.seed}"
     verdicts.require_success(plan, tmp_path, selection, server_of, shrink_for=SHRINK_SECONDS)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kinds", [(POSTGRES, MARIADB), (MARIADB, POSTGRES)], ids="-".join)
+def test_the_operator_advances_a_restored_branch_past_the_ids_that_have_left_its_subset(kinds, server_of, tmp_path):
+    setup = Setup(kinds, has_subsets=True, has_incidents=True, is_interleaved=True)
+    plan = Plan.with_events(1, setup, ["create_divided_tables", "start_hub"])
+    with trial_of(plan, tmp_path, server_of, verdicts.PATIENCE) as trial:
+        trial.run()
+        branch = trial.sites[1]
+
+        def add_client(tag, shop):
+            row = f"'{tag}', id, 5 FROM shop WHERE tag = '{shop}'"
+            for site in (branch, trial.oracle):
+                site.run(f"INSERT INTO client (tag, shop_id, points) SELECT {row}")
+
+        trial.backups |= {site: backups.dump(site) for site in (branch, trial.oracle)}
+        add_client("leaves", shop=3)
+        restore_database(trial, SimpleNamespace(chance=lambda _: False))  # the hub runs, and nobody else writes
+        trial.agree()
+        add_client("stays", shop=1)
+        ((left,),) = trial.source.run("SELECT id FROM client WHERE tag = 'leaves'")
+        ((new,),) = branch.run("SELECT id FROM client WHERE tag = 'stays'")
+        assert int(new) > int(left)
+        trial.agree()

@@ -66,6 +66,8 @@ def restore_database(trial, dice):
     goes_back &= site is trial.source or not trial.setup.has_subsets
     trial.journal.note(site.name, "-- it is restored" + ", and all others are to follow" * goes_back)
     backups.restore(site, trial.backups.pop(site), in_place=is_down and dice.chance(0.5))
+    if trial.setup.is_interleaved and site in trial.writers and site is not trial.source:
+        _advance_ids_of_divided_tables(trial, site)
     of_oracle = trial.backups.pop(trial.oracle)
     if goes_back:
         backups.restore(trial.oracle, of_oracle, in_place=True)
@@ -76,6 +78,18 @@ def restore_database(trial, dice):
     trial.incidents.begin(restored=site, goes_back=goes_back)
     if not goes_back:
         _work_before_the_answer(trial, dice, site)
+
+
+def _advance_ids_of_divided_tables(trial, branch):
+    """The guide asks for this after a restore.  With interleaved ids, the hub does not do it.
+
+    A row that has left the subset does not come back, so the branch would give its id to another row.  The other
+    tables keep their restored sequences, so that lost ids are still used again there.
+    """
+    trial.journal.note(branch.name, *["-- its sequences are advanced"] * bool(trial.subsets.tables))
+    for table in trial.subsets.tables:
+        ((highest,),) = trial.source.run(f"SELECT coalesce(max(id), 0) FROM {table}")
+        backups.advance_ids(branch, table, int(highest))
 
 
 def _work_before_the_answer(trial, dice, restored):
