@@ -2,7 +2,8 @@
 
 Such a row is known by its values, and MySQL does not log what a foreign key changes.  So a cascade makes a new row in
 each database.  If one of them edits its row, only its log says that the other's is outdated.  Without that log both
-rows pass for new ones, and the hub cannot tell which to delete.
+rows pass for new ones, and the hub cannot tell which to delete.  Nor can it tell them from rows that are really new.
+A missing row may be one that the hub has deleted itself, but a deletion also succeeds if the row had changed before.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from crdtsync.hub.store.logs import verifications
 
 RECOVERY_SECONDS = 600  # within which a recovered change of key sets off the cascade in another database
 EXAMPLES_MAX = 5
-WHY = "The hub cannot tell which form is the later one."
+WHY = "The hub cannot tell whether they are the same rows, or which form is the later one."
 
 
 def report_doubles(
@@ -48,9 +49,11 @@ def report_doubles(
         and not flow_conflicts.open_conflicts_of(store, flow.name, "gap")
     ):
         reason = (
-            f"A foreign key may have changed rows of {flow.resource}, which has no key, and a log is lost. The same "
-            "rows have other values in another database, so the hub has kept both forms. Among those from "
-            f"{flow.system}: {', '.join(doubles[:EXAMPLES_MAX])}. Delete the outdated rows in any database."
+            f"A foreign key may have changed rows of {flow.resource}, which has no key, and a log is lost. "
+            f"{flow.system} has new rows, and lacks rows that another database has changed or deleted. If they are "
+            "the same rows, the table may now have them in two forms. Among the new rows: "
+            f"{', '.join(doubles[:EXAMPLES_MAX])}. If you find a row in two forms, delete the outdated one in any "
+            "database."
         )
         flow_conflicts.open_conflict(store, flow, "gap", reason, keep="Leave the remaining rows as they are.", why=WHY)
 

@@ -11,11 +11,13 @@ from dataclasses import dataclass, field
 from decimal import Decimal, InvalidOperation
 
 from crdtsync.hub.kit.spelling import split_key
+from crdtsync.hub.recovery import doubled_rows
 from crdtsync.hub.recovery.questions import BLOCKING_ROW
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.clock import clock
 from tests.hub.randomised import commands, rows
 from tests.hub.randomised.journal import shortened
+from tests.hub.randomised.setups import MARIADB
 from tests.hub.randomised.sites import Site
 from tests.hub.randomised.statements import Delete
 
@@ -59,6 +61,9 @@ class Incidents:
             return
         if notices := [each for each in parts if each["kind"] == "gap" and "that no source has" in each["reason"]]:
             self._delete_forgotten_rows(notices)
+            return
+        if warnings := [each for each in parts if each.get("why") == doubled_rows.WHY]:
+            self._close_warnings_of_doubles(warnings)
             return
         if repairs := [each for each in parts if each["kind"] == "removals" and self._is_of_one_way_copy(each)]:
             self._allow_repairs(repairs)
@@ -106,6 +111,16 @@ class Incidents:
                 site.run(Delete(table, surplus).sql(site))
             assert trial.hub.command("conflicts", "resolve", notice["id"], "--side=hub", "--reason", "test").code == 0
         trial.hub.command("verify")
+
+    def _close_warnings_of_doubles(self, warnings):
+        """The hub cannot tell new rows from doubled ones.  Delete none, so that a doubled row still fails the trial."""
+        trial = self._trial
+        for each in warnings:
+            table = self._table(each["entity"])
+            may_hide_cascades = table.references and any(site.kind == MARIADB for site in trial.writers)
+            assert may_hide_cascades and not table.key, f"No cascade can have doubled a row: {json.dumps(each)}"
+            trial.journal.note("", f"-- {each['reason']} The operator leaves the rows as they are.")
+            assert trial.hub.command("conflicts", "resolve", each["id"], "--side=hub", "--reason", "test").code == 0
 
     def _is_of_one_way_copy(self, conflict):
         return self._sites()[conflict["sides"][0]["system"]] not in self._trial.writers

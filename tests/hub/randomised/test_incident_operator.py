@@ -9,8 +9,8 @@ from tests.hub.randomised import backups, dialects
 from tests.hub.randomised.column_types import AMOUNT, TAG
 from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.plan import Plan
-from tests.hub.randomised.schema import Column, Table
-from tests.hub.randomised.setups import SQLITE, Setup
+from tests.hub.randomised.schema import Column, Reference, Table
+from tests.hub.randomised.setups import MARIADB, SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
 
 pytestmark = pytest.mark.long
@@ -84,3 +84,29 @@ def test_the_operator_finds_a_row_whose_tag_is_part_of_a_wider_key(trial, key):
     trial.agree()
     closed = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
     assert [(each["entity"], each["field"]) for each in closed] == [("bookings", "state")]
+
+
+@pytest.mark.slow
+def test_the_operator_closes_a_warning_about_doubled_rows_that_are_only_new(mariadb_server, tmp_path):
+    """To the hub, a row that both sites have replaced by others looks like one that each has given another form."""
+    setup = Setup((MARIADB, MARIADB), has_incidents=True)
+    with trial_of(Plan(1, setup, ()), tmp_path, lambda kind: mariadb_server, 120) as trial:
+        trial._prepare(Dice(1))
+        columns = [Column("tag", TAG, is_nullable=False), Column("marker", TAG)]
+        references = [Reference(("marker",), "marker", on_delete="CASCADE", on_update="CASCADE")]
+        table = trial.schema["notes"] = Table("notes", {each.name: each for each in columns}, references=references)
+        trial.migrate([dialects.create_table(table, trial.schema, MARIADB, Dice(1))])
+        for site in (trial.source, trial.oracle):
+            site.run("INSERT INTO notes (tag) VALUES ('deleted'), ('first'), ('second'), ('third')")
+        trial.agree()
+        trial.hub.stop()
+        for site in trial.sites:
+            for each in (site, trial.oracle):
+                each.run("DELETE FROM notes WHERE tag = 'deleted'")
+                each.run(f"INSERT INTO notes (tag) VALUES ('{site.name}')")
+        backups.remove_log(trial.source, "source")
+        trial.incidents.begin()
+        trial.agree()
+        closed = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
+        warnings = [each["cause"] for each in closed if each["kind"] == "gap"]
+        assert warnings and all("If they are the same rows" in each for each in warnings)
