@@ -20,6 +20,7 @@
 | `pgoutput`    | the parser of the replication protocol                    |
 | `publication` | creates the publication and the slot                      |
 | `old_rows`    | which tables have to log their old rows, for counters     |
+| `own_identities` | records the replica identities that the hub sets       |
 | `taking_back` | undoes the settings that get the application refused      |
 | `position`    | what the hub stores of the stream                         |
 | `lineage`     | tells a restart from a failover and a restore             |
@@ -202,7 +203,7 @@ class Postgres(
             return snapshot.read_range(after, until, known)
 
     def catalogue(self) -> PostgresCatalogue:
-        return PostgresCatalogue(self.db, self.publication.tables_with_old_rows, self.stored_notes)
+        return PostgresCatalogue(self.db, self.publication.identities, self.stored_notes)
 
     def triggers(self) -> PostgresTriggers:
         return PostgresTriggers(self.db)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from typing import Any
@@ -14,6 +14,7 @@ from crdtsync.hub.connector import Notes
 from crdtsync.hub.connectors.postgres import details, guards, migrations, partitions, rules
 from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.own_identities import OwnIdentities
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import OTHER_KINDS, table_name, tree_sql
 from crdtsync.hub.connectors.postgres.schema import extensions, reading, rights
@@ -160,10 +161,9 @@ def _is_long(column: Column) -> bool:
 
 
 class PostgresCatalogue(Catalogue):
-    def __init__(
-        self, db: Database, own_identities: Callable[[], list[int]] = list, notes: Notes | None = None
-    ) -> None:
-        self._db, self._schema, self._own_identities = db, SchemaWriter(db), own_identities
+    def __init__(self, db: Database, identities: OwnIdentities | None = None, notes: Notes | None = None) -> None:
+        self._db, self._identities = db, identities or OwnIdentities(db)
+        self._schema = SchemaWriter(db, self._identities)
         self._notes = notes or Notes()
 
     def sequences(self) -> PostgresSequences:
@@ -266,7 +266,7 @@ class PostgresCatalogue(Catalogue):
 
     def schema_objects(self) -> list[SchemaObject]:
         with unavailable_on_error():
-            return list(reading.read_objects(self._db, self._own_identities()))
+            return list(reading.read_objects(self._db, self._identities))
 
     def create_object(self, wanted: SchemaObject) -> None:
         self._schema.create(self._without_old_rows(wanted))
@@ -279,7 +279,7 @@ class PostgresCatalogue(Catalogue):
         if not (isinstance(wanted, PostgresObject) and wanted.attribute and wanted.attribute.generated == "VIRTUAL"):
             return wanted
         with unavailable_on_error():
-            parts = self._db.query(FULL_PARTS, wanted.relation, self._own_identities())
+            parts = self._db.query(FULL_PARTS, wanted.relation, self._identities.tables_with_old_rows())
         restoring = (f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT" for (name,) in parts)
         return replace(wanted, statements=(*restoring, *wanted.statements))
 

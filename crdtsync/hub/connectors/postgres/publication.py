@@ -18,6 +18,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import old_rows, taking_back
 from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, explain
+from crdtsync.hub.connectors.postgres.own_identities import OwnIdentities
 from crdtsync.hub.connectors.postgres.position import Server
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import Relation
@@ -136,6 +137,7 @@ class Publication:
         self.default_name = _name(system)
         self.name = db.publication = db.settings.publication or self.default_name
         self.inventory: Callable[[], Inventory] = Inventory  # the connector sets it
+        self.identities = OwnIdentities(db, lambda: self.inventory())
         self.lacks_old_rows = False  # the last `publish` could not give some tables the replica identity that it wants
         self.notes: list[str] = []  # for the status, from the last `publish`
 
@@ -288,7 +290,7 @@ class Publication:
         try:
             with Transaction(self.db) as transaction:  # the record changes only once nothing is in the way
                 transaction.query(f"{PATIENCE}; LOCK TABLE {', '.join(each.sql for each in parts)}")
-                self._note_identities(flow, {each.oid: "FULL" for each in parts if each.oid in recorded})
+                self.identities.note(flow.resource, {each.oid: "FULL" for each in parts if each.oid in recorded})
                 transaction.add(old_rows.statements(parts))
         except errors.LockNotAvailable:
             self.lacks_old_rows = True
@@ -311,7 +313,7 @@ class Publication:
             if parts and (reason := old_rows.ruled_out(self.db, table, parts)):
                 self.notes.append(old_rows.cost(self.system, table, reason))
             return False
-        self._note_identities(flow, {part.oid: "FULL" for part in parts}, is_for_counters=True)
+        self.identities.note(flow.resource, {part.oid: "FULL" for part in parts}, is_for_counters=True)
         try:
             self.db.query(f"{PATIENCE}; {old_rows.statements(parts)}")
         except errors.LockNotAvailable:
@@ -325,35 +327,19 @@ class Publication:
         self.db.catalog.forget(table)
         return True
 
-    def tables_with_old_rows(self) -> list[int]:
-        """Return the OIDs of the tables that would have the default replica identity, but for their counters."""
-        noted = (each.former for each in self.inventory().objects() if each.kind == IDENTITY and each.former)
-        return [each["oid"] for each in noted if each.get("is_for_counters") and each["was"] == "DEFAULT"]
-
     def _set_identity(self, table: Relation, flow: Flow) -> bool:
         """Whether it has changed anything.  While it waits for the table's lock, the table's users wait behind it."""
         if not (fixes := identity_fixes(self.db, table, flow)):
             return False
         keys, parts = sql.identifying_columns(flow, table.columns), (table, *self.db.catalog.partitions(table))
         lacking = (part for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless))
-        self._note_identities(flow, {part.oid: identity_for(self.db, part, keys) for part in lacking})
+        self.identities.note(flow.resource, {part.oid: identity_for(self.db, part, keys) for part in lacking})
         try:
             self.db.query(f"SET LOCAL lock_timeout = '2s'; {' '.join(fixes)}")
         except (errors.InsufficientPrivilege, errors.LockNotAvailable):
             return False
         self.db.catalog.forget(table)
         return True
-
-    def _note_identities(self, flow: Flow, settings: dict[int, str], *, is_for_counters: bool = False) -> None:
-        """Record the coming settings, by OID.  If the hub has set one before, the setting from before that counts."""
-        inventory = self.inventory()
-        earlier = {each.name: each.former for each in inventory.objects() if each.kind == IDENTITY and each.former}
-        present = self.db.catalog.about_each(list(settings), aspects.REPLICA_IDENTITY)
-        for (oid, setting), ((name, was),) in zip(settings.items(), present, strict=True):
-            if name in earlier and was in (earlier[name]["now"], "NOTHING"):  # the latter: its index is gone
-                was = earlier[name]["was"]
-            former = {"oid": oid, "was": was, "now": setting, "is_for_counters": is_for_counters}
-            inventory.note(HubObject(IDENTITY, name, flow.resource, True, is_shared=True, former=former))
 
     def _add_together(self, tables: dict[str, Relation]) -> dict[int, int]:
         """Publish the tables, and return their `memberships`.  If one is locked or refused, some are left out."""

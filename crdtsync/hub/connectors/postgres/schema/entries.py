@@ -53,6 +53,7 @@ class Entry(Struct):
     body: str = ""  # of a function
     table: str = ""  # of a table: its resource
     attribute: Attribute | None = None  # of a column
+    own_identity: str = ""  # of a replica identity that the hub has set, and no person: its setting
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,3 +65,4 @@ class PostgresObject(SchemaObject):
     attribute: Attribute | None = None
     relation: str = ""  # in SQL, the relation that it belongs to: for a partition, its parent
     access: Access | None = None
+    own_identity: str = ""

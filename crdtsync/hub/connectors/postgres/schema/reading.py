@@ -12,6 +12,7 @@ import msgspec
 
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.own_identities import OwnIdentities
 from crdtsync.hub.connectors.postgres.schema import extensions, queries, relations, rights
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, Entry, PostgresObject
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES, ObjectId
@@ -54,19 +55,32 @@ def version(db: Database) -> str:
     return found
 
 
-def read_objects(db: Database, own_identities: Iterable[int] = ()) -> list[PostgresObject]:
+def read_objects(db: Database, identities: OwnIdentities | None = None) -> list[PostgresObject]:
     """The server has no definition for what somebody drops or replaces while it is being read.
 
-    `own_identities` are the OIDs of the tables whose replica identity is the hub's, and so no part of the schema.
+    `identities` tell the hub's replica identities from those of a person.
     """
-    own = {f"replica identity/{oid}" for oid in own_identities}
     for _ in range(ATTEMPTS):
         entries, dependencies, access = _read(db)
         described = [entry for entry in entries if entry.create[:1] != [None]]
         if len(described) == len(entries):
             break
-    users = [entry for entry in described if not (_is_foreign(entry) or entry.address in own)]
-    return Schema(users, dependencies).objects(access)
+    users = [entry for entry in described if not _is_foreign(entry)]
+    return Schema(_with_own_identities(users, identities) if identities else users, dependencies).objects(access)
+
+
+def _with_own_identities(entries: Iterable[Entry], identities: OwnIdentities) -> list[Entry]:
+    """Mark the hub's replica identities, and leave out those for counters, which are no part of the schema.
+
+    The hub records one before it sets it, so the records have to be read after the entries.
+    """
+    settings = {f"replica identity/{oid}": setting for oid, setting in identities.settings().items()}
+    for_counters = {f"replica identity/{oid}" for oid in identities.tables_with_old_rows()}
+    kept = [entry for entry in entries if entry.address not in for_counters]
+    for entry in kept:
+        if (setting := settings.get(entry.address)) and str(entry.create[0]).endswith(f" IDENTITY {setting}"):
+            entry.own_identity = setting
+    return kept
 
 
 def _read(db: Database) -> tuple[list[Entry], list[tuple[str, str, bool]], dict[str, Access]]:
@@ -184,6 +198,7 @@ class Schema:
             attribute=entry.attribute,
             relation=owner.name if owner and owner.kind in RELATION_KINDS else "",
             access=access.get(entry.address),
+            own_identity=entry.own_identity,
         )
 
     def _ids_of(self, entries: Iterable[Entry]) -> tuple[ObjectId, ...]:

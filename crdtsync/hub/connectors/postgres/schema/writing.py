@@ -15,6 +15,7 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, reason_of, unavailable_on_error
+from crdtsync.hub.connectors.postgres.own_identities import OwnIdentities
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.schema import dropping, reading, rights
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
@@ -63,8 +64,8 @@ BOUNDS = """
 
 
 class SchemaWriter:
-    def __init__(self, db: Database) -> None:
-        self._db = db
+    def __init__(self, db: Database, identities: OwnIdentities) -> None:
+        self._db, self._identities = db, identities
         self._is_interrupted = False
         self._busy: PostgresSession | None = None  # while it creates or changes an object
 
@@ -103,7 +104,8 @@ class SchemaWriter:
         return True
 
     def _create(self, objects: Sequence[SchemaObject]) -> None:
-        statements = [statement for each in objects for statement in self._statements_of(each)]
+        own = [each for each in objects if isinstance(each, PostgresObject) and each.own_identity]
+        statements = [statement for each in objects if each not in own for statement in self._statements_of(each)]
         statements += self._closing(objects)
         tables = [each for each in objects if each.id.kind == "table"]
         tests = [f"to_regclass({literal(table_name(each.id.name))}) IS NULL" for each in tables]
@@ -112,6 +114,15 @@ class SchemaWriter:
             are_hidden = transaction.query(f"SELECT ARRAY[{', '.join(tests)}]")[0][0] if tables else []
             if hidden := next(compress(tables, are_hidden), None):
                 raise SchemaRefused(f"its schema {hidden.namespace} is not in the search path there")
+            for each in own:
+                self._note_identity(transaction, each)
+                transaction.add("; ".join(each.statements))
+
+    def _note_identity(self, transaction: Transaction, wanted: PostgresObject) -> None:
+        """Record that a copied replica identity is the hub's, once no transaction can hold up the change."""
+        locking = f"LOCK TABLE ONLY {wanted.relation}; SELECT {literal(wanted.relation)}::regclass::oid"
+        ((oid,),) = transaction.query(locking)
+        self._identities.note(wanted.id.table, {oid: wanted.own_identity}, is_copied=True)
 
     def _statements_of(self, wanted: SchemaObject) -> list[str]:
         assert isinstance(wanted, PostgresObject)
@@ -130,6 +141,8 @@ class SchemaWriter:
         with self._attempt(PASSING):
             try:
                 with self._transaction() as transaction:
+                    if wanted.own_identity:
+                        self._note_identity(transaction, wanted)
                     self._run(transaction, in_place or self._keeping_grants([present], recreation))
                     if " SECURITY DEFINER" in wanted.definition and (closing_it := self._closing([wanted])):
                         self._run(transaction, closing_it)  # its new body must not be open even until the next step
