@@ -15,6 +15,7 @@ from tests.hub.randomised.bare_updates import BareUpdates
 from tests.hub.randomised.contention import IS_COUNTER
 from tests.hub.randomised.dialects import quoted
 from tests.hub.randomised.lost_visits import LostVisits
+from tests.hub.randomised.moved_rows import MovedRows
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE
 from tests.hub.randomised.sites import Site
@@ -67,7 +68,7 @@ class Questions:
     def __init__(self, trial):
         self.answer, self._trial = "follow", trial
         self.stranded_edits, self.lost_visits = StrandedEdits(trial), LostVisits(trial)
-        self.bare_updates = BareUpdates(trial)
+        self.bare_updates, self.moved_rows = BareUpdates(trial), MovedRows(trial)
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._covered = []  # since then, the questions that an answer for always rules out so far
         self._migrated_again = []  # since then, the tables that a migration has changed after they had lost rows
@@ -168,6 +169,7 @@ class Questions:
     def note_agreement(self):
         self.stranded_edits.note_agreement()
         self.lost_visits.note_agreement()
+        self.moved_rows.note_agreement()
         self._has_saved_whole |= self._may_save_whole()
         self._rekeyed, self._had_rows = [], [(table, self._tags(table)) for table in self._trial.schema.values()]
         self._expected, self._replaced, self._unexplained, self._views = [], [], [], []
@@ -221,7 +223,7 @@ class Questions:
         self.stranded_edits.drop_reports()
         self.lost_visits.correct()
         may_lack_rows = self._replaced or self._unexplained or self._migrated_again
-        is_awaited = may_lack_rows or not all(each.answered for each in self._expected)
+        is_awaited = may_lack_rows or self.moved_rows.may_exist or not all(each.answered for each in self._expected)
         if is_awaited or self._trial.setup.is_contended or self._trial.setup.has_subsets:
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":
@@ -230,6 +232,8 @@ class Questions:
                     self.answer_about_writes(conflict)
                 elif conflict["kind"] in ("deletions", "restore"):
                     self._answer_about_replacement(conflict)
+                elif self.moved_rows.explain(conflict):
+                    self._answer_about_moved_rows(conflict)
                 elif questions := [each for each in self._expected if self._is_about(conflict, each)]:
                     self._answer(conflict, questions)
 
@@ -303,6 +307,10 @@ class Questions:
                     tables.remove(table)
                     self._causes.add(cause)
                 return
+
+    def _answer_about_moved_rows(self, conflict):
+        if self._resolve(conflict, next(each for each in conflict["sides"] if each["system"] == "hub")):
+            self.moved_rows.note_answer(conflict)
 
     def _resolve(self, conflict, side, *options):
         """Return whether the hub has taken the answer."""

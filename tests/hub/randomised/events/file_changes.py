@@ -108,6 +108,7 @@ def remove_table_and_add_it_again(trial, dice):
     _during(trial, dice, commands.removing(trial, dice, *options), _insert)
     trial.start_hub()
     had = {site: _require_rows(trial, site, leaving, due) for site in trial.sites}
+    trial.questions.moved_rows.note_removal(leaving.values())
 
     for site in trial.writers * 5:
         had[site] |= _insert(trial, dice, site, leaving)
