@@ -70,8 +70,7 @@ class Incidents:
             return
         assert not incident.is_answered, f"The hub asks a second time: {shortened(json.dumps(parts))}"
         before, incident.seen = incident.seen, {each["id"] for each in parts}
-        states = [(flow["verification"] or {}).get("state") for flow in hub.strict_status()[1]["flows"]]
-        if before != incident.seen or "gap" in states:
+        if before != incident.seen or self._has_unread_gap():
             return
         truth = rows.read(self._trial.oracle, self._trial.schema)
         parts = [json.loads(hub.command("conflicts", "show", each["id"]).out) for each in parts]
@@ -85,6 +84,11 @@ class Incidents:
             done = hub.command("conflicts", "resolve", part["id"], answer, "--reason", "test", "--wait", 60)
             assert done.code == 0 or part["id"] not in (each["id"] for each in hub.conflicts()), done
         incident.is_answered = True
+
+    def _has_unread_gap(self):
+        """Only a table that the hub reads can add to the question.  A one-way copy's gap may wait for the answer."""
+        readers = (flow for flow in self._trial.hub.strict_status()[1]["flows"] if flow["direction"] == "in")
+        return any((flow["verification"] or {}).get("state") == "gap" for flow in readers)
 
     def _delete_unwanted_rows(self):
         """One answer covers both a table's lost rows and its deleted ones.  Delete the latter again, each once."""
