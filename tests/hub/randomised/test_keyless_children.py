@@ -205,3 +205,18 @@ def test_a_new_key_waits_while_the_deletion_of_children_is_withheld(start, short
     source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
     expected = sorted(source.run("SELECT * FROM remark"))
     assert answer_much_later(trial, "hub") == [expected] * 2
+
+
+def test_a_new_key_does_not_wait_for_a_deletion_that_the_childrens_flow_leaves_out(start):
+    trial = start(*SHOP, is_two_way=False, starts_two_way=False)
+    (source, copy), document = trial.sites, commands.read_file(trial)
+    document["flows"].append({**document["flows"][1], "entity": "remark", "deletes": False})
+    commands.write_file(trial, document)
+    commands.reload(trial)
+    clock.sleep(3)
+    copy.run("CREATE TRIGGER closed BEFORE INSERT ON remark BEGIN SELECT raise(ABORT, 'It is closed.'); END")
+    source.run("INSERT INTO remark VALUES ('desk', 'refused')")
+    clock.virtual.run_until(trial.dead_letters, 10)
+    source.run("DELETE FROM remark WHERE words = 'refused'")
+    source.run("UPDATE item SET name = 'light' WHERE name = 'lamp'")
+    assert rows_of(trial, "SELECT name FROM item") == [[("desk",), ("light",)]] * 2

@@ -48,14 +48,15 @@ class KeylessChildren:
         """Correct the flow's own time, which passes refused and withheld deletions, and an unfinished first copy."""
         if not child.first_copy.is_done or Claims(self._store, child.flow).withholds_deletions:
             return 0
-        if self._deletes(child, child.failures.lettered()):
+        if self._has_deletion(child, child.failures.lettered()):
             return 0
         if not queues.is_empty(self._store, queues.outbox(child.flow.name)):  # a replay or a repair may delete rows
             return 0
         due = self._dues.get(child)
-        has_none_left = due is not None and due.is_all and not self._deletes(child, due.keys)
+        has_none_left = due is not None and due.is_all and not self._has_deletion(child, due.keys)
         return math.inf if has_none_left else child.delivered_until
 
-    def _deletes(self, child: Delivery, keys: list[str]) -> bool:
+    def _has_deletion(self, child: Delivery, keys: list[str]) -> bool:
+        """Return whether the flow has to delete the row of any of these records."""
         pages = (load_published(self._store, child.flow.entity, some) for some in chunks(keys))
-        return any(not record.exists for records in pages for record in records)
+        return any(each.erased or (child.flow.deletes and not each.exists) for records in pages for each in records)
