@@ -79,7 +79,7 @@ class Mover:
         self._unechoed: set[str] = set()  # the old keys of the moves that were answered
         self._emptied: dict[str, float] = {}  # by old key, since when the row is known to be deleted
         self._cascading: dict[str, float] = {}  # by old key, since when the row's removal waits for the flows below
-        self._early: dict[str, float] = {}  # the same for a move, which waits for the tables below that have no key
+        self._held_moves: dict[str, float] = {}  # by old key, since when the move waits for tables without a key
         self._attempts = Counter[str]()  # by old key
         self._parked_since: dict[str, float] = {}
         self._released: set[str] = set()  # the keys of carried rows whose deletion has waited long enough
@@ -143,14 +143,14 @@ class Mover:
         if not places.any:
             self._agenda, self._review, self._unechoed, self._parked_since = {}, None, set(), {}
             self._released, self._postponed, self.inherited, self._emptied = set(), set(), set(), {}
-            self._cascading, self._early = {}, {}
+            self._cascading, self._held_moves = {}, {}
             return False
         if related is not None and self._cascading:
             delivered = related.delivered_below(self._flow.name)
             self.notice([key for key, since in self._cascading.items() if since < delivered])
-        if related is not None and self._early:
+        if related is not None and self._held_moves:
             deleted_until = related.keyless_deleted_until(self._flow.name)
-            self.notice([key for key, since in self._early.items() if since < deleted_until])
+            self.notice([key for key, since in self._held_moves.items() if since < deleted_until])
         if not (keys := self._next_keys(places)):
             return False
         with self._pipeline.work() as work:
@@ -216,7 +216,7 @@ class Mover:
         places.drop_stale_reservation(key)
         place, emptied_at = places.get(key), self._emptied.pop(key, None)
         waits_since = self._cascading.pop(key, self._clock.time())
-        early_since = self._early.pop(key, self._clock.time())
+        held_since = self._held_moves.pop(key, self._clock.time())
         if place.location and not place.is_taken:
             self.notice([place.location])
         if not place.is_moving and place.change:
@@ -252,8 +252,8 @@ class Mover:
             self._finish(work, key, to)
             return None
         item = self._item(work, key, to)
-        if related is not None and to and related.keyless_deleted_until(self._flow.name) <= early_since:
-            self._early[key] = early_since
+        if related is not None and to and related.keyless_deleted_until(self._flow.name) <= held_since:
+            self._held_moves[key] = held_since
             return None
         if related is not None and to and related.holds_move(self._flow.name, item):
             return None

@@ -1,4 +1,4 @@
-"""Tells a mover how far the tables without a key are, to which its moves cascade.
+"""Holds back a change of key that would cascade to a table without a key before that table has got its deletions.
 
 Such a table's rows are known by their values, so a deletion misses a row that a parent's new key has changed.  A move
 therefore waits until these tables have got all deletions from before it, whatever holds those up.  Usually they are in
@@ -45,7 +45,10 @@ class KeylessChildren:
         return self._until[flow]
 
     def _child_deleted_until(self, child: Delivery) -> float:
-        """Correct the flow's own time, which passes refused and withheld deletions, and an unfinished first copy."""
+        """Return the time until which one table has got its deletions, or 0 while one of any age may be missing.
+
+        `delivered_until` alone would not do, since it counts refused and withheld writes as delivered.
+        """
         if not child.first_copy.is_done or Claims(self._store, child.flow).withholds_deletions:
             return 0
         if self._has_deletion(child, child.failures.lettered()):

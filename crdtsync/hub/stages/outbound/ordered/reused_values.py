@@ -1,4 +1,4 @@
-"""Minds the foreign keys to a unique column whose value passes from a deleted parent to another record.
+"""Keeps a parent's deletion from cascading to the children of the record that takes over its unique value.
 
 The next owner is refused while the old row has the value, so the rows that mean the next owner refer to the old row.
 
