@@ -113,12 +113,12 @@ def _highest_in(catalogue: Catalogue, place: Place) -> int:
 
 
 def move_past_rows(sequences: Sequences, found: HubObject) -> None:
-    """`found` is from `lagging_sequences`.  Raises Unavailable."""
+    """Move a sequence from `lagging_sequences` by whole steps, so that it stays in its series.  Raises Unavailable."""
     try:
         positions = sequences.positions(is_thorough=True)
         for sequence in (each for each in sequences.described() if each.name == found.name):
-            if (positions[sequence.name].last or 0) < found.former:
-                sequences.move(sequence, found.former + (sequence.start - found.former) % sequence.step, None)
+            if (last := positions[sequence.name].last or 0) < found.former:
+                sequences.move(sequence, found.former + (last - found.former) % sequence.step, None)
     except Busy:
         raise Unavailable(BUSY) from None
 

@@ -210,6 +210,23 @@ def test_postgres_steps_its_sequences_until_the_hub_is_removed(mariadb, database
 
 
 @pytest.mark.long
+def test_the_sequence_of_a_removed_table_stays_in_its_series(mariadb, database, hub, tmp_path):
+    maria, postgres = mariadb(1), database("postgres")
+    maria.run(*BLOG)
+    assert init(tmp_path, maria, postgres, options=TWO_WAY).code == 0
+    running = hub(crdtsync.hub.load(tmp_path / "hub.toml"))
+    has(postgres, "SELECT count(*) FROM posts", [(3,)])
+    until(lambda: status_of(running)["state"] == "healthy")
+    made = [(post(maria, title), title) for title in "ab"]
+    has(postgres, POSTS, made)
+
+    assert "sequence posts_id_seq" in str(remove(running, tables=["posts"]))
+    ours, theirs = post(maria, "ours"), post(postgres, "theirs")
+    assert (ours % 10, theirs % 10) == (1, 0) and theirs > made[-1][0]
+    running.stop()
+
+
+@pytest.mark.long
 def test_a_copy_turns_two_way_and_a_third_database_joins(mariadb, database, connect, hub, tmp_path):
     one, other, postgres = mariadb(1, step=2), mariadb(2, step=2), database("postgres")
     one.run(*BLOG)
