@@ -56,6 +56,7 @@ It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` li
    | `forgotten_totals`     | doubts a restored hub's total if all databases agree on another               |
    | `doubted_counts`       | doubts stock levels in the same way                                           |
    | `held_levels`          | has those compared once all their sources are read again                      |
+   | `forgotten_deletions`  | deletes a record that no source has, if an echo shows the hub's deletion      |
    | `reverted`             | keeps the old values of a restored database out of the records                |
    | `earlier_values`       | tells those values from the edits since the restore that no log has           |
    | `loads`                | says whether the load of an emptied or replaced table is over                 |

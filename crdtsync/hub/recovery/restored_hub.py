@@ -12,8 +12,9 @@ from collections.abc import Callable, Collection
 from contextlib import closing
 
 from crdtsync.hub.config.reach import reaches
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.merged import VERSION_STEP, next_version
-from crdtsync.hub.recovery import forgotten_totals, old_deletions
+from crdtsync.hub.recovery import forgotten_deletions, forgotten_totals, old_deletions
 from crdtsync.hub.recovery.lost_time import LOST_SINCE, OUTDATED, RESTORED, lost_since
 from crdtsync.hub.recovery.open_gaps import GapKind, note_gap, open_gap
 from crdtsync.hub.rules.identity.witnesses import Witnesses
@@ -142,9 +143,14 @@ def release(
         while is_due:
             with pipeline.lock:
                 is_due = store.rows.get(OUTDATED + flow.name) == since and _is_read_again(pipeline, flow, since)
-                if is_due and not forgotten_totals.compare_some(pipeline, pipeline.routes[flow.name]):
+                if is_due and not _review_some_echoes(pipeline, pipeline.routes[flow.name]):
                     _release_flow(pipeline, flow, deliver_all)
                     break
+
+
+def _review_some_echoes(pipeline: Pipeline, route: Route) -> bool:
+    """Decide about some forgotten writes that had to wait for all sources.  Return whether there were any."""
+    return forgotten_deletions.take_some(pipeline, route) or forgotten_totals.compare_some(pipeline, route)
 
 
 def _release_flow(pipeline: Pipeline, flow: Flow, deliver_all: Callable[[Flow], None]) -> None:

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
-from crdtsync.hub.operations import letters, views
+from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -149,3 +149,74 @@ def test_a_forgotten_move_needs_no_answer(chain, cluster, caplog, monkeypatch, l
     holds(office, ANN, BOB, CY, *sales)
     holds(leeds, ANN)
     holds(york, CY)
+
+
+def keep_log(office):
+    """The office's log will still have the hub's writes since the backup."""
+    office.run("CREATE TRIGGER keep BEFORE DELETE ON crdtsync_office_changes BEGIN SELECT RAISE(IGNORE); END")
+
+
+@pytest.mark.parametrize("origin", ["office", "leeds", "office, with a later edit"])
+def test_a_deletion_that_only_the_offices_log_shows_is_not_undone(chain, cluster, origin):
+    office, leeds, york = chain.open()
+    (leeds if origin == "leeds" else office).run(new_customer("cy", 1), *new_sale("c1", "cy"))
+    holds(office, ANN, BOB, CY)
+    holds(leeds, ANN, CY)
+    restore = back_up(chain, cluster)
+    keep_log(office)
+    if "edit" in origin:
+        leeds.run(edit("cy", "points = points + 5"))
+        has(office, "SELECT points FROM customer WHERE name = 'cy'", [(105,)])
+    leeds.run(*(f"DELETE FROM {table} WHERE name LIKE 'c%'" for table in ("line", "sale", "customer")))
+    holds(office, ANN, BOB)
+    stop_and_prune(chain, leeds)
+    restore()
+    chain.start()
+    clock.sleep(20)
+    holds(office, ANN, BOB)
+    holds(leeds, ANN)
+    holds(york, BOB)
+    assert chain.is_in_step() and not list(views.conflict_log(chain.store))
+
+
+def test_a_row_that_is_back_in_the_branch_outlasts_the_echo_of_its_deletion(chain, cluster):
+    office, leeds, _ = chain.open(["sqlite"] * 3, CARDS[0])
+    insert, rows = "INSERT INTO card VALUES ('c', 7, 1)", [("c", 7, 1)]
+    leeds.run(insert)
+    has(office, "SELECT * FROM card", rows)
+    restore = back_up(chain, cluster)
+    keep_log(office)
+    leeds.run("DELETE FROM card")
+    has(office, "SELECT * FROM card", [])
+    stop_and_prune(chain, leeds)
+    leeds.run(insert, "DELETE FROM crdtsync_leeds_changes")
+    restore()
+    chain.start()
+    clock.sleep(20)
+    for each in office, leeds:
+        has(each, "SELECT * FROM card", rows)
+
+
+def test_an_answer_that_keeps_a_missing_row_outlasts_the_echo_of_its_deletion(chain, cluster):
+    office, leeds, york = chain.prepare(["sqlite"] * 3, CARDS[0])
+    chain.replace('subset = "branch_id = 2"\n', "")
+    chain.start()
+    holds(york, ANN, BOB)
+    chain.await_rest()
+    rows = [("c", 7, 1)]
+    york.run("INSERT INTO card VALUES ('c', 7, 1)")
+    has(leeds, "SELECT * FROM card", rows)
+    restore = back_up(chain, cluster)
+    keep_log(office)
+    york.run("DELETE FROM card")
+    has(leeds, "SELECT * FROM card", [])
+    stop_and_prune(chain, leeds)
+    york.run("DELETE FROM crdtsync_york_changes")
+    restore()
+    chain.start()
+    clock.sleep(20)
+    (question,) = views.conflict_log(chain.store, status="open")
+    actions.resolve(chain.store, question["id"], side="hub", by="test", reason="test", wait=0)
+    clock.sleep(20)
+    for each in office, leeds, york:
+        has(each, "SELECT * FROM card", rows)
