@@ -176,6 +176,26 @@ def test_a_dropped_column_is_not_read_as_null(db):
     assert [event.data.get("name", "absent") for event in read_on(stream)[0]] == ["Hat", *["absent"] * 3]
 
 
+@pytest.mark.parametrize("key", ['"sku"', '["sku", "id"]'])
+@pytest.mark.parametrize("ending", [")", ", UNIQUE (code))", ", UNIQUE (code)) WITHOUT ROWID"])
+def test_a_column_of_the_former_primary_key_can_be_dropped_while_the_flow_still_has_that_key(db, key, ending):
+    db.run("CREATE TABLE t (sku, id, code, PRIMARY KEY (sku, id))")
+    stream = db.stream(resource="t", key=key)
+    db.run(f"DROP TABLE t; CREATE TABLE t (sku, id, code, PRIMARY KEY (id){ending}")
+    read_on(stream)  # the new table has triggers now
+    db.run("INSERT INTO t VALUES ('X', 1, 1); REPLACE INTO t VALUES ('Y', 1, 2); DELETE FROM t")
+    events, _, position = read_on(stream)
+    assert keys(event for event in events if event.deleted) == ["X", "Y"]
+    db.run("""INSERT INTO t VALUES ('A', 1, 1), ('B', 2, 2); ALTER TABLE t DROP COLUMN sku;
+              REPLACE INTO t VALUES (3, 1); UPDATE t SET code = 4 WHERE id = 3; DELETE FROM t WHERE id = 2""")
+    with pytest.raises(Unavailable, match="no column 'sku'"):
+        read_on(stream)
+    events, gaps, _ = read_on(db.connector(resource="t", key='"id"').stream(position))
+    written = [(event.data["id"], event.data["code"]) for event in events if not event.deleted]
+    assert written == [(1, 1), (2, 2), (3, 1), (3, 4)]
+    assert [kind for kind, _ in kinds(gaps)] == ["lost"]
+
+
 @pytest.mark.long
 def test_a_very_wide_table_can_be_followed(db):
     db.run(f"CREATE TABLE t (sku PRIMARY KEY, {', '.join(f'c{number}' for number in range(1200))})")

@@ -1,7 +1,8 @@
 """The SQL of the triggers that record the changes of a table.
 
-SQLite refuses to drop a column that a trigger could not do without.  So wherever these triggers name a column other
-than the key, a subquery offers NULL under the same name, to which the name resolves once the column is gone.
+SQLite refuses to drop a column that a trigger could not do without.  So wherever these triggers name a column, a
+subquery offers NULL under the same name, to which the name resolves once the column is gone.  A flow's key needs that
+too, except for its columns in the primary key, which SQLite never drops.
 
 INSERT OR REPLACE removes the rows in its way without firing delete triggers.  Where such a row can have another key, a
 trigger notes that key before the statement, and a deletion is recorded if the key is gone afterwards.  The notes are
@@ -31,6 +32,7 @@ class Triggers:
         self.layout, self.keys = layout, keys
         self.width = len(layout.columns) + len(keys) + 2 * len(counters)  # the most values that one of them records
         self._counters = counters
+        self._permanent = set(keys) & set(layout.primary_key)
         self.description = self._describe(list(layout.columns))
         self._prefix = f"{change_table}:{layout.name}:"
         self._changes = quote(change_table)
@@ -46,7 +48,7 @@ class Triggers:
 
     def statements(self) -> dict[str, str]:
         """CREATE TRIGGER, by the trigger's name."""
-        old_keys = [f"OLD.{quote(name)}" for name in self.keys]
+        old_keys = [self._old(name) for name in self.keys]
         replaced = self._record_replaced() if self._other_indexes else []
         bodies = {
             "insert": ("AFTER INSERT", [*replaced, self._record_row("insert", [])]),
@@ -75,7 +77,14 @@ class Triggers:
     def _old_counters(self) -> Iterable[str]:
         for name in self._counters:
             yield str(list(self.layout.columns).index(name))
-            yield f"(SELECT (SELECT OLD.{quote(name)}) FROM (SELECT {_nulls([name])}) AS old)"
+            yield self._old(name)
+
+    def _old(self, name: str) -> str:
+        value = f"OLD.{quote(name)}"
+        return value if name in self._permanent else f"(SELECT (SELECT {value}) FROM (SELECT {_nulls([name])}) AS old)"
+
+    def _droppable(self, columns: Iterable[str]) -> list[str]:
+        return [name for name in columns if name not in self._permanent]
 
     def _describe(self, columns: list[str]) -> str:
         return literal(json.dumps([self.layout.name, columns, self.keys, self.layout.kinds]))
@@ -92,7 +101,7 @@ class Triggers:
     def _record_row(self, op: str, more: list[str]) -> str:
         """The row is read again, because another trigger may have changed it since NEW was made."""
         source = f" FROM {self._table} t"
-        if droppable := [name for name in self.layout.columns if name not in self.keys][:DROPPABLE_MAX]:
+        if droppable := self._droppable(self.layout.columns)[:DROPPABLE_MAX]:
             # Selecting from a table lets SQLite flatten the subquery, instead of building it for each row.
             source += f" NATURAL LEFT JOIN (SELECT {_nulls(droppable)} FROM {self._changes} WHERE seq = 0)"
         row = [quote(name) for name in self.layout.columns]
@@ -110,8 +119,9 @@ class Triggers:
     def _note(self, number: int, index: dict[str, str], but_not_itself: str) -> str:
         equal = (f"{quote(name)} = NEW.{quote(name)} COLLATE {quote(collation)}" for name, collation in index.items())
         rival = f"FROM {self._table} t WHERE {' AND '.join(equal)}{but_not_itself}"
-        of_rival, droppable = ("t.", list(index)) if self.keys else ("", self._deleted)
-        keys = ", ".join(f"(SELECT {of_rival}{quote(name)} {rival})" for name in self._deleted)
+        droppable = dict.fromkeys([*index, *self._droppable(self.keys)]) if self.keys else self._deleted
+        columns = (f"t.{quote(name)}" if name in self._permanent else quote(name) for name in self._deleted)
+        keys = ", ".join(f"(SELECT {column} {rival})" for column in columns)
         return (
             f"INSERT INTO {self._changes} (seq, {quoted(_slots(self._deleted))}) "
             f"SELECT {self._first_note + number}, {keys} "
@@ -121,6 +131,8 @@ class Triggers:
     def _record_replaced(self) -> list[str]:
         noted = [f"note.{slot}" for slot in _slots(self._deleted)]
         remains = f"SELECT 1 FROM {self._table} t WHERE {same_key(self.keys, noted) if self.keys else 'FALSE'}"
+        if droppable := self._droppable(self.keys):
+            remains = f"SELECT 1 FROM (SELECT {_nulls(droppable)}) WHERE EXISTS ({remains})"
         source = f" FROM {self._changes} note WHERE note.{self._is_note} AND NOT EXISTS ({remains})"
         deletions = self._record("delete", self._describe(self._deleted), noted, source)
         return [deletions, f"DELETE FROM {self._changes} WHERE {self._is_note}"]
