@@ -75,3 +75,39 @@ def test_a_reload_that_meets_a_deletion_loses_only_the_values_that_it_has_change
     site.until(lambda: rows(pair[0]) == rows(pair[1]) == [("2", "Desk", 90)])
     site.wait(3)
     assert [each["field"] for each in views.conflict_log(site.store)] == logged
+
+
+def reload_before_a_delivered_deletion(site, creator, name, *, truncates):
+    """Return the fields in the conflict log.  The hub deletes the branch's row before it reads the branch's reload."""
+    erp, branch = pair = site.database("erp"), site.database("branch")
+    branch.page_rows = 1
+    site.start(flow("erp") + flow("branch", "in", 'name = "reader"') + flow("branch", "out", 'name = "writer"'))
+    execute(pair[creator], "INSERT INTO items VALUES ('1', 'Lamp', 10), ('2', 'Desk', 90)")
+    site.wait(3)
+    actions.pause(site.store, "reader")
+    site.wait(1)
+    with branch.transaction() as transaction:
+        if truncates:
+            transaction.truncate("items")
+        else:
+            transaction.execute("DELETE FROM items")
+        transaction.execute(f"INSERT INTO items VALUES ('1', '{name}', 10), ('2', 'Desk', 90)")
+    site.wait(1)
+    execute(erp, DELETION)
+    site.until(lambda: len(rows(branch)) == 1)
+    site.wait(1)
+    actions.resume(site.store, "reader")
+    site.wait(10)
+    assert rows(erp) == rows(branch) == [("2", "Desk", 90)]
+    return [each["field"] for each in views.conflict_log(site.store)]
+
+
+@pytest.mark.parametrize("creator", [0, 1])
+@pytest.mark.parametrize("truncates", [True, False])
+def test_an_equal_reload_that_is_read_after_a_delivered_deletion_is_no_conflict(site, creator, truncates):
+    assert reload_before_a_delivered_deletion(site, creator, "Lamp", truncates=truncates) == []
+
+
+@pytest.mark.parametrize("creator", [0, 1])
+def test_a_reload_that_is_read_after_a_delivered_deletion_loses_only_its_changed_value(site, creator):
+    assert reload_before_a_delivered_deletion(site, creator, "Light", truncates=False) == ["name"]

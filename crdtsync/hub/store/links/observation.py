@@ -88,6 +88,8 @@ def _forget_fields(link: Link, rules: Rules, version: Version, own: bool) -> Non
     written = link.written.get(EXISTS, Written())
     deleted_by_hub_at = written.time if own and written.value is not None else None
     link.edits = after_deletion(link.edits, deleted_by_hub_at, rules.policies)
+    if own and link.was_deleted_by_hub and not link.pending.get(EXISTS):  # else a later insert awaits its echo
+        link.written = {EXISTS: written}
 
 
 def _compare(

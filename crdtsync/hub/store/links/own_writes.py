@@ -85,7 +85,9 @@ def note_answer(
             return histories.recompute(link, rules)
     stored = _stored_values(intent, after, applied)
     if EXISTS in stored:
-        link.written = {}
+        # Unread events from before a deletion are judged by the row's writes, so only its echo ends those.
+        has_unread_past = intent.deletes and not (rules.history or link.is_removed)
+        link.written = fields_of(link.written) if has_unread_past else {}
     has_place = not rules.history and version is not None and EXISTS not in intent.values
     for name, value in stored.items():
         echoed = not has_place and _is_echoed(link, name, value)
