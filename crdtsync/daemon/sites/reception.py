@@ -93,7 +93,7 @@ class Reception:
             certificates = (*(() if is_replacing else site.certificates), certificate)[-CERTIFICATES_MAX:]
             with self._store.bucket.batch(sync=True):
                 if request.contents is not None and arrival == "returning":
-                    returns.resume(self._store, site.system, request.contents)
+                    returns.resume(file, self._store, site.system, request.contents)
                 sites.save(self._store, replace(site, certificates=certificates, is_unused=False))
             log.info("The site %s has accepted its invitation.", site.name, extra={"notice": True})
         cluster, is_known = msgspec.structs.asdict(self._hub.node.config.cluster), _has_key(invited, request)

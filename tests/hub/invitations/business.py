@@ -33,6 +33,13 @@ ROWS = (
     "INSERT INTO stock (name, quantity) VALUES ('Tea', 100), ('Jam', 50)",
     "INSERT INTO prices VALUES ('tea', 300), ('jam', 200)",
 )
+ONE_WAY_PRICES = """
+[[flows]]
+system = "erp"
+entity = "prices"
+direction = "in"
+all_columns = true
+"""
 BOOKS = (
     "SELECT name, quantity FROM stock ORDER BY name",
     "SELECT note, state, name FROM orders LEFT JOIN items ON order_id = orders.id "
@@ -86,11 +93,14 @@ class Cluster(SimulatedCluster):
 
 
 class Business:
-    def __init__(self, folder, stack, hub):
+    def __init__(self, folder, stack, hub, *, has_one_way_prices=False):
         self.erp, self.till, self._hub = SQLite(folder / "erp.db"), SQLite(folder / "leeds.db"), hub
         self.erp.run(*TABLES, *ROWS)
         self._file = folder / "hub.toml"
         succeed("hub", "init", self._file, "--from", self.erp.url, "--two-way", "--counters", "stock.quantity")
+        if has_one_way_prices:
+            text = self._file.read_text().replace("\nnew_tables =", '\nexcept = ["prices"]\nnew_tables =')
+            self._file.write_text(text + ONE_WAY_PRICES)
         stack.enter_context(clock.made_virtual())
         names = ["office", "leeds"]
         cluster = Cluster(clock.virtual, names, skews=dict.fromkeys(names, clock.skew), spokes=["leeds"])
@@ -103,19 +113,22 @@ class Business:
     def _own_file(self, system):
         return SiteDatabase(self.till.url, insecure=False).own_file("leeds", system, self.store.name, None)
 
+    def _file_with(self, site):
+        return with_additions(self.office.config.as_loaded, self.store, joining=replace(site, state="joined"))
+
     def join(self):
         """Do what the office and the site do with an invitation, and start the site.  Return how it has arrived."""
         before, config = sites.load(self.store, "leeds"), self.office.config
         is_joined = before is not None and before.state == "joined"
         new = Site("leeds", source="erp", type="sqlite", system="leeds_2" if before else "leeds")
         site = before if is_joined else new
-        shared = shared_part(with_additions(config.as_loaded, self.store, joining=replace(site, state="joined")))
+        shared = shared_part(self._file_with(site))
         contents = describe_database(self._own_file(site.system), shared, stored_namings(self.store, "erp"))
         site, arrival = admit(config, self.store, site, contents)
         if is_joined:
             returns.retire_node(self.store, "leeds")
         if arrival == "returning":
-            returns.resume(self.store, site.system, contents)
+            returns.resume(self._file_with(site), self.store, site.system, contents)
         sites.save(self.store, replace(site, state="joined"))
         until(lambda: site.system in sites.load_file(self.store).sites)
         if not self.cluster.is_up("leeds"):

@@ -5,12 +5,15 @@ from contextlib import ExitStack
 import pytest
 
 from crdtsync.hub.operations import actions
+from crdtsync.hub.recovery.lost_time import RESTORED
+from crdtsync.hub.rules.identity import known
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.invitations.business import Business, after_trade, first_sales, sell, trade
 from tests.hub.whole_databases.databases import has
 
 LOGGED = "SELECT count(*) FROM crdtsync_leeds_changes"
+MARK = "SELECT counter FROM crdtsync_hubs WHERE system_name = 'leeds'"
 
 
 @pytest.fixture
@@ -50,6 +53,13 @@ def a_sale_that_has_left_the_log(business):
     return ["read"]
 
 
+def a_mark(business):
+    """The node renews its mark after the sale has left the log, and has delivered nothing."""
+    notes = a_sale_that_has_left_the_log(business)
+    until(lambda: business.till.run(MARK)[0][0] > known.load(business.store, "leeds").counter, 120)
+    return notes
+
+
 def a_delivery(business):
     business.site.stop()
     sell(business.erp, "delivered")
@@ -76,7 +86,7 @@ def trade_and_return(business, *, is_removed):
         pytest.param(a_delivery, False, marks=pytest.mark.long),
         *(
             pytest.param(unheard, is_removed, marks=pytest.mark.long)
-            for unheard in (nothing, a_sale_that_has_left_the_log)
+            for unheard in (nothing, a_sale_that_has_left_the_log, a_mark)
             for is_removed in (False, True)
         ),
     ],
@@ -102,6 +112,20 @@ def test_a_counter_waits_for_a_person_if_an_unheard_delivery_has_left_the_log(bu
     side = next(each["system"] for each in conflict["sides"] if each["value"] == dict(expected[0])["Tea"])
     actions.resolve(business.store, conflict["id"], by="dana", reason="It was counted.", side=side)
     business.agree(expected)
+
+
+@pytest.mark.long
+def test_an_unheard_mark_counts_as_a_restore_if_the_site_has_a_one_way_table(stack, hub, tmp_path):
+    """Deliveries to such a table have no numbers, so only the mark can show them."""
+    business = Business(tmp_path, stack, hub, has_one_way_prices=True)
+    business.join()
+    business.agree()
+    first_sales(business.erp, business.till)
+    business.agree()
+    a_mark(business)
+    business.lose_node()
+    assert business.join() == "returning"
+    until(lambda: business.store.rows.get(RESTORED), 60)
 
 
 @pytest.mark.long

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.rules.identity.known import Known
 from crdtsync.hub.schema.setup.site_contents import Contents
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import removed_sites
 from crdtsync.hub.store.inventory import usage as usages
@@ -25,8 +26,11 @@ def retire_node(store: State, name: str) -> None:
     store.rows.delete(state.HEARTBEATS + name)
 
 
-def resume(store: State, system: str, contents: Contents) -> None:
-    """Prepare the state of a system for its returning database.  Call it in the batch that stores the site's entry."""
+def resume(config: HubConfig, store: State, system: str, contents: Contents) -> None:
+    """Prepare the state of a system for its returning database.  Call it in the batch that stores the site's entry.
+
+    `config` is the office's file with that site.
+    """
     before = known.load(store, system)
     for node, removed in removed_sites.load_all(store).items():
         if system in removed.systems:
@@ -38,11 +42,14 @@ def resume(store: State, system: str, contents: Contents) -> None:
         return
     if not _knows_all(StoredNumbers(store, system), before.hub, contents.deliveries.get(before.hub, [])):
         before = before.behind(contents.identity)
+    elif all(config.two_way(flow) for flow in config.flows_of(system) if flow.outbound):  # only these have numbers
+        # A later mark then shows only that the lost node has run on, and must not be taken for forgotten writes.
+        before = replace(before, counter=max(before.counter, before.counter_in(contents.identity)))
     known.save(store, system, before)
 
 
 def _knows_all(stored: StoredNumbers, hub: str, numbers: list[int]) -> bool:
-    """Return whether the database's numbers prove that it has had no delivery of which the office has not heard.
+    """Return whether the database's numbers prove that it has had no two-way delivery unknown to the office.
 
     The mark cannot prove that, since it is renewed only every few seconds.
     """
