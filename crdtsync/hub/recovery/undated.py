@@ -121,7 +121,9 @@ class UndatedEdits:
         rivals = []
         for one in reversed(candidates[:-1]) if since < last.time else ():
             basis = self._basis(record, name, one)
-            is_unseen = one.time > max(since, BLANK)
+            # The value that the last edit has replaced competes only while a row still shows it.
+            is_replaced = last.old is not None and one.value == last.old and not self._has_row(record, one)
+            is_unseen = one.time > max(since, BLANK) and not is_replaced
             # A first null may only mean that the value which the hub has written elsewhere is yet to come.
             is_edit = basis >= Basis.REPORTED or (basis is Basis.ECHOED and last.value is last.old is None)
             if is_unseen and is_edit and one.value != last.value:
