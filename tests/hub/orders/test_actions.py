@@ -11,7 +11,7 @@ from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.rules.ids.translator import Translator
 from crdtsync.hub.store import state
-from tests.hub.helpers import rows
+from tests.hub.helpers import rows, until
 from tests.hub.ids.databases import SQLite
 from tests.hub.orders.cycle import DATABASES, HUB_FILE, eventually, letters, shipped
 
@@ -259,6 +259,8 @@ def test_an_order_that_the_shop_opens_again_is_not_cancelled_again(start, erp, w
     erp.cancel(order)
     eventually(lambda: (woo.order_status(sale), woo.pending_webhooks), ("cancelled", 0))
     await_deliveries(erp, woo, 1)
+    second = int(time.time())
+    eventually(lambda: int(time.time()) > second, True)  # the next test has a reopening within the same second
     woo.set_status(sale, "processing")
     eventually(lambda: erp.column(order, "status"), "open")
     actions.backfill(running.pipeline.state, "woo.order.cancellations")
@@ -266,6 +268,20 @@ def test_an_order_that_the_shop_opens_again_is_not_cancelled_again(start, erp, w
     assert woo.order_status(sale) == "open"
     erp.cancel(order)
     eventually(lambda: ["was taken back" in reason for reason in reasons(running)], [True])
+
+
+@pytest.mark.long
+@pytest.mark.xfail(raises=AssertionError, strict=False, reason="An open fault, unless the second ends in between.")
+def test_an_order_that_the_shop_opens_again_within_the_same_second_is_open_in_the_erp(start, erp, woo):
+    start({"woo": woo})
+    sale = woo.sell({"A": 1})
+    order = erp.await_order({"A": 1})
+    time.sleep(1 - time.time() % 1)
+    erp.cancel(order)
+    eventually(lambda: (woo.order_status(sale), woo.pending_webhooks), ("cancelled", 0))
+    woo.set_status(sale, "processing")
+    await_deliveries(erp, woo, 1)
+    until(lambda: erp.column(order, "status") == "open", 5)
 
 
 @pytest.mark.long
