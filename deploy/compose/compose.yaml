@@ -17,7 +17,7 @@ x-mounts:
 
 x-node: &node
   <<: *restricted
-  image: crdtsync:0.6.0
+  image: crdtsync:0.7.0
   pull_policy: never
   command: [start, /var/lib/crdtsync/data, --config, /etc/crdtsync/node.toml]
   depends_on:
@@ -40,7 +40,7 @@ services:
   # Creates the certificates on the first start. The authority's key stays in a volume that the nodes do not mount.
   certificates:
     <<: *restricted
-    image: crdtsync:0.6.0
+    image: crdtsync:0.7.0
     build: {context: ../.., dockerfile: deploy/Containerfile}
     network_mode: none
     entrypoint: [sh, -ec]
