@@ -1,8 +1,8 @@
 """The additions that come alone in their transactions, and which the hub may take for stock-takes.
 
-If two of them bring a counter to the same number by chance, no log tells them from one stock-take that both sites have
-entered.  The operator answers such a question only if two sites have added just those amounts to that row, and if the
-guide to counters says that the hub asks about them.  Nothing is forgotten, since a restored hub may ask again.
+Two sites may each add to a counter, and happen to reach the same number.  Their logs then look as if both had entered
+the same stock-take, so the hub asks.  The operator answers only if two sites have added just those amounts to that row,
+and if the guide to counters says that the hub asks about them.  It keeps them all, as a restored hub may ask again.
 """
 
 import json

@@ -88,7 +88,7 @@ def test_the_operator_finds_a_row_whose_tag_is_part_of_a_wider_key(trial, key):
 
 @pytest.mark.slow
 def test_the_operator_closes_a_warning_about_doubled_rows_that_are_only_new(mariadb_server, tmp_path):
-    """To the hub, a row that both sites have replaced by others looks like one that each has given another form."""
+    """Both sites delete one row and insert a new one.  The hub cannot tell that from two edits of the deleted row."""
     setup = Setup((MARIADB, MARIADB), has_incidents=True)
     with trial_of(Plan(1, setup, ()), tmp_path, lambda kind: mariadb_server, 120) as trial:
         trial._prepare(Dice(1))

@@ -53,7 +53,7 @@ class Entry(Struct):
     body: str = ""  # of a function
     table: str = ""  # of a table: its resource
     attribute: Attribute | None = None  # of a column
-    own_identity: str = ""  # of a replica identity that the hub has set, and no person: its setting
+    own_identity: str = ""  # of a replica identity: its setting, such as FULL, if it is the hub that has set it
 
 
 @dataclass(frozen=True, slots=True)
