@@ -271,15 +271,17 @@ def test_an_order_that_the_shop_opens_again_is_not_cancelled_again(start, erp, w
 
 
 @pytest.mark.long
-@pytest.mark.xfail(raises=AssertionError, strict=False, reason="An open fault, unless the second ends in between.")
-def test_an_order_that_the_shop_opens_again_within_the_same_second_is_open_in_the_erp(start, erp, woo):
+@pytest.mark.xfail(raises=AssertionError, strict=True, reason="An open fault, listed in docs/evaluate/maturity.md.")
+def test_an_order_that_the_shop_opens_again_within_the_same_second_is_open_in_the_erp(start, erp, woo, monkeypatch):
     start({"woo": woo})
     sale = woo.sell({"A": 1})
     order = erp.await_order({"A": 1})
-    time.sleep(1 - time.time() % 1)
+    second = int(time.time())
+    monkeypatch.setattr(woo.shop, "now", lambda: second)
     erp.cancel(order)
     eventually(lambda: (woo.order_status(sale), woo.pending_webhooks), ("cancelled", 0))
     woo.set_status(sale, "processing")
+    monkeypatch.undo()
     await_deliveries(erp, woo, 1)
     until(lambda: erp.column(order, "status") == "open", 5)
 
