@@ -121,14 +121,19 @@ def test_a_return_to_the_key_of_a_quarantined_row_is_a_dead_letter(chain, cluste
         has(each, "SELECT * FROM card", [("c", 7, 1)])
 
 
-@pytest.mark.parametrize("late", ["office", "york"])
-def test_a_forgotten_move_needs_no_answer(chain, cluster, caplog, monkeypatch, late):
+@pytest.fixture(params=["office", "york"])
+def delay_comparison(request, monkeypatch):
+    """Return a function after which the hub compares one of the databases later than the others."""
     run = SourcePass.run
 
     def run_late(current):
-        yield 1 if current._flow.system == late else 0
+        yield 1 if current._flow.system == request.param else 0
         return (yield from run(current))
 
+    return partial(monkeypatch.setattr, SourcePass, "run", run_late)
+
+
+def test_a_forgotten_move_needs_no_answer(chain, cluster, caplog, delay_comparison):
     office, leeds, york = chain.open(action="ON DELETE CASCADE")
     leeds.run(new_customer("cy", 1), *new_sale("c1", "cy"))
     sales = [f"b{number}" for number in range(2, 30)]  # a deletion with so many children would need an answer
@@ -140,7 +145,7 @@ def test_a_forgotten_move_needs_no_answer(chain, cluster, caplog, monkeypatch, l
     stop_and_prune(chain, leeds)
     office.run("DELETE FROM crdtsync_office_changes")
     york.run("DELETE FROM crdtsync_york_changes")
-    monkeypatch.setattr(SourcePass, "run", run_late)
+    delay_comparison()
     restore()
     chain.start()
     clock.sleep(20)
@@ -212,6 +217,7 @@ def test_an_answer_that_keeps_a_missing_row_outlasts_the_echo_of_its_deletion(ch
     has(leeds, "SELECT * FROM card", [])
     stop_and_prune(chain, leeds)
     york.run("DELETE FROM crdtsync_york_changes")
+    delay_comparison()
     restore()
     chain.start()
     clock.sleep(20)
@@ -220,3 +226,21 @@ def test_an_answer_that_keeps_a_missing_row_outlasts_the_echo_of_its_deletion(ch
     clock.sleep(20)
     for each in office, leeds, york:
         has(each, "SELECT * FROM card", rows)
+
+
+@pytest.mark.xfail(raises=AssertionError, strict=True, reason="An open fault, listed in docs/evaluate/maturity.md.")
+def test_a_row_stays_in_its_branch_while_the_hub_asks_where_it_belongs(chain, cluster, delay_comparison):
+    office, leeds, york = chain.open(action="ON DELETE CASCADE")
+    restore = back_up(chain, cluster)
+    office.run(edit("ann", "branch_id = 2"))
+    holds(york, ANN, BOB)
+    stop_and_prune(chain, leeds)
+    office.run(edit("ann", "branch_id = 3"), "DELETE FROM crdtsync_office_changes")
+    york.run("DELETE FROM crdtsync_york_changes")
+    delay_comparison()
+    restore()
+    chain.start()
+    clock.sleep(20)
+    holds(york, ANN, BOB)
+    holds(leeds)
+    assert [each["field"] for each in views.conflict_log(chain.store, status="open")] == ["branch_id"]
