@@ -71,7 +71,8 @@ def headlines(runs: Sequence[Run]) -> str:
 def comparison(*ratios: float) -> str:
     """Say how fast a peer is. Each of the `ratios` is crdtsync's rate over the peer's."""
     if min(ratios) * AS_FAST <= 1:
-        return f"**{_range([1 / ratio for ratio in ratios])} times as fast**"
+        factors = [1 / ratio for ratio in ratios]
+        return f"**{_range(factors) if min(factors) > 1 else 'up to ' + _rounded(max(factors))} times as fast**"
     return "about as fast" if max(ratios) < AS_FAST else f"slower: crdtsync is {_range(ratios)} times as fast"
 
 

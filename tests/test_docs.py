@@ -70,6 +70,7 @@ def test_the_readme_says_which_side_is_faster() -> None:
     assert said[:3] == ["**11 times as fast**", "**2.8 times as fast**", "about as fast"]
     assert said[3] == "slower: crdtsync is 2.3 times as fast"
     assert publish.comparison(0.25, 0.5) == "**2 to 4 times as fast**"
+    assert publish.comparison(0.25, 1.1) == "**up to 4 times as fast**"
     table = (ROOT / "README.md").read_text().partition(publish.BEGIN)[2]
     measured = {target.id for run in publish.published_runs(ROOT) for target in run.workload.targets}
     for headline in publish.HEADLINES:
