@@ -26,7 +26,8 @@ TYPES = ("gcounter", "pncounter", "gset", "orset", "lwwregister", "mvregister", 
          "maxregister", "minregister", "fwwregister", "ledger", "boundedcounter", "sortedset",
          "decimalcounter")  # fmt: skip
 MODULES = ("", ".aio", ".backup", ".client", ".node", ".service", ".ops.metrics", ".ops.logs", ".ops.cli.main", ".sim",
-           ".sim.study", ".web", ".testing", ".testing.shopify", ".testing.woocommerce", ".redis")  # fmt: skip
+           ".sim.study", ".web", ".testing", ".testing.shopify", ".testing.woocommerce", ".redis",
+           ".django")  # fmt: skip
 
 
 @contextmanager

@@ -106,7 +106,7 @@ def main(version: str) -> None:
             alike.setdefault(json.dumps(members(name, owner, documented)), []).append(name)
         python = {" ".join(names): json.loads(text) for text, names in alike.items()}
         sections: dict[str, Any] = {"python": python, **facts.collect(objects, Path(directory))}
-    events = docs.partition("Among the events:")[2].partition("\n## ")[0]
+    events = docs.split("| `crdtsync_events_total` |")[1].partition("\n## ")[0]
     listed = set(re.findall(r"\w+", " ".join(re.findall(r"^\| (`.*?) \|", events, re.MULTILINE))))
     sections["names"]["counters"] = sorted(listed.intersection(sections["names"]["counters"]))
     blocks = []
