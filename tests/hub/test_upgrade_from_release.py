@@ -1,4 +1,4 @@
-"""Hub processes of releases 0.2.0 to 0.6.0 are replaced by this version.  The releases come from the git history."""
+"""Hub processes of releases 0.2.0 to 0.7.0 are replaced by this version.  The releases come from the git history."""
 
 import base64
 import io
@@ -34,7 +34,14 @@ from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 
-RELEASES = {"0.2.0": "25300da8", "0.3.0": "05d7b637", "0.4.0": "8e82e4b8", "0.5.0": "178cee52", "0.6.0": "0d1b14d5"}
+RELEASES = {
+    "0.2.0": "25300da8",
+    "0.3.0": "05d7b637",
+    "0.4.0": "8e82e4b8",
+    "0.5.0": "178cee52",
+    "0.6.0": "0d1b14d5",
+    "0.7.0": "9d41f651",
+}
 NEW = Path(crdtsync.__file__).parent.parent
 NAMES = ("a", "b", "c")
 PATIENCE = 120
@@ -427,7 +434,7 @@ def test_a_cluster_is_upgraded_one_node_at_a_time(old, tmp_path):
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("version", ["0.4.0", "0.5.0", "0.6.0"])
+@pytest.mark.parametrize("version", ["0.4.0", "0.5.0", "0.6.0", "0.7.0"])
 def test_hubs_of_a_release_and_of_this_version_take_over_from_each_other(version, tmp_path, tmp_path_factory):
     release, erp = unpacked(version, tmp_path_factory), kills.sqlite(tmp_path / "erp.db")
     order = {"erp": ["a", "b", "c"], "shop": ["b", "c", "a"], "copy": ["c", "a", "b"]}
@@ -561,7 +568,7 @@ def come_to_rest(member, version, source, target):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", ["mariadb", "sqlite"])
 @pytest.mark.parametrize("options", [(), ("--two-way",)], ids=["one-way", "two-way"])
-@pytest.mark.parametrize("version", ["0.3.0", "0.4.0", "0.5.0", "0.6.0"])
+@pytest.mark.parametrize("version", ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"])
 def test_an_upgraded_hub_asks_nothing_and_writes_nothing(version, kind, options, tmp_path, tmp_path_factory, request):
     release = unpacked(version, tmp_path_factory)
     source, file = Postgres(request.getfixturevalue("postgres_dsn")), tmp_path / "hub.toml"

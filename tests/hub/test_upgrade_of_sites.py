@@ -1,4 +1,4 @@
-"""An office and an invited branch of release 0.6.0 share a counter, and are upgraded one after the other."""
+"""An office and an invited branch of a release share a counter, and are upgraded one after the other."""
 
 import json
 import subprocess
@@ -69,10 +69,11 @@ class Site:
 
 
 @pytest.mark.parametrize("first", ["office", "branch"])
-@pytest.mark.parametrize("version", ["0.6.0"])
+@pytest.mark.parametrize("version", ["0.6.0", "0.7.0"])
 def test_every_sale_counts_once_while_the_sites_are_upgraded(version, first, tmp_path, tmp_path_factory, request):
     release, address, sales = unpacked(version, tmp_path_factory), f"127.0.0.1:{free_port()}", []
-    office, branch = Site(tmp_path, "office", "--hub", "hub.toml", "--listen", address, *TLS), Site(tmp_path, "branch")
+    office = Site(tmp_path, "office", "--hub", "hub.toml", "--listen", address, "--serve", "127.0.0.1:0", *TLS)
+    branch = Site(tmp_path, "branch")
     request.addfinalizer(office.kill)
     request.addfinalizer(branch.kill)
 

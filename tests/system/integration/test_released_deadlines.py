@@ -15,7 +15,7 @@ from tests.system.integration.waiting import until
 pytestmark = pytest.mark.long
 
 
-@pytest.fixture(params=["25300da8", "05d7b637", "8e82e4b8", "178cee52", "0d1b14d5"])
+@pytest.fixture(params=["25300da8", "05d7b637", "8e82e4b8", "178cee52", "0d1b14d5", "9d41f651"])
 def old(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Released]:
     released = Released(unpack_release(tmp_path, request.param))
     yield released

@@ -105,7 +105,7 @@ def writing(members: list[Member]) -> Iterator[Any]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("gracefully", [True, False], ids=["closed", "killed"])
-@pytest.mark.parametrize("commit", [COMMIT, "178cee52", "0d1b14d5"])
+@pytest.mark.parametrize("commit", [COMMIT, "178cee52", "0d1b14d5", "9d41f651"])
 def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: bool, commit: str) -> None:
     source = unpack_release(tmp_path, commit)
     with ExitStack() as stack:
@@ -166,7 +166,7 @@ def test_snapshots_of_records_pass_between_releases(tmp_path: Path, commit: str)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [COMMIT, "0d1b14d5"])
+@pytest.mark.parametrize("commit", [COMMIT, "0d1b14d5", "9d41f651"])
 def test_busy_writers_replicate_with_a_released_node(tmp_path: Path, commit: str) -> None:
     """Writers that never pause send far larger pushes than a release did, and hold them back for longer."""
     counts = {"old": 3_000, "first": 30_000, "second": 30_000}
