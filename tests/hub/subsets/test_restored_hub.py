@@ -217,7 +217,6 @@ def test_an_answer_that_keeps_a_missing_row_outlasts_the_echo_of_its_deletion(ch
     has(leeds, "SELECT * FROM card", [])
     stop_and_prune(chain, leeds)
     york.run("DELETE FROM crdtsync_york_changes")
-    delay_comparison()
     restore()
     chain.start()
     clock.sleep(20)
