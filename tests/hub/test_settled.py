@@ -390,13 +390,14 @@ def test_a_two_way_flow_that_stops_midway_is_due_the_rest_again(monkeypatch, han
 
 
 @given(data=st.data())
-def test_a_damaged_row_is_refused_or_read_but_never_crashes(data):
+def test_a_damaged_row_is_refused_or_read_but_never_crashes(broken_rules, data):
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY))
         for version in (1, 2):
             apply(pipeline, "a", version, "K")
             deliver(pipeline, "b", "K")
             apply(pipeline, "b", 1, "K", own=True)
+        assert not broken_rules.take()
         register = node.lwwregister("~hub/e/item/m/K")
         row = bytearray(register.value)
         row[data.draw(st.integers(2, len(row) - 1))] = data.draw(st.integers(0, 255))
@@ -405,6 +406,7 @@ def test_a_damaged_row_is_refused_or_read_but_never_crashes(data):
             apply(pipeline, "a", 3, "K")
         except (ValueError, TypeError, LookupError, ArithmeticError, AssertionError):
             assert node.get("item:K") == {"x": 2}
+    broken_rules.take()  # the damage itself can break a rule, for example by giving the record a time of deletion
 
 
 def test_keys_that_were_handed_over_are_due_again_after_a_failure(monkeypatch):
