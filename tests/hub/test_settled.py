@@ -22,7 +22,9 @@ from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.kit import compiled
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records import shared_links
+from crdtsync.hub.records.invariants import broken_by_record
 from crdtsync.hub.records.settling import essentials
+from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.merging import service_writes
 from crdtsync.hub.stages.commit.followers import MapFollower
@@ -389,6 +391,17 @@ def test_a_two_way_flow_that_stops_midway_is_due_the_rest_again(monkeypatch, han
         assert sorted(written) == list("JKLMN")
 
 
+REFUSALS = (ValueError, TypeError, LookupError, ArithmeticError, AssertionError)
+
+
+def is_valid(row):
+    """Return whether a record's row can be read, and breaks no rule."""
+    try:
+        return not any(broken_by_record("K", read_merged(row), (), is_derived=False))
+    except REFUSALS:
+        return False
+
+
 @given(data=st.data())
 def test_a_damaged_row_is_refused_or_read_but_never_crashes(broken_rules, data):
     with crdtsync.open(None) as node:
@@ -401,12 +414,13 @@ def test_a_damaged_row_is_refused_or_read_but_never_crashes(broken_rules, data):
         register = node.lwwregister("~hub/e/item/m/K")
         row = bytearray(register.value)
         row[data.draw(st.integers(2, len(row) - 1))] = data.draw(st.integers(0, 255))
-        register.set(bytes(row[: data.draw(st.sampled_from([len(row), len(row) // 2, len(row) - 1]))]))
+        register.set(damaged := bytes(row[: data.draw(st.sampled_from([len(row), len(row) // 2, len(row) - 1]))]))
         try:
             apply(pipeline, "a", 3, "K")
-        except (ValueError, TypeError, LookupError, ArithmeticError, AssertionError):
+        except REFUSALS:
             assert node.get("item:K") == {"x": 2}
-    broken_rules.take()  # the damage itself can break a rule, for example by giving the record a time of deletion
+    if broken := broken_rules.take():  # the hub may keep a fault that the row has had, but must not cause one
+        assert not is_valid(damaged), broken
 
 
 def test_keys_that_were_handed_over_are_due_again_after_a_failure(monkeypatch):
