@@ -277,11 +277,11 @@ def test_an_order_that_the_shop_opens_again_within_the_same_second_is_open_in_th
     sale = woo.sell({"A": 1})
     order = erp.await_order({"A": 1})
     second = int(time.time())
-    monkeypatch.setattr(woo.shop, "now", lambda: second)
-    erp.cancel(order)
-    eventually(lambda: (woo.order_status(sale), woo.pending_webhooks), ("cancelled", 0))
-    woo.set_status(sale, "processing")
-    monkeypatch.undo()
+    with monkeypatch.context() as patch:
+        patch.setattr(woo.shop, "now", lambda: second)
+        erp.cancel(order)
+        eventually(lambda: (woo.order_status(sale), woo.pending_webhooks), ("cancelled", 0))
+        woo.set_status(sale, "processing")
     await_deliveries(erp, woo, 1)
     until(lambda: erp.column(order, "status") == "open", 5)
 
