@@ -2,7 +2,8 @@
 
 Two sites may each add to a counter, and happen to reach the same number.  Their logs then look as if both had entered
 the same stock-take, so the hub asks.  The operator answers only if two sites have added just those amounts to that row,
-and if the guide to counters says that the hub asks about them.  It keeps them all, as a restored hub may ask again.
+and if the guide to counters says that the hub asks about them.  No addition is forgotten, since a restored hub
+may ask again.
 """
 
 import json
