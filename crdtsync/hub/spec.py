@@ -165,7 +165,8 @@ class Field(Table):
     locations: list[str] = []  # of a ledger.  Each becomes a ledger of its own, and this field is their total
     placeholder: str | None = None  # in place of a personal value that `regions` withholds; `{key}` is the record's key
     nullable: bool = False  # of a ledger: a change of the level to null ends it, until the next count
-    start: Literal["added", "shared"] = "added"  # of a sum: whether the systems' first values add up, or count once
+    # Whether the systems' first values add up, or count once.  A sum for which the file does not say gets "shared"
+    start: Literal["added", "shared"] = "added"
 
     def placeholder_for(self, key: str) -> str | None:
         return None if self.placeholder is None else self.placeholder.replace("{key}", key)
@@ -270,7 +271,7 @@ class Flow(Table):
     since: str = ""  # with `deliver = "changes"`: the time of the first change to send.  Empty: the flow's first start
     when: str = ""  # with `deliver = "changes"`: a condition on `old` and `new`
     table_like: str = ""  # a system.  The hub creates the flow's table like the entity's there, and adds new columns
-    all_columns: bool = False  # without a `map`: the columns of its table, whichever fields the entity lists
+    all_columns: bool = False  # its table's columns, whichever fields the entity lists; see `config/implied.py`
     foreign_keys: dict[str, str] = {}  # of the entity
     unexplained: Literal["correct", "adjust", "conflict"] = "correct"  # for a level that no order explains in time
     sells: Sells | None = None
@@ -280,9 +281,9 @@ class Flow(Table):
     atomic: bool = True  # of an entity with partitions: they write a source's transaction to a database together
     own_keys: Share | None = None  # in a partition.  `scan` and `read_range` may leave out the records with other keys
     # New fields go at the end, since programs may pass the earlier ones by position.
-    explicit_deletes_share: Annotated[float, Meta(ge=0, le=1)] = 0  # of the table in a minute; 0 is no limit
+    explicit_deletes_share: Annotated[float, Meta(ge=0, le=1)] = 0.5  # of the table in a minute; 0 is no limit
     reload_wait: Seconds = Seconds(600)  # for which a few rows may be missing after a table was emptied or replaced
-    existing: Literal["overwrite", "ask"] = "overwrite"  # a target's own rows that have the keys of records
+    existing: Literal["overwrite", "ask"] = "ask"  # a target's own rows that have the keys of records
     schema: Literal["columns", "whole"] = "columns"  # with `table_like`: `whole` also copies indexes, views and so on
     create_table: dict[str, str] = {}  # the columns with which the hub creates a missing table; see `config/columns.py`
     opening_count: bool = False  # with `counts = false`: the system's level opens a ledger that has had no count
@@ -451,7 +452,7 @@ class System(Table):
     poll_interval: Seconds = Seconds(60)
     settings: Any = None  # the connector's own keys, as an instance of its `Settings`
     region: str = ""  # for the entities' `regions`
-    guard_triggers: bool | None = None  # the hub may alter a database's triggers.  False: it takes its guards out
+    guard_triggers: bool = True  # the hub may alter a database's triggers.  False: it takes its guards out
     triggers: dict[str, Literal["guard", "run"]] = {}  # by `table.trigger`, in place of the hub's own judgement
     # It counts in a range or a series of its own also where an entity has local ids.  All such systems have equal ids
     ids: Literal["", "ranges", "interleaved"] = ""
@@ -638,7 +639,8 @@ class HubConfig:
     namings: list[Naming] = field(default_factory=list)  # which its flows have got
     sagas: dict[str, Saga] = field(default_factory=dict)  # its entities and flows include theirs
     stated_policies: set[tuple[str, str]] = field(default_factory=set)  # (entity, field) for each `merge` in the file
-    widened_flows: set[str] = field(default_factory=set)  # that have got `all_columns` from `config/counters.py`
+    widened_flows: set[str] = field(default_factory=set)  # that have `all_columns`, although the file does not say so
+    implied_starts: set[tuple[str, str]] = field(default_factory=set)  # (entity, field) for each sum without `start`
     sites: Sites | None = field(default=None, repr=False)
     without_settings: dict[str, str] = field(default_factory=dict)  # by system, why; see `config/elsewhere.py`
 

@@ -12,6 +12,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config.counters import ANSWERS, with_counters
 from crdtsync.hub.config.file import read_again
 from crdtsync.hub.config.ids import counts_in_ranges, is_database, is_local
+from crdtsync.hub.config.implied import as_it_has_run
 from crdtsync.hub.config.renames import NAMINGS, TRACKED, Followed, namings_in, stored_namings, with_namings
 from crdtsync.hub.config.sites import allowed, branch, office
 from crdtsync.hub.spec import Addition, Group, HubConfig, Naming
@@ -97,7 +98,7 @@ def with_additions(config: HubConfig, store: State, joining: Site | None = None)
             config, _or_kept(store, _additions_to(config, store, namings)), namings, _later_successors(store)
         )
         office.check_size(config)
-    return with_counters(_with_kept_ranges(config, store), store)
+    return with_counters(as_it_has_run(_with_kept_ranges(config, store), store), store)
 
 
 def _or_kept(store: State, additions: list[Addition]) -> list[Addition]:

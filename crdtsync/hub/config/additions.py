@@ -146,5 +146,5 @@ def _has_flow(flows: list[Document], wildcard: Document, entity: str) -> bool:
 
 def own_flow(wildcard: Document, entity: str | list[str], own: Document) -> Document:
     """Return a flow for some entities that has the keys of the one with "*", except for its `own`."""
-    flow = {key: value for key, value in wildcard.items() if key not in Group.__struct_encode_fields__}
-    return flow | {"entity": entity} | own | ({"all_columns": False} if "map" in own else {})
+    left_out = {*Group.__struct_encode_fields__, *(["all_columns"] if "map" in own else [])}
+    return {key: value for key, value in wildcard.items() if key not in left_out} | {"entity": entity} | own

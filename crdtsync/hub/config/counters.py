@@ -85,5 +85,5 @@ def with_counters(config: HubConfig, store: State) -> HubConfig:
         replace(flow, fields=entities[flow.entity].fields, all_columns=flow.all_columns or flow.name in widened)
         for flow in config.flows
     ]
-    original = config.without_additions
+    widened, original = widened | config.widened_flows, config.without_additions
     return dataclasses.replace(config, entities=entities, flows=flows, widened_flows=widened, original=original)

@@ -18,7 +18,7 @@ from urllib.parse import unquote
 import msgspec
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config import elsewhere, keyless, sagas, shorthands, stock
+from crdtsync.hub.config import elsewhere, implied, keyless, sagas, shorthands, stock
 from crdtsync.hub.config.additions import merge
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.extension import file_extension_of
@@ -208,8 +208,11 @@ class _Reader:
         self.extend_amended_maps()
         flows = document["flows"]
         groups = {index: group for index, table in enumerate(flows) if (group := self.group(index, table))}
-        config.flows = [self.flow(index, table) for index, table in enumerate(expand_flows(config, flows, groups))]
+        tables = expand_flows(config, flows, groups)
+        config.flows = [self.flow(index, table) for index, table in enumerate(tables)]
         _name_flows(config.flows)
+        stated = (flow for flow, table in zip(config.flows, tables, strict=True) if "all_columns" in table)
+        implied.take_all_columns(config, {flow.name for flow in stated})
         for name in config.sagas:
             sagas.add_flows(config, name)
         copied_whole = {flow.entity for flow in config.flows if flow.schema == "whole"}
@@ -331,6 +334,9 @@ class _Reader:
         stated = (field for field, spec in fields.items() if isinstance(spec, str) or "merge" in spec)
         self.config.stated_policies |= {(name, field) for field in stated}
         for field, spec in list(entity.fields.items()):
+            if spec.merge == "sum" and (fields[field] == "sum" or "start" not in fields[field]):
+                spec.start = "shared"
+                self.config.implied_starts.add((name, field))
             try:
                 entity.fields |= stock.location_fields(field, spec, entity.fields)
             except ValueError as error:
@@ -393,9 +399,9 @@ class _Reader:
             raise self.fail((*keys, next(iter(own))), f'`{next(iter(own))}` is for a flow with entity = "*".')
         group = self.convert(own, Group, keys)
         if group.new_tables or group.known_tables is not None:
-            is_read = table.get("direction") != "out" and table.get("all_columns")
+            is_read = table.get("direction") != "out" and table.get("all_columns", "map" not in table)
             if not (connector and self.config.systems[table["system"]].type in DATABASES and is_read):
-                message = "`new_tables` is for a flow that reads one PostgreSQL, MySQL or SQLite, with `all_columns`."
+                message = "`new_tables` is for a flow that reads all columns from one PostgreSQL, MySQL or SQLite."
                 raise self.fail((*keys, "new_tables"), message)
             self.config.followed[table["system"]] = group
         return group

@@ -298,7 +298,6 @@ def _system(
             found += connector.check_fence() if connect and has_leases else []
             if connect and (identity := identify(connector)) is not None:
                 found += mix_ups.shared_tables(config, name, identity, answers)
-                found += mix_ups.own_rows(config, connector, identity)
                 answers[name] = identity
     except Unavailable as error:
         found.append(Problem(str(error)))

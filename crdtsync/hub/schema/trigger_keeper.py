@@ -161,7 +161,7 @@ class TriggerKeeper:
         """Returns what was refused."""
         triggers, refusals, holds = connector.triggers(), [], dict[str, str]()
         try:
-            if verdicts and self._system.guard_triggers is not None:
+            if verdicts:
                 triggers.recover()
         except GuardRefused as error:
             refusals.append(f"A trigger in {self._system.name} is only half replaced. {error}")
@@ -191,7 +191,7 @@ class TriggerKeeper:
         config = self._pipeline.config
         leaving = (each for each, is_wanted in changes if not is_wanted)
         needed = {each.trigger.label for each in leaving if each.needs_guard and not each.is_optional}
-        given_up = {*needed, *(self._notes.get(GIVEN_UP) or ())} if self._system.guard_triggers is False else ()
+        given_up = () if self._system.guard_triggers else {*needed, *(self._notes.get(GIVEN_UP) or ())}
         self._note(GIVEN_UP, sorted(given_up) or None)
         if self._is_drained or not needed:
             return changes

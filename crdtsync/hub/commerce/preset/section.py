@@ -37,7 +37,6 @@ NEEDS: dict[Part, Part] = {
     "cancellations": "orders",
     "notes": "orders",
 }
-DELETES_SHARE = 0.5  # of a table within a minute, above which a person is asked
 WOOCOMMERCE = "woocommerce"  # the type of a system
 FIELD_TYPES = ("integer", "decimal", "boolean", "datetime")
 
@@ -126,7 +125,6 @@ def _field(table: Table, name: str) -> Keys:
 def _of_database(section: Shop, name: str, table: Table) -> Keys:
     flow: Keys = {"system": section.database, "entity": table.entity, "direction": table.direction}
     flow |= {"resource": section.tables.get(name, name), "key": next(iter(table.columns))}
-    flow |= {"explicit_deletes_share": DELETES_SHARE} if table.part == "products" else {}
     if table.is_movements:
         movements = {"field": "stock", "amount": "quantity", "receipts": True}
         flow |= {"key": "sku", "deletes": True, "movements": movements}

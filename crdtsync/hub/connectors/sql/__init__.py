@@ -125,7 +125,7 @@ def transforms_out(flow: Flow) -> bool:
 
 def unmapped_fields(flow: Flow) -> list[str]:
     """The fields of the entity that a flow without a map reads or writes under their own names."""
-    if flow.map or flow.all_columns or flow.movements or flow.transform or flow.transform_out:
+    if flow.map or flow.movements or flow.transform or flow.transform_out or (flow.all_columns and flow.table_like):
         return []
     return [name for name in flow.fields if flow.inbound or _writes(flow, name)]
 
@@ -145,15 +145,17 @@ def field_problems(flow: Flow, columns: Collection[str], add_column: Callable[[s
     for name in (name for name in fields if flow.column_for(name) not in (*columns, *key_columns(flow))):
         if _writes(flow, name):
             advice = f"Give the flow a `map`, list the field in `read_only`, or run: {add_column(name)}"
-            yield Problem(f"The table {table} has no column for the field {name!r}. {advice}", flow, "resource")
+            message = f"The table {table} has no column for the field {name!r}. {advice}"
+            yield Problem(message, flow, "resource", warning=flow.all_columns)  # which writes only what the table has
         elif not flow.outbound and flow.fields[name].merge != "ledger":
             message = f"The table {table} has no column for the field {name!r}. If it has another name, add a `map`."
             yield Problem(message, flow, "resource", warning=True)
     used = {*map(flow.column_for, fields), *key_columns(flow)}
-    if flow.inbound and fields and (left_out := [name for name in columns if name not in used]):
+    left_out = [] if flow.all_columns else [name for name in columns if name not in used]
+    if flow.inbound and fields and left_out:
         message = (
-            f"The flow leaves out these columns of {table}: {', '.join(left_out)}. Without a `map` it reads only the "
-            f"fields that [entities.{flow.entity}.fields] lists. List them there, or name the wanted ones in a `map`."
+            f"The flow leaves out these columns of {table}: {', '.join(left_out)}. It reads only the fields that "
+            f"[entities.{flow.entity}.fields] lists. List them there, or name the wanted ones in a `map`."
         )
         yield Problem(message, flow, "resource", warning=True)
 

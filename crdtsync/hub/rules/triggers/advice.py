@@ -19,8 +19,6 @@ from crdtsync.hub.store.state import State
 
 def wanted_guards(system: System, verdicts: Sequence[Verdict]) -> list[tuple[Verdict, bool]]:
     """The triggers that the hub has to change, and whether each gets a guard or loses one."""
-    if system.guard_triggers is None:
-        return []
     wishes = ((each, system.guard_triggers and each.needs_guard) for each in verdicts if each.trigger.kind != "column")
     return [(each, is_wanted) for each, is_wanted in wishes if is_wanted != each.trigger.is_guarded]
 
@@ -35,16 +33,10 @@ def warnings(system: System, verdicts: Sequence[Verdict], lacking_privilege: str
     if lacking_privilege and system.guard_triggers:
         yield f"The hub cannot see the triggers in {system.name}, so they may run twice. Run: {lacking_privilege}"
     for each in (each for each in verdicts if each.trigger.kind != "column"):
-        has_guard = each.trigger.is_guarded and system.guard_triggers is None
-        if each.needs_guard and not (system.guard_triggers or has_guard or each.is_optional):
+        if each.needs_guard and not (system.guard_triggers or each.is_optional):
             yield (
                 f"{subject(system, each)} runs again for the hub's writes: {each.reason}. To let the hub guard it, set "
                 f"guard_triggers = true under {table}, and run: crdtsync hub reload"
-            )
-        elif each.reason and has_guard and not each.needs_guard:
-            yield (
-                f"{subject(system, each)} has a guard, but should run for the hub's writes: {each.reason}. To let the "
-                f"hub take that out, set guard_triggers = true under {table}, and run: crdtsync hub reload"
             )
         elif each.doubt:
             choice, other = ("guard", "run") if each.needs_guard else ("run", "guard")

@@ -142,7 +142,7 @@ def _can_hold(theirs: Column, ours: Column) -> bool:
 def _write(toml: TomlText, counter: SourceColumn, written: Any) -> None:
     """Set the field's policy, and keep its other keys."""
     assert counter.flow is not None
-    entity, keys = counter.flow.entity, {"merge": "sum", "start": "shared"}
+    entity, keys = counter.flow.entity, {"merge": "sum"}
     place = ("entities", entity, "fields", counter.field)
     if counter.column.kind == "decimal":
         keys["type"] = "decimal"

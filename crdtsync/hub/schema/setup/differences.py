@@ -46,7 +46,7 @@ def discarded(before: str, after: str) -> list[str]:
     except (tomllib.TOMLDecodeError, RecursionError):
         return ["Discarded all of the earlier file, which was not valid TOML."]
     sentences = _sentences([(each.place, _loss(each)) for each in found], is_complete=True)
-    of_init = (text.TWO_WAY, text.ONE_WAY, text.LAKE, text.GUARD_TRIGGERS, text.RANGES)
+    of_init = (text.TWO_WAY, text.ONE_WAY, text.LAKE, text.RANGES)
     kept = {comment for _, comment in _comments("\n".join([after, *of_init]))}
     if lines := [str(number) for number, comment in _comments(before) if comment not in kept]:
         sentences.append(f"Discarded the comments in these lines of the earlier file: {', '.join(lines)}.")

@@ -8,7 +8,6 @@ from crdtsync.hub.config.additions import Document, own_flow
 from crdtsync.hub.config.editor import as_list
 from crdtsync.hub.config.flow_groups import EVERY_ENTITY
 from crdtsync.hub.config.toml_text import TomlText, table_text
-from crdtsync.hub.schema.setup.text import READING
 
 
 class FlowTables:
@@ -53,9 +52,7 @@ class FlowTables:
                 self.add(own_flow(table, others, {}))
             if others and not is_wildcard:
                 self._remove_items(index, "entity", others)
-            further = {key: value for key, value in READING.items() if new == "both" and key not in table}
-            for key, value in {"direction": new, **(further if old == "out" else {})}.items():
-                self._set(index, key, value)
+            self._set(index, "direction", new)
 
     def set_wildcard(self, key: str, value: object) -> None:
         if (index := self._wildcard_index) is not None:

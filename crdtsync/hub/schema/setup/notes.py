@@ -14,8 +14,8 @@ from crdtsync.hub.spec import HubConfig
 
 KEPT_UNTIL_DECIDED = "Rows that differ from the source's under the same key wait for your decision. Other rows stay."
 GUARDS = (
-    "If you have triggers in {}, the hub alters them so that its own writes do not repeat their effects "
-    "(guard_triggers = true). `crdtsync hub plan` lists each change."
+    "If you have triggers in {}, the hub alters them so that its own writes do not repeat their effects. "
+    "`crdtsync hub plan` lists each change."
 )
 UNUSED = (
     "Once the hub runs with this file, remove the slots and triggers that it no longer needs: "

@@ -73,8 +73,6 @@ class Revision:
             )
             toml.add_tables(tables, after=("systems",))
         keys: list[tuple[str, str, str | bool]] = [(name, "ids", "ranges") for name in ranged]
-        if self.gaining and not self.layout.two_way_targets:
-            keys.append((source, "guard_triggers", True))
         postgres = [name for name, system in config.systems.items() if system.type == "postgres"]
         keys += [(name, "set_replica_identity", True) for name in self.gaining if name in postgres]
         locking = [name for name, system in config.systems.items() if system.type in text.LOCKING_ROWS]
@@ -107,7 +105,7 @@ class Revision:
     def _write_source_flows(self, flows: FlowTables) -> None:
         further = [*self.subjects.followed, *self.subjects.new]
         wildcard = flows.wildcard
-        usual = wildcard or {"system": "", "entity": "", "direction": "", "all_columns": True, **text.READING}
+        usual = wildcard or {"system": "", "entity": "", "direction": ""}
         one_way = [subject.name for subject in further if subject.is_one_way or not self.is_two_way]
         two_way = [subject.name for subject in further if subject.name not in one_way]
         for direction, names in (("in", one_way), ("both", two_way)):
@@ -115,7 +113,7 @@ class Revision:
             if names and not is_covered:
                 flows.add(own_flow(usual, names, {"direction": direction}))
         flows.let_in([subject.name for subject in further])
-        if wildcard is not None and wildcard.get("all_columns"):
+        if wildcard is not None and wildcard.get("all_columns", "map" not in wildcard):
             self._write_patterns(flows, [subject.table.name for subject in further])
 
     def _write_patterns(self, flows: FlowTables, tables: list[str]) -> None:
@@ -149,10 +147,7 @@ class Revision:
             own = self._own_keys(placement, address.name, has_pii=bool(wildcard and wildcard.get("pii")))
             own |= {"direction": "out"} if placement.subject.is_one_way and direction == "both" else {}
             if own or wildcard is None:
-                flow = own_flow(wildcard or usual, placement.subject.name, own)
-                flows.add(
-                    {key: each for key, each in flow.items() if flow["direction"] == "both" or key not in text.READING}
-                )
+                flows.add(own_flow(wildcard or usual, placement.subject.name, own))
 
     def _is_exception(self, entity: str, direction: str) -> bool:
         """Return whether an added target's flow with "*" does not fit an entity."""

@@ -24,8 +24,6 @@ Value = str | bool | float | Sequence[str] | Mapping[str, "Value"]
 # Other kinds arrive as the same value from every database.  SQLite returns a float for a decimal.
 FIELD_TYPES = {"decimal": "decimal", "other": "string"}
 LINE_LENGTH = 120
-READING: dict[str, Value] = {"explicit_deletes_share": 0.5}
-WRITING: dict[str, Value] = {"existing": "ask"}
 LAKE_KEYS: dict[str, Value] = {"mode": "current", "every": "10s"}
 HEADER = """\
 # A crdtsync hub file, written by `crdtsync hub init`.  You can edit it.
@@ -37,7 +35,6 @@ HEADER = """\
 #
 # Paths are relative to this file.  In any text, ${NAME} is replaced by that environment variable.
 """
-GUARD_TRIGGERS = "guard_triggers = true  # the hub may alter a trigger, so that its effect happens once"
 OVERTAKE = "overtake = true  # a row that the application keeps locked holds up only the changes that depend on it"
 LOCKING_ROWS = ("postgres", "mysql", "mariadb")  # types of system
 RANGES = 'ids = "ranges"  # a row has the same id in all such databases, even if its entity has local ids'
@@ -45,14 +42,11 @@ OFFICE = "[hub]\nsites = true  # databases of any kind join with `crdtsync hub i
 EQUAL_IDS = "equal_ids = true  # a row has the same id at each such site whose database can keep its new ids apart"
 FLOWS = """\
 # entity = "*" stands for every entity that has no flow of its own in the system.
-# all_columns reads and writes every column, new ones too, and not only the listed fields.
 # new_tables makes an entity of each table that a migration adds.  The known_tables are copied only if they have one.
 # table_like creates missing tables like those of that system, and adds their new columns.
 # schema = "whole" also copies their indexes, constraints, types, views, functions and triggers, and follows migrations.
 # follow_renames gives those tables and their columns the new names that a migration gives them in that system.
-# follow_drops drops what a migration drops there, and saves its data until you run `crdtsync hub discard`.
-# existing = "ask" lets a person decide before the hub overwrites rows that a target had already.
-# explicit_deletes_share = 0.5 does so if over half of a table, and over 100 rows, are deleted within a minute."""
+# follow_drops drops what a migration drops there, and saves its data until you run `crdtsync hub discard`."""
 LAKE = """\
 # mode = "history" keeps every version of a row, with the times between which it was valid.
 # every is the time between two commits to a table.  A longer one rewrites fewer files."""
@@ -89,7 +83,6 @@ def systems_text(
         if address.type == "postgres" and is_read and replica_identity:
             settings["set_replica_identity"] = True
         lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in settings.items()]
-        lines += [GUARD_TRIGGERS] if address in written else []
         lines += [OVERTAKE] if two_way and address.type in LOCKING_ROWS else []
         lines += [RANGES] if address.name in ranged else []
         tables.append("\n".join([f"[systems.{address.name}]", *lines]))
@@ -106,10 +99,10 @@ def hub_text(
     has_equal_ids: bool,
 ) -> str:
     reading = {"system": source.name, "entity": "*", "direction": "both" if two_way else "in"}
-    flows = [_table("[[flows]]", {**reading, "all_columns": True, **READING}) + _new_tables(selection)]
+    flows = [_table("[[flows]]", reading) + _new_tables(selection)]
     if two_way and (one_way := [subject.name for subject in subjects if subject.is_one_way]):
-        keys: dict[str, Value] = {"system": source.name, "entity": one_way, "direction": "in", "all_columns": True}
-        flows.append(f"{ONE_WAY}\n{_table('[[flows]]', {**keys, **READING})}")
+        keys: dict[str, Value] = {"system": source.name, "entity": one_way, "direction": "in"}
+        flows.append(f"{ONE_WAY}\n{_table('[[flows]]', keys)}")
     for target in targets:
         flows += [LAKE] if target.address.is_lake else []
         flows += _target_flows(target, source, subjects, "both" if two_way else "out")
@@ -136,12 +129,11 @@ def _new_tables(selection: Selection) -> str:
 def _target_flows(target: Target, source: Address, subjects: list[Subject], direction: str) -> Iterator[str]:
     def flow(entity: Value, own: Mapping[str, Value]) -> str:
         keys = {"system": target.address.name, "entity": entity, "direction": direction, **own}
-        keys |= {"all_columns": "map" not in own, "table_like": source.name, "schema": "whole", **WRITING}
-        keys |= {"follow_renames": True, "follow_drops": True}
+        keys |= {"table_like": source.name, "schema": "whole", "follow_renames": True, "follow_drops": True}
         if target.address.is_lake:
             del keys["schema"]
             keys |= LAKE_KEYS
-        return _table("[[flows]]", keys | READING if keys["direction"] == "both" else keys)
+        return _table("[[flows]]", keys)
 
     differences = {each.subject.name: _differences(each) for each in target.placements}
     for name in (each.subject.name for each in target.placements if each.subject.is_one_way and direction == "both"):

@@ -1,0 +1,82 @@
+"""The defaults that depend on the rest of the file: `all_columns` of a flow, and `start` of a counter.
+
+Both decide what the records hold.  So an entity that has run with the other value keeps it until its file names one.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection
+from typing import Any
+
+from msgspec.structs import replace
+
+from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+Row = dict[str, Any]
+
+
+def take_all_columns(config: HubConfig, stated: Collection[str]) -> None:
+    """Give `all_columns` to the flows of each entity that is read from a table.  Those in `stated` have the key."""
+    for flows in grouped((flow for flow in config.flows if _has_columns(config, flow)), lambda f: f.entity).values():
+        is_limited = any(flow.name in stated and not flow.all_columns for flow in flows)
+        if not is_limited and any(flow.inbound for flow in flows):
+            for flow in (flow for flow in flows if not flow.all_columns):
+                flow.all_columns = True
+                config.widened_flows.add(flow.name)
+
+
+def _has_columns(config: HubConfig, flow: Flow) -> bool:
+    """Return whether a flow's fields are the columns of a table, and nothing else in the file chooses among them."""
+    if flow.map or flow.movements or flow.each or flow.create_table or config.entities[flow.entity].is_partitioned:
+        return False
+    return bool(flow.table_like) or is_database(config, flow.system)
+
+
+def as_it_has_run(config: HubConfig, store: State) -> HubConfig:
+    """Return the file with the values of the last start, where a default would change what the records hold."""
+    if not (config.widened_flows or config.implied_starts):
+        return config
+    published = store.rows.get(state.CONFIG, {"entities": {}, "flows": []})
+    readers = grouped((row for row in published["flows"] if row["direction"] != "out"), lambda row: row["entity"])
+    fields = {name: row["fields"] for name, row in published["entities"].items()}
+    widened = grouped((flow for flow in config.flows if flow.name in config.widened_flows), lambda flow: flow.entity)
+    limited = {
+        flow.name
+        for entity, flows in widened.items()
+        if fields.get(entity) and _has_left_out_columns(flows, readers.get(entity, []))
+        for flow in flows
+    }
+    added = [
+        (entity, name)
+        for entity, name in config.implied_starts
+        if _has_added_up(fields.get(entity, {}).get(name, {}), readers.get(entity, []))
+    ]
+    if not (limited or added):
+        return config
+    entities = dict(config.entities)
+    for entity, name in added:
+        own = entities[entity].fields
+        entities[entity] = replace(entities[entity], fields=own | {name: replace(own[name], start="added")})
+    flows = [
+        replace(flow, fields=entities[flow.entity].fields, all_columns=flow.all_columns and flow.name not in limited)
+        for flow in config.flows
+    ]
+    names, original = config.widened_flows - limited, config.without_additions
+    return dataclasses.replace(config, entities=entities, flows=flows, widened_flows=names, original=original)
+
+
+def _has_left_out_columns(flows: list[Flow], readers: list[Row]) -> bool:
+    """Return whether one of the flows has read only the listed fields.  That may keep a password in its table."""
+    limited = {row["system"] for row in readers if not (row.get("all_columns") or row["map"] or row["movements"])}
+    return any(flow.system in limited for flow in flows)
+
+
+def _has_added_up(field: Row, readers: list[Row]) -> bool:
+    """Return whether a counter is the sum of parts that its sources keep.  A shared start would drop all but one."""
+    is_added = field.get("merge") == "sum" and field.get("start", "added") == "added"
+    return is_added and len(readers) > 1 and not all(row["two_way"] for row in readers)
