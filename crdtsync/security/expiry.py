@@ -6,8 +6,11 @@ import math
 import os
 import shlex
 import time
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from crdtsync.security.identity import ANY_NODE
 
 if TYPE_CHECKING:
     from crdtsync.security.keypair import Material, Paths
@@ -15,6 +18,7 @@ if TYPE_CHECKING:
 DAY = 86_400.0  # seconds
 AUTHORITY_DAYS, LEAF_DAYS = 3650, 365
 SITE_DAYS = 36_500  # so it expires with its authority.  A site may be offline for any time, and its removal revokes it
+SERVER_SPAN_MAX = 825 * DAY - 1  # Apple's systems refuse a server's certificate whose dates are further apart
 WARN_DAYS = (7.0, 30.0)  # days before expiry at which the log warns; the status does so from the earlier one
 # The status warns only in this last part of a lifetime.  Tools that rotate short-lived certificates act before it.
 WARN_SHARE = 0.1
@@ -27,10 +31,19 @@ def authority_key(tls_ca: str) -> Path:
     return Path(tls_ca).with_name(AUTHORITY_KEY)
 
 
+def is_too_long(hosts: Iterable[str], start: float, end: float) -> bool:
+    """Return whether a browser could open a host of a certificate, and Safari would refuse its lifetime."""
+    return end - start > SERVER_SPAN_MAX and any(not host.endswith(ANY_NODE) for host in hosts)
+
+
 def is_renewal_due(material: Material) -> bool:
-    """Return whether a certificate is near its end, and its authority lasts longer."""
-    now = time.time()
-    return material.not_after - now < RENEW_DAYS * DAY and material.ca_not_after > max(material.not_after, now)
+    """Return whether a certificate is near its end, and its authority lasts longer.
+
+    One that is too long for Safari is due as soon as a renewal would not bring its end forward.
+    """
+    now, end = time.time(), material.not_after
+    days = LEAF_DAYS if is_too_long(material.hosts, material.not_before, end) else RENEW_DAYS
+    return end - now < days * DAY and material.ca_not_after > max(end, now)
 
 
 def is_near(end: float, start: float = -math.inf) -> bool:

@@ -10,16 +10,28 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.errors import BadIdentity
+from crdtsync.errors import BadIdentity, CertificateError
 from crdtsync.security import algorithms
 from crdtsync.security.identity import ANY_NODE, NODE, Identity, identity_of, server_name
-from crdtsync.security.issue import is_authority, read_certificates, read_key
-from crdtsync.security.x509 import ExtendedKeyUsageOID, InvalidSignature, serialization, x509
+from crdtsync.security.issue import (
+    extension_of,
+    hosts_in,
+    is_authority,
+    is_signed_by,
+    is_too_long_for_safari,
+    misnames,
+    names_in,
+    read_certificates,
+    read_key,
+)
+from crdtsync.security.keypair import Paths, load
+from crdtsync.security.x509 import ExtendedKeyUsageOID, serialization, x509
 from crdtsync.support.portable.files import is_world_readable
 
 DAY = dt.timedelta(days=1)
 EXPIRY_NOTE_DAYS = 30  # a certificate that expires within this many days gets a note
 AUTHORITY, KEY, OTHER = "ca", "key", "other"
+RENEW = "`crdtsync tls renew FILE --ca DIR` corrects that"
 CERTIFICATE_HEADER = b"-----BEGIN CERTIFICATE-----"
 
 
@@ -77,7 +89,7 @@ def _certificate(
 ) -> Finding:
     owner = _owner(cert)
     finding = Finding(
-        file=str(path), kind=AUTHORITY if is_authority(cert) else owner.role, name=owner.name, hosts=_hosts(cert),
+        file=str(path), kind=AUTHORITY if is_authority(cert) else owner.role, name=owner.name, hosts=hosts_in(cert),
         issuer=cert.issuer.rfc4514_string(), not_before=_date(cert.not_valid_before_utc),
         not_after=_date(cert.not_valid_after_utc), days_left=round((cert.not_valid_after_utc - now) / DAY, 2),
         serial=f"{cert.serial_number:X}", key_file=_key_file(cert, keys), problems=[], notes=[],
@@ -86,7 +98,7 @@ def _certificate(
     if cert.serial_number <= 0:
         finding.notes.append("its serial number is not positive, so some programs refuse it")
     _check_validity(finding, cert, now)
-    _check_issuer(finding, cert, certificates)
+    _check_issuer(finding, cert, certificates, now)
     if finding.kind != AUTHORITY:
         _check_leaf(finding, cert, owner)
         authorities = "".join(_pem(ca) for _, ca in certificates if is_authority(ca))
@@ -94,6 +106,10 @@ def _certificate(
             finding.problems.append(problem)
         if keys and not finding.key_file:
             finding.problems.append("matches none of the private keys")
+        if is_too_long_for_safari(cert):
+            finding.notes.append(f"Safari refuses a certificate that is valid for so long; {RENEW}")
+        if not finding.problems and cert is next(each for file, each in certificates if file == path):
+            _check_as_a_node(finding, [file for file, ca in certificates if is_authority(ca)], now)
     return finding
 
 
@@ -106,19 +122,47 @@ def _check_validity(finding: Finding, cert: x509.Certificate, now: dt.datetime) 
         finding.notes.append(f"expires in {finding.days_left:.1f} days")
 
 
-def _check_issuer(finding: Finding, cert: x509.Certificate, certificates: list[tuple[Path, x509.Certificate]]) -> None:
-    """Find the CA that signed the certificate among the inspected files."""
+def _check_issuer(
+    finding: Finding, cert: x509.Certificate, certificates: list[tuple[Path, x509.Certificate]], now: dt.datetime
+) -> None:
+    """Find the CA that signed the certificate among the inspected files. A renewed CA may be there twice."""
     authorities = [(path, ca) for path, ca in certificates if is_authority(ca)]
-    finding.signed_by = next((str(path) for path, ca in authorities if _signed(cert, ca)), "")
-    if authorities and not finding.signed_by:
-        finding.problems.append("not signed by any of the CAs")
+    signers = [(str(path), _distrust(cert, ca, now)) for path, ca in authorities if is_signed_by(cert, ca)]
+    none = ("", "not signed by any of the CAs" if authorities else "")
+    finding.signed_by, problem = min(signers, key=lambda each: bool(each[1]), default=none)
+    if problem:
+        finding.problems.append(problem)
+
+
+def _distrust(cert: x509.Certificate, ca: x509.Certificate, now: dt.datetime) -> str:
+    """Return why the signature of a CA does not make a certificate trusted, or ""."""
+    usage = extension_of(ca, x509.KeyUsage)
+    if usage is not None and not usage.key_cert_sign:
+        return "the key usage of its CA lacks keyCertSign"
+    if misnames(cert, ca):
+        return f"names its CA by a wrong key identifier or serial number; {RENEW}"
+    if cert is not ca and not ca.not_valid_before_utc <= now <= ca.not_valid_after_utc:
+        return "its CA has expired, or is not valid yet"
+    return ""
+
+
+def _check_as_a_node(finding: Finding, ca_files: list[Path], now: dt.datetime) -> None:
+    """Load the files as a node does, if they include a key and a CA. That finds what the other checks do not know."""
+    refusals = []
+    for ca_file in dict.fromkeys(ca_files) if finding.key_file else ():
+        try:
+            load(Paths(str(ca_file), finding.file, finding.key_file), now.timestamp())
+            return
+        except CertificateError as error:
+            refusals.append(f"a node would refuse it: {error.message}")
+    finding.problems += refusals[:1]
 
 
 def _check_leaf(finding: Finding, cert: x509.Certificate, owner: Identity) -> None:
     if owner.role == OTHER:
         finding.problems.append("names no crdtsync node, client or operator")
         return
-    purposes = _purposes(cert)
+    purposes = extension_of(cert, x509.ExtendedKeyUsage)
     needed = [("clientAuth", ExtendedKeyUsageOID.CLIENT_AUTH)]
     if owner.role == NODE:
         needed.append(("serverAuth", ExtendedKeyUsageOID.SERVER_AUTH))
@@ -143,41 +187,11 @@ def _key(path: Path, key: Any, certificates: list[tuple[Path, x509.Certificate]]
 
 def _owner(cert: x509.Certificate) -> Identity:
     """Return a certificate's identity, or its common name if it has no crdtsync identity."""
-    names = _alt_names(cert)
     try:
-        return identity_of(names.get_values_for_type(x509.UniformResourceIdentifier) if names else [])
+        return identity_of(names_in(cert).get_values_for_type(x509.UniformResourceIdentifier))
     except BadIdentity:
         common = cert.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
         return Identity(OTHER, str(common[0].value) if common else "")
-
-
-def _hosts(cert: x509.Certificate) -> list[str]:
-    names = _alt_names(cert)
-    if names is None:
-        return []
-    return [*names.get_values_for_type(x509.DNSName), *map(str, names.get_values_for_type(x509.IPAddress))]
-
-
-def _alt_names(cert: x509.Certificate) -> x509.SubjectAlternativeName | None:
-    try:
-        return cert.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
-        return None
-
-
-def _purposes(cert: x509.Certificate) -> set[x509.ObjectIdentifier] | None:
-    try:
-        return set(cert.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value)
-    except x509.ExtensionNotFound:
-        return None
-
-
-def _signed(cert: x509.Certificate, authority: x509.Certificate) -> bool:
-    try:
-        cert.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
-        return False
-    return True
 
 
 def _key_file(cert: x509.Certificate, keys: list[tuple[Path, Any]]) -> str:

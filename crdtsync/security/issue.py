@@ -8,26 +8,32 @@ from __future__ import annotations
 import datetime as dt
 import ipaddress
 from collections.abc import Iterable, Sequence
+from typing import TypeVar
 
 import msgspec
 
 from crdtsync.config import check_edge_role
 from crdtsync.errors import CertificateError
 from crdtsync.membership.workers import is_worker
+from crdtsync.security.expiry import is_too_long
 from crdtsync.security.identity import ANY_NODE, EDGE, NAME_BYTES, NODE, Identity, parse_uri, server_name
 from crdtsync.security.validity import BACKDATED
 from crdtsync.security.x509 import (
     CertificateIssuerPrivateKeyTypes,
     ExtendedKeyUsageOID,
+    InvalidSignature,
     NameOID,
     UnsupportedAlgorithm,
     ec,
+    ed448,
+    ed25519,
     hashes,
     serialization,
     x509,
 )
 
 COMMON_NAME_MAX = 64  # characters, per X.520
+Extension = TypeVar("Extension", bound=x509.ExtensionType)
 MALFORMED_ERRORS = (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
 
 
@@ -82,8 +88,61 @@ def sign(
     builder = builder.add_extension(x509.ExtendedKeyUsage(_purposes(identity.role)), critical=False)
     builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
-    issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
-    return builder.add_extension(issuer, critical=False).sign(ca_key, hashes.SHA256())
+    return signed_by(builder, ca, ca_key)
+
+
+def signed_by(
+    builder: x509.CertificateBuilder, ca: x509.Certificate, key: CertificateIssuerPrivateKeyTypes
+) -> x509.Certificate:
+    """Add the authority's key identifier, and sign."""
+    own = extension_of(ca, x509.SubjectKeyIdentifier)  # tools derive it from the key in different ways
+    identifier = own or x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+    issuer = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
+    has_own_hash = isinstance(key, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey)
+    return builder.add_extension(issuer, critical=False).sign(key, None if has_own_hash else hashes.SHA256())
+
+
+def is_too_long_for_safari(certificate: x509.Certificate, end: dt.datetime | None = None) -> bool:
+    """Return whether Safari refuses the lifetime of a server's certificate, or would if it lasted until `end`."""
+    start, end = certificate.not_valid_before_utc, end or certificate.not_valid_after_utc
+    return not is_authority(certificate) and is_too_long(hosts_in(certificate), start.timestamp(), end.timestamp())
+
+
+def misnames(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
+    """Return whether a certificate names its authority by a key identifier or a serial number that `ca` lacks."""
+    named, own = extension_of(certificate, x509.AuthorityKeyIdentifier), extension_of(ca, x509.SubjectKeyIdentifier)
+    if named is None:
+        return False
+    is_other_key = own is not None and named.key_identifier not in (None, own.digest)
+    return is_other_key or named.authority_cert_serial_number not in (None, ca.serial_number)
+
+
+def is_signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
+    """Return whether the authority's name and signature are on a certificate."""
+    try:
+        certificate.verify_directly_issued_by(ca)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
+
+
+def extension_of(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
+    """Return the value of an extension, or None if the certificate lacks it."""
+    try:
+        return certificate.extensions.get_extension_for_class(kind).value
+    except x509.ExtensionNotFound:
+        return None
+
+
+def names_in(certificate: x509.Certificate) -> x509.GeneralNames:
+    """Return a certificate's alternative names, which may be none."""
+    return x509.GeneralNames(extension_of(certificate, x509.SubjectAlternativeName) or ())
+
+
+def hosts_in(certificate: x509.Certificate) -> list[str]:
+    """Return a certificate's DNS names and IP addresses."""
+    names = names_in(certificate)
+    return [*names.get_values_for_type(x509.DNSName), *map(str, names.get_values_for_type(x509.IPAddress))]
 
 
 def read_certificates(text: bytes) -> list[x509.Certificate]:
@@ -120,10 +179,8 @@ def read_pair(authority: Pair) -> tuple[x509.Certificate, CertificateIssuerPriva
 
 def is_authority(certificate: x509.Certificate) -> bool:
     """Return whether the certificate is a CA's."""
-    try:
-        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except x509.ExtensionNotFound:
-        return False
+    constraints = extension_of(certificate, x509.BasicConstraints)
+    return constraints is not None and constraints.ca
 
 
 def _check_not_expired(ca: x509.Certificate, path: str) -> None:

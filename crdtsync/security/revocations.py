@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.errors import BadIdentity, Revoked
 from crdtsync.security.identity import NODE, identity_in
-from crdtsync.security.validity import BACKDATED, start_and_subject
+from crdtsync.security.validity import BACKDATED, first_start, start_and_subject
 
 ORGANIZATION = f"crdtsync {NODE}"  # in the subject of the node certificates that `issue` makes, which are backdated
 REVOKED = "The certificate was revoked"  # begins the refusal, by which the refused node recognises it
@@ -42,7 +42,8 @@ class NodeCertificate(NamedTuple):
         if identity.role != NODE:
             return None
         is_backdated = any(ORGANIZATION in value for part in details["subject"] for _, value in part)
-        return cls(identity.name, _issued(ssl.cert_time_to_seconds(details["notBefore"]), is_backdated))
+        start = first_start(ssl.cert_time_to_seconds(details["notBefore"]), str(details["subjectAltName"]))
+        return cls(identity.name, _issued(start, is_backdated))
 
 
 def _issued(start: float, is_backdated: bool) -> float:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import base64
 import datetime as dt
+import re
 from functools import lru_cache
 
 BACKDATED = dt.timedelta(hours=1)  # lets machines with a slow clock accept a new certificate immediately
+FIRST_START = "urn:crdtsync:first-start:"  # + ten digits of seconds since 1970: a URI that keeps a start that has moved
 VERSION, UTC_TIME = 0xA0, 0x17  # DER tags of the optional version field and of a time with a two-digit year
 LONG = 0x80  # DER long form: the low bits give the size of the length field
 
@@ -20,9 +22,17 @@ def not_after(pem: bytes) -> float:
 
 @lru_cache(maxsize=256)
 def start_and_subject(pem: bytes) -> tuple[float, bytes]:
-    """Return the time from which a validated certificate is valid, and its subject in DER."""
+    """Return the time from which a validated certificate was first valid, and its subject in DER."""
     der, start, subject = _validity(pem)
-    return _time(der, start), der[subject : element(der, subject)[2]]
+    return first_start(_time(der, start), der.decode("latin-1")), der[subject : element(der, subject)[2]]
+
+
+def first_start(start: float, names: str) -> float:
+    """Return a certificate's start before any renewal. `names` is any text that contains its URIs.
+
+    It is the earliest of the times, so a name that only looks like that URI cannot make a certificate seem newer.
+    """
+    return min([start, *map(int, re.findall(FIRST_START + "([0-9]{10})", names))])
 
 
 def _validity(pem: bytes) -> tuple[bytes, int, int]:

@@ -7,7 +7,7 @@ try:
     from cryptography import x509
     from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
     from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
+    from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519
     from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
     from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 except ImportError as missing:
@@ -21,6 +21,8 @@ __all__ = [
     "NameOID",
     "UnsupportedAlgorithm",
     "ec",
+    "ed448",
+    "ed25519",
     "hashes",
     "serialization",
     "x509",

@@ -6,6 +6,7 @@ import errno
 import shlex
 import tempfile
 import time
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ from crdtsync.security.issue import Pair, issue, make_authority, read_certificat
 from crdtsync.security.keypair import Paths, load
 from crdtsync.security.renewal import renew_file
 from crdtsync.security.revocations import NodeCertificate
+from crdtsync.security.selftest import handshake, server_context
 from tests.cli.running import call
 from tests.security.support import agree, authority, issued_ago, node_pair, open_node, until, write
 
@@ -132,6 +134,62 @@ def test_a_renewal_lifts_no_revocation(tmp_path: Path) -> None:
     before = NodeCertificate.of_pem("n1", Path(paths.tls_cert).read_bytes())
     renew_file(Path(paths.tls_cert), authority("test"))
     assert NodeCertificate.of_pem("n1", load(paths).cert) == before and before.issued < time.time() - 2 * DAY
+
+
+def aged(days: float, left: float) -> Pair:
+    with issued_ago(days):
+        return issue(make_old_authority(), Identity(NODE, "n1"), ["localhost"], left)
+
+
+@cache
+def make_old_authority() -> Pair:
+    with issued_ago(2000):
+        return make_authority("old", 3650)
+
+
+def span(file: str) -> float:
+    [certificate] = read_certificates(Path(file).read_bytes())
+    return (certificate.not_valid_after_utc - certificate.not_valid_before_utc).total_seconds() / DAY
+
+
+@pytest.mark.parametrize(("age", "left"), [(612, 59), (1500, -3), (700, 277)])  # the last is too long already
+def test_a_node_keeps_its_certificate_short_enough_for_safari(tmp_path: Path, age: int, left: int) -> None:
+    paths = install(tmp_path, make_old_authority(), aged(age, left), has_key=True)
+    with open_node(paths) as node:
+        assert node.tls is not None and not node.tls.reload() and node.status()["tls"]["days_left"] > 360
+    assert span(paths.tls_cert) < 825
+
+
+def test_a_start_that_has_moved_lifts_no_revocation(tmp_path: Path) -> None:
+    paths = install(tmp_path, make_old_authority(), aged(900, 2), has_key=False)
+    before = NodeCertificate.of_pem("n1", Path(paths.tls_cert).read_bytes())
+    for days in 365, 600, 824:
+        renew_file(Path(paths.tls_cert), make_old_authority(), days)
+        material = load(paths)
+        assert span(paths.tls_cert) < 825 and NodeCertificate.of_pem("n1", material.cert) == before
+        server = server_context(material.ca.decode(), True)
+        server.load_cert_chain(paths.tls_cert, paths.tls_key)
+        assert NodeCertificate.of_details(handshake(material.dialling, server)["server"]) == before
+
+
+def test_a_user_may_ask_for_more_days_than_safari_allows(tmp_path: Path) -> None:
+    pki, file = str(tmp_path), str(tmp_path / "n1.crt")
+    call("tls", "ca", pki)
+    assert "Safari" in call("tls", "node", "n1", "--ca", pki, "--host", "localhost", "--days", "825").err
+    assert call("tls", "renew", file, "--ca", pki, "--days", "2000").code == 0 and span(file) > 2000
+    assert "Safari" in call("tls", "inspect", file).out
+    assert call("tls", "renew", file, "--ca", pki).code == 0 and span(file) < 825
+
+
+def test_each_renewal_has_a_serial_number_of_its_own(tmp_path: Path) -> None:
+    ca = make_authority("short", 20)
+    paths = install(tmp_path, ca, issue(ca, Identity(NODE, "n1"), [], 5), has_key=False)
+    for file in Path(paths.tls_ca), Path(paths.tls_cert):
+        serials = {read_certificates(file.read_bytes())[0].serial_number}
+        for days in 10, 15:
+            renew_file(file, ca, days + 20 * (file.name == "ca.crt"))
+            serials.add(read_certificates(file.read_bytes())[0].serial_number)
+        assert len(serials) == 3 and load(paths).identity.name == "n1"
 
 
 def test_a_site_and_an_edge_node_keep_their_rights(tmp_path: Path) -> None:

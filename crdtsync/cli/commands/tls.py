@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
@@ -15,8 +16,9 @@ import msgspec
 from crdtsync.cli.options import Decorator, FilePath, Number, output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.daemon.escape import safe
-from crdtsync.errors import FileThere
-from crdtsync.security.expiry import AUTHORITY_CERT, AUTHORITY_DAYS, AUTHORITY_KEY, LEAF_DAYS
+from crdtsync.errors import CertificateError, FileThere
+from crdtsync.security.expiry import AUTHORITY_CERT, AUTHORITY_DAYS, AUTHORITY_KEY, DAY, LEAF_DAYS, SERVER_SPAN_MAX
+from crdtsync.security.validity import BACKDATED
 from crdtsync.storage.util.atomic_file import check_free, opened
 from crdtsync.storage.wal.mmap_disk import sync_directory
 from crdtsync.support.portable import locks
@@ -96,6 +98,8 @@ def node(
     """
     if not hosts:
         say("Without --host, clients that verify the host name will reject this certificate.")
+    elif days * DAY + BACKDATED.total_seconds() > SERVER_SPAN_MAX:
+        say("With more than 824 --days, Safari and other programs on Apple's systems will reject this certificate.")
     _issue("node", name, ca, ca_key, hosts, days, out, force, output)
 
 
@@ -172,8 +176,8 @@ def renew(file: Path, ca: Path, ca_key: Path | None, days: float | None, output:
 def inspect(files: tuple[Path, ...], output: str) -> int:
     """Show the contents of certificates and keys, and check that they match.
 
-    If you pass several files, each certificate must be signed by one of the CAs and match one of the keys. Exit status
-    5 if there is a problem.
+    If you pass several files, each certificate must be signed by one of the CAs and match one of the keys. With its CA
+    and its key, a certificate is checked exactly as a node checks it. Exit status 5 if there is a problem.
     """
     from crdtsync.security.inspection import inspect as inspect_files
 
@@ -213,7 +217,21 @@ def _issue(
                 f"{str(own)!r} belongs to the CA and cannot be replaced by this {role}'s file.",
                 hint="Choose another directory with --out.",
             )
-    _save_pair(folder / f"{stem}.crt", folder / f"{stem}.key", pair, force, output)
+    _save_pair(folder / f"{stem}.crt", folder / f"{stem}.key", pair, force, output, partial(_try_out, ca / CA_CERT))
+
+
+def _try_out(ca: Path, cert: Path, key: Path) -> None:
+    """Load a new certificate as a node does, since a CA from another tool can be unfit in many ways."""
+    from crdtsync.security.keypair import Paths, load
+
+    try:
+        load(Paths(str(ca), str(cert), str(key)), check_dates=False)
+    except CertificateError as error:
+        raise CertificateError(
+            f"A node would refuse a certificate from the CA in {ca}, so none was written. {error.message}",
+            hint=f"If it is an intermediate CA, append the certificates of the CAs above it to {ca}. Otherwise, use "
+            "another CA, such as one from `crdtsync tls ca`.",
+        ) from error
 
 
 def _same(one: Path, other: Path) -> bool:
@@ -238,8 +256,13 @@ def _locked(folder: Path) -> Iterator[None]:
                 return
 
 
-def _save_pair(cert: Path, key: Path, pair: Pair, force: bool, output: str) -> None:
-    """Write both certificate and key or neither, and print their paths. Raises FileThere, DiskFull or OSError."""
+def _save_pair(
+    cert: Path, key: Path, pair: Pair, force: bool, output: str, check: Callable[[Path, Path], None] | None = None
+) -> None:
+    """Write both certificate and key or neither, and print their paths. Raises FileThere, DiskFull or OSError.
+
+    `check` gets the two temporary files, and may raise before they replace anything.
+    """
     cert.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with _locked(cert.parent):
         for path in (cert, key):
@@ -248,6 +271,8 @@ def _save_pair(cert: Path, key: Path, pair: Pair, force: bool, output: str) -> N
         try:
             _write(fresh[key], key, pair.key, 0o600)
             _write(fresh[cert], cert, pair.cert, 0o644)
+            if check is not None:
+                check(fresh[cert], fresh[key])
             for path, complete in fresh.items():  # rename only after both are on disk, so that they always match
                 complete.replace(path)
         finally:
