@@ -109,7 +109,14 @@ def _members(status: Status) -> Iterator[Finding]:
     node, failures = status["node"], dict(status["unreachable"])
     if bootstrap := status.get("bootstrap"):
         yield Finding(ERROR, "members", f"{node}: {bootstrap['waiting_for']}", "Start the other nodes that join names.")
+    # A node that has lost its directory has no members, and hears of them only by refusing them.
+    refusals = [each for each in status.get("warnings", ()) if each["cause"] == "refused"]  # an older node has none
+    for each in refusals:
+        if each["reason"] != status["state"]:  # which `check_state` reports
+            yield Finding(ERROR, "members", each["text"], each["remedy"])
     for name, record in status["members"].items():
+        if any(name in each["peers"] for each in refusals):
+            continue
         failure = failures.pop(record["address"], None)
         if record["state"] == "member" and _is_down(status, name):
             since = f" for {record['absent']:,.0f} s" if record["absent"] else ""

@@ -35,7 +35,7 @@ REMEDIES = {
 class Refused(NamedTuple):
     """The latest refusal between this node and one peer."""
 
-    peer: str  # its name, or the address at which it was dialled
+    peer: str  # its name, or the address at which it was dialled, or the host from which it called
     by_peer: bool
     code: str
     text: str

@@ -285,7 +285,10 @@ class Context:
     def report_refusal(self, link: Link, code: str, text: str, hint: str, *, by_peer: bool = False) -> None:
         """Send the notification "refused". Its `peer` is empty for a stranger, and for a node that was removed."""
         is_removed = self.record(link.name) is not None and not self.is_counted(link.name)
-        peer = (link.name or link.address) if link.is_ours and not is_removed else ""
+        # A node that has lost its directory knows none of its peers, and may have generated a new name.
+        is_ours = link.is_ours or (code == "cluster" and not self.store.identity.cluster())
+        place = link.address if link.outgoing else link.address.rpartition(":")[0]  # a caller's port keeps changing
+        peer = (link.name or place) if is_ours and not is_removed else ""
         self.notify("refused", address=link.address, code=code, text=text, hint=hint, peer=peer, by_peer=by_peer)
 
     def count(self, error: CrdtsyncError, who: str = "") -> None:

@@ -27,7 +27,7 @@ from crdtsync.security.issue import Pair
 from crdtsync.security.keypair import Paths
 from tests.cli.running import call
 from tests.security.algorithms import node_with
-from tests.security.support import authority, client_pair, node_pair, open_node, operator_pair, until, write
+from tests.security.support import QUICK, authority, client_pair, node_pair, open_node, operator_pair, until, write
 
 ANY_PORTS = ("--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0", "--connect-timeout", "60")
 
@@ -269,6 +269,21 @@ def test_a_dead_member_that_blocks_garbage_collection(folder: Path) -> None:
         down, blocked = problems("--node", server.admin_address)
         expect([down], "error members", "has not heard from b")
         expect([blocked], "warning gc", "crdtsync evict b")
+
+
+@pytest.mark.parametrize(("name", "role"), [("first", "member"), ("", "member"), ("first", "edge")])
+def test_a_first_node_that_has_started_on_an_emptied_directory(folder: Path, name: str, role: str) -> None:
+    first = crdtsync.open(folder / "lost", name=name, listen="127.0.0.1:0", **QUICK)
+    at = first.address
+    with first, crdtsync.open(folder / "other", name="other", role=role, join=at, **QUICK):
+        first.close()
+        with (
+            crdtsync.open(folder / "empty", name=name, listen=at, **QUICK) as node,
+            crdtsync.serve(node, admin=f"unix:{folder}/empty/admin.sock"),
+        ):
+            until(node.warnings, "the other node has dialled")
+            expect(problems("--node", folder / "empty"), "error members", "they belong to different clusters")
+            assert "has lost its directory" in call("status", "--node", str(folder / "empty")).out
 
 
 def test_nodes_of_different_clusters(folder: Path) -> None:
