@@ -165,7 +165,7 @@ class Field(Table):
     locations: list[str] = []  # of a ledger.  Each becomes a ledger of its own, and this field is their total
     placeholder: str | None = None  # in place of a personal value that `regions` withholds; `{key}` is the record's key
     nullable: bool = False  # of a ledger: a change of the level to null ends it, until the next count
-    # Whether the systems' first values add up, or count once.  A sum for which the file does not say gets "shared"
+    # Whether the systems' first values add up, or count once.  `config/implied.py` has the default for a sum
     start: Literal["added", "shared"] = "added"
 
     def placeholder_for(self, key: str) -> str | None:
@@ -304,6 +304,8 @@ class Flow(Table):
     withheld: list[str] = []  # the fields of new columns, which it does not write until the file says what they are
     cleared: list[str] = []  # those about which the file has said that
     is_model: bool = False  # a flow with schema = "whole" names its system in `table_like`
+    is_widened: bool = False  # it has `all_columns` by default
+    reads_files: bool = False  # its columns are those of files, whose values no database has checked
     may_differ: bool | list[str] = False  # the fields in which its system may differ from the records; True: all
     is_saga: bool = False  # it makes the calls of the saga that is its entity; see `stages/sagas/`
     starts_sagas: bool = False  # it reads the entity of a saga, so a new record has to be told from an old one
@@ -343,7 +345,7 @@ class Flow(Table):
     @property
     def copies_table(self) -> bool:
         """Whether it is about a database's table as it is, so that whatever the table can hold is a valid value."""
-        return self.all_columns or bool(self.table_like) or self.is_model or self.is_keyless
+        return (self.all_columns and not self.reads_files) or bool(self.table_like) or self.is_model or self.is_keyless
 
     @property
     def is_keyless(self) -> bool:

@@ -131,8 +131,8 @@ def test_a_change_that_is_read_late_is_logged_as_its_own_systems(hub):
 
 
 @pytest.mark.parametrize(("first", "total"), [(10, 10), (4, 14)])
-def test_a_first_value_adds_to_a_sum_unless_it_is_the_total(driven, first, total):
-    hub = driven(FIELDS)
+def test_a_first_value_adds_to_an_added_sum_unless_it_is_the_total(driven, first, total):
+    hub = driven(FIELDS.replace("'sum'", "{ merge = 'sum', start = 'added' }"))
     hub.a.backfill(K={"x": 1, "n": 10})
     hub.b.backfill(K={"x": 1, "n": first})
     hub.assert_everywhere(K={"x": 1, "n": total})

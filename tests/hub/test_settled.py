@@ -52,7 +52,10 @@ BOTH = ("both", "")
 FILES = {  # the entity's keys, and each system's flow
     "one source": ("", {"a": ("in", "")}),
     "two-way": ("", {"a": BOTH, "b": BOTH}),
-    "counter": ("fields = { x = 'sum', y = 'lww', z = 'lww' }", {"a": BOTH, "b": BOTH, "c": BOTH}),
+    "counter": (
+        "fields = { x = { merge = 'sum', start = 'added' }, y = 'lww', z = 'lww' }",
+        {"a": BOTH, "b": BOTH, "c": BOTH},
+    ),
     "three systems": ("", {"a": BOTH, "b": BOTH, "c": ("in", "")}),
     "rank": ("fields = { x = { merge = 'rank', order = ['b', 'a'] }, y = 'lww', z = 'lww' }", {"a": BOTH, "b": BOTH}),
     "manual": ("fields = { x = 'lww', y = 'manual', z = 'lww' }", {"a": BOTH, "b": BOTH}),

@@ -605,3 +605,46 @@ def test_an_upgraded_hub_asks_nothing_and_writes_nothing(version, kind, options,
         assert audited(source) == audited(target) == ["DELETE invoice", "INSERT country", "UPDATE customer"]
         assert json.loads(member.run(NEW, "conflicts", "list", "--status", "all", "-o", "json")) == []
     assert "Traceback" not in member.log.read_text()
+
+
+def backfills_of(member):
+    with member.state() as store:
+        return dict(store.rows.items(state.BACKFILLS))
+
+
+def stock_file(folder, directions):
+    """A file by hand, without the keys whose defaults have changed.  `name` is not listed."""
+    text = '[entities.stock]\nresource = "stock"\nkey = "sku"\nfields.quantity = "sum"\n'
+    for name, direction in directions.items():
+        text += f'[systems.{name}]\ntype = "sqlite"\npath = "{name}.db"\n'
+        text += f'[[flows]]\nsystem = "{name}"\nentity = "stock"\ndirection = "{direction}"\n'
+    (folder / "hub.toml").write_text(text)
+    return folder / "hub.toml"
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("west_direction", ["both", "in"])
+def test_a_file_by_hand_keeps_its_counters_and_its_columns(west_direction, tmp_path, tmp_path_factory):
+    east, west = SQLite(tmp_path / "east.db"), SQLite(tmp_path / "west.db")
+    for each, name, quantity in ((east, "East", 100), (west, "West", 30)):
+        each.run("CREATE TABLE stock (sku text PRIMARY KEY, name text, quantity integer)")
+        each.run(f"INSERT INTO stock VALUES ('a', '{name}', {quantity})")
+    member = Member(tmp_path, "a", stock_file(tmp_path, {"east": "both", "west": west_direction}))
+    query = "SELECT name, quantity FROM stock"
+    with ExitStack() as stack:
+        stack.callback(member.kill)
+        member.start(unpacked("0.7.0", tmp_path_factory))
+        until(lambda: east.run(query) == [("East", 130)], PATIENCE)
+        until(lambda: all(row["phase"] == "following" for row in member.status()["flows"]), PATIENCE)
+        backfills = backfills_of(member)
+        member.stop()
+        for total in (123, 116):  # the second start finds what the first has stored
+            east.run("UPDATE stock SET quantity = quantity - 3")
+            member.start(NEW)
+            west.run("UPDATE stock SET quantity = quantity - 4")
+            until(lambda total=total: east.run(query) == [("East", total)], PATIENCE)
+            assert member.command(NEW, "verify").returncode == 0
+            assert east.run(query) == [("East", total)] and west.run(query)[0][0] == "West"
+            assert len(backfills) == 2 and backfills_of(member) == backfills
+            assert json.loads(member.run(NEW, "conflicts", "list", "--status", "all", "-o", "json")) == []
+            member.stop()

@@ -60,6 +60,8 @@ FILLED_IN = (
     "foreign_keys",
     "keeps_json_text",
     "is_model",
+    "is_widened",
+    "reads_files",
     "has_local_ids",
     "match_fields",
     "own_keys",
@@ -215,6 +217,7 @@ class _Reader:
         implied.take_all_columns(config, {flow.name for flow in stated})
         for name in config.sagas:
             sagas.add_flows(config, name)
+        implied.choose_starts(config)
         copied_whole = {flow.entity for flow in config.flows if flow.schema == "whole"}
         models = {(flow.table_like, flow.entity) for flow in config.flows if flow.schema == "whole"}
         for flow in config.flows:
@@ -335,7 +338,6 @@ class _Reader:
         self.config.stated_policies |= {(name, field) for field in stated}
         for field, spec in list(entity.fields.items()):
             if spec.merge == "sum" and (fields[field] == "sum" or "start" not in fields[field]):
-                spec.start = "shared"
                 self.config.implied_starts.add((name, field))
             try:
                 entity.fields |= stock.location_fields(field, spec, entity.fields)

@@ -26,15 +26,26 @@ def take_all_columns(config: HubConfig, stated: Collection[str]) -> None:
         is_limited = any(flow.name in stated and not flow.all_columns for flow in flows)
         if not is_limited and any(flow.inbound for flow in flows):
             for flow in (flow for flow in flows if not flow.all_columns):
-                flow.all_columns = True
+                flow.all_columns = flow.is_widened = True
+                flow.reads_files = config.systems[flow.system].type == "files"
                 config.widened_flows.add(flow.name)
 
 
 def _has_columns(config: HubConfig, flow: Flow) -> bool:
     """Return whether a flow's fields are the columns of a table, and nothing else in the file chooses among them."""
-    if flow.map or flow.movements or flow.each or flow.create_table or config.entities[flow.entity].is_partitioned:
+    if flow.map or flow.movements or flow.each or flow.create_table:
         return False
+    if config.systems[flow.system].type in ("files", "debezium"):  # without listed fields, they read all as it is
+        return flow.inbound and bool(flow.fields)
     return bool(flow.table_like) or is_database(config, flow.system)
+
+
+def choose_starts(config: HubConfig) -> None:
+    """Count a counter's first values once, unless it is the total of several systems that the hub only reads."""
+    for entity, name in config.implied_starts:
+        readers = [flow for flow in config.flows_about(entity) if flow.inbound]
+        is_total = len(readers) > 1 and not any(map(config.two_way, readers))
+        config.entities[entity].fields[name].start = "added" if is_total else "shared"
 
 
 def as_it_has_run(config: HubConfig, store: State) -> HubConfig:

@@ -8,7 +8,7 @@ from crdtsync.hub.connector import Connector, Problem
 from crdtsync.hub.spec import Entity, Findings, Flow, HubConfig
 
 ADVICE = "Remove one of the two."
-TYING_KEYS = ("movements", "each", "lines", "table_like", "create_table", "all_columns")  # of a flow
+TYING_KEYS = ("movements", "each", "lines", "table_like", "create_table")  # of a flow
 
 
 def problems(config: HubConfig) -> Findings:

@@ -508,7 +508,7 @@ def test_a_refused_row_is_rejected_alone(db):
               ALTER TABLE products ADD brand int REFERENCES brands DEFERRABLE INITIALLY DEFERRED""")
     bad = [{"price": -1}, {"price": "private"}, {"brand": 7}, {"name": "\0"}, {"name": "\ud800"}, {"size": 1}]
     writes = [put("A", brand=1.0), *(put(str(index), **data) for index, data in enumerate(bad)), put("B")]
-    results = db.write(*writes, flow="pii = true")
+    results = db.write(*writes, flow="pii = true\nall_columns = false")  # which has no substitutes
     assert [result.status for result in results] == ["ok", *["rejected"] * 6, "ok"]
     assert "products_price_check" in results[1].reason and "private" not in results[2].reason
     assert db.run("SELECT sku FROM products ORDER BY 1") == [("A",), ("B",)]

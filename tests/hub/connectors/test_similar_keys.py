@@ -53,7 +53,7 @@ def test_a_hub_writes_a_converted_key_until_it_has_a_record_with_the_stored_one(
     running = hub(f"""
         entities.item = {{}}
         systems.till = {{ type = "sqlite", path = "{db.path}" }}
-        flows = [{{ system = "till", entity = "item", direction = "out", resource = "t" }}]
+        flows = [{{ system = "till", entity = "item", direction = "out", resource = "t", existing = "overwrite" }}]
     """)
     running.node.update_many({"item:007": {"name": "a"}, "item:08": {"name": "b"}, "item:8": {"name": "c"}})
     until(lambda: db.rows("SELECT * FROM t") == [(7, "a"), (8, "c")], SECONDS)

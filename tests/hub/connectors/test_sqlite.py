@@ -167,8 +167,10 @@ def test_check_compares_the_columns_with_the_fields_of_a_flow_without_a_map(db):
     db.run("CREATE TABLE t (sku PRIMARY KEY, colour)")
     connector = db.connector(resource="t")
     connector.flows[0].fields = {"title": Field()}
-    lacking, left_out = (problem for problem in connector.check() if problem.flow)
+    (lacking,) = (problem for problem in connector.check() if problem.flow)
     assert "field 'title'" in lacking.message and not lacking.warning
+    connector.flows[0].all_columns = False
+    _, left_out = (problem for problem in connector.check() if problem.flow)
     assert "columns of t: colour" in left_out.message and left_out.warning
 
 

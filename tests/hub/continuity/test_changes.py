@@ -17,6 +17,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from tests.hub.clock import clock
 from tests.hub.continuity.sites import TABLES, customer, delete, ids, invoice, update, visit, wait_for
+from tests.hub.file_edits import with_flow_keys
 from tests.hub.helpers import rows
 from tests.hub.whole_databases.databases import status_of
 
@@ -156,7 +157,7 @@ def test_edits_count_while_a_map_comes_or_goes_that_only_quotes_their_column(sit
     both.settle(branch, tables=ONLY_CUSTOMERS)
     plain = (both.folder / "hub.toml").read_text()
     columns = """map = { name = "name", city = '"city"', "credit limit" = '"credit limit"' }"""
-    quoted = plain.replace("all_columns = true", columns)
+    quoted = with_flow_keys(plain, columns)
     for text, first, second in ((quoted, "Rome", "Bern"), (plain, "Riga", "Graz")):
         both.stop()
         office.run(update("customer", "Ada", city=first))
@@ -305,7 +306,7 @@ def test_the_rows_that_a_trigger_has_made_on_both_sides_are_not_doubled_when_the
 def test_a_column_returns_after_writes_on_both_sides(sites):
     both, office, branch = copied(sites, two_way=True, tables=ONLY_CUSTOMERS)
     text = (both.folder / "hub.toml").read_text()
-    both.run(text.replace("all_columns = true", 'map = { name = "name" }'))
+    both.run(with_flow_keys(text, 'map = { name = "name" }'))
     office.run(update("customer", "Ada", city="Rome"), customer("Di", "Riga"))
     branch.run(update("customer", "Bo", city="Bern"), customer("Ed", "Graz"))
     assert wait_for(lambda: len(ids(office)) == len(ids(branch)) == 5)
@@ -316,9 +317,7 @@ def test_a_column_returns_after_writes_on_both_sides(sites):
 def leave_out_of_customers(both, *, in_source):
     """Run the hub with only the customers' names.  Returns the former file."""
     text = (both.folder / "hub.toml").read_text()
-    head, source, copy = text.split("all_columns = true")
-    names = 'map = { name = "name" }'
-    both.run(head + (names if in_source else "all_columns = true") + source + names + copy)
+    both.run(with_flow_keys(text, 'map = { name = "name" }', first=0 if in_source else 1))
     both.rest()
     return text
 
@@ -389,7 +388,7 @@ def test_the_default_of_a_new_column_still_fills_a_row_that_the_copy_has_inserte
 
 def test_a_column_that_is_left_out_on_purpose_is_no_warning(sites):
     both, office, branch = copied(sites, two_way=True, tables=ONLY_CUSTOMERS)
-    both.run((both.folder / "hub.toml").read_text().replace("all_columns = true", 'map = { name = "name" }'))
+    both.run(with_flow_keys((both.folder / "hub.toml").read_text(), 'map = { name = "name" }'))
     office.run(customer("Di"))
     assert wait_for(lambda: "Di" in ids(branch))
     clock.sleep(5)
@@ -398,7 +397,7 @@ def test_a_column_that_is_left_out_on_purpose_is_no_warning(sites):
 
 def test_an_empty_key_stays_valid_when_the_source_leaves_a_column_out(sites):
     both, office, _ = copied(sites, tables=["colour"])
-    both.run((both.folder / "hub.toml").read_text().replace("all_columns = true", 'map = { shade = "shade" }'))
+    both.run(with_flow_keys((both.folder / "hub.toml").read_text(), 'map = { shade = "shade" }'))
     office.run("INSERT INTO colour VALUES ('', 2)")
     both.have(both.all, colour=[("", 2), ("blue", 1), ("red", 1)])
 

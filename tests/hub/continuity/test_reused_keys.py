@@ -5,6 +5,7 @@ import pytest
 from tests.hub.clock import clock
 from tests.hub.continuity.sites import TABLES, delete, update
 from tests.hub.continuity.test_changes import copied
+from tests.hub.file_edits import with_flow_keys
 
 pytestmark = pytest.mark.long
 
@@ -48,7 +49,7 @@ def test_a_row_stays_that_has_taken_the_former_key_of_another_while_its_flow_was
     both.stop()
     branch.run(NEW_RED)
     text = (both.folder / "hub.toml").read_text().replace('key_clash = "conflict"\n', "")  # which spares logged inserts
-    both.run(text.replace("all_columns = true", 'map = { shade = "shade" }'))
+    both.run(with_flow_keys(text, 'map = { shade = "shade" }'))
     both.have(both.all, colour=[("blue", 1), ("pink", 1), ("red", 7)])
 
 
@@ -60,5 +61,5 @@ def test_the_first_backfill_of_a_table_does_not_bring_a_deleted_record_back(site
     three.settle(branch, tables=["colour"])
     office.run(delete("colour", "red"))
     three.settle(branch, tables=["colour"])
-    three.run(three.text(branch, till, tables=["colour"]).replace('existing = "ask"', 'existing = "overwrite"'))
+    three.run(with_flow_keys(three.text(branch, till, tables=["colour"]), 'existing = "overwrite"', first=1))
     three.have(three.all, colour=[("blue", 1)])

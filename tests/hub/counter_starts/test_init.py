@@ -7,7 +7,7 @@ import pytest
 from tests.cli.running import call
 from tests.hub.whole_databases.databases import SQLite, init
 
-COUNTER = {"merge": "sum", "start": "shared"}
+COUNTER = {"merge": "sum"}
 TABLES = (
     "CREATE TABLE account (id INTEGER PRIMARY KEY, name TEXT, balance DECIMAL(10, 2), rebalance TEXT)",
     """CREATE TABLE stock (

@@ -265,11 +265,11 @@ def test_nodes_that_each_read_one_database_count_its_rows_once(virtual_cluster, 
     all_have([east, west], [97, 100, 89])
 
 
-def test_without_the_option_different_values_add_up(sites):
+def test_with_an_added_start_different_values_add_up(sites):
     east = sites.stocked()
     sell(west := sites.from_dump(east), 1, 10)
     sites.init(east, west)
-    text = sites.text.replace('"shared"', '"added"').replace("ask_above = 0", "ask_above = 3")
+    text = sites.text.replace('"sum"', '"sum", start = "added"').replace("ask_above = 0", "ask_above = 3")
     (sites.folder / "hub.toml").write_text(text)
     sites.start()
     all_have([east, west], [190, 100, 100])

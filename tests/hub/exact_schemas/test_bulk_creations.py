@@ -5,6 +5,7 @@ import pytest
 from crdtsync.hub.records.shared_links import SHARED
 from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.two_way import TwoWay
+from tests.hub.file_edits import without_guards
 from tests.hub.helpers import until
 from tests.hub.whole_databases.comparison import await_equal
 from tests.hub.whole_databases.databases import has, init
@@ -80,7 +81,7 @@ def test_a_trigger_of_the_target_has_its_rows_returned(pair, hub, tmp_path, requ
     )
     init(tmp_path, source, target, options=["--two-way"])
     text = (tmp_path / "hub.toml").read_text()
-    request.addfinalizer(hub(text.replace("guard_triggers = true", "guard_triggers = false")).stop)
+    request.addfinalizer(hub(without_guards(text)).stop)
     until(lambda: len(confirmed) >= 300)
     target.run("UPDATE item SET slug = 'last' WHERE id = 300")
     has(source, "SELECT slug FROM item WHERE id = 300", [("last",)])

@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub.records.claims import CLAIMS
+from tests.hub.file_edits import without_guards
 from tests.hub.whole_databases.databases import has, init
 
 pytestmark = pytest.mark.long
@@ -22,7 +23,7 @@ def test_a_parent_that_the_targets_trigger_has_changed_still_gets_changes(pair, 
         "CREATE TRIGGER hide BEFORE INSERT OR UPDATE ON staff FOR EACH ROW EXECUTE FUNCTION f()",
     )
     init(tmp_path, source, target)
-    running = hub((tmp_path / "hub.toml").read_text().replace("guard_triggers = true", "guard_triggers = false"))
+    running = hub(without_guards((tmp_path / "hub.toml").read_text()))
     request.addfinalizer(running.stop)
     has(target, "SELECT count(*) FROM staff", [(1500,)])
     source.run("UPDATE staff SET boss = NULL WHERE id IN (1, 1500)")

@@ -27,7 +27,7 @@ def kinds(store, flow=FLOW, fingerprint="first"):
 
 
 @pytest.mark.parametrize(
-    "change", [{"name": "other"}, {"deletes_max": 5}, {"explicit_deletes_max": 5}, {"explicit_deletes_share": 0.5}]
+    "change", [{"name": "other"}, {"deletes_max": 5}, {"explicit_deletes_max": 5}, {"explicit_deletes_share": 0.8}]
 )
 def test_an_answer_covers_no_other_flow_and_no_other_limits(store, change):
     allow(store, Allowance("reload"))

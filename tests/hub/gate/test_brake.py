@@ -11,6 +11,8 @@ from tests.hub.helpers import until
 
 AT_MOST_FIVE = "explicit_deletes_max = 5"
 
+NO_BRAKE = "explicit_deletes_share = 0"
+
 
 @pytest.fixture(autouse=True)
 def small_tables_are_braked(monkeypatch):
@@ -24,7 +26,7 @@ def delete(database, condition):
 
 @pytest.mark.parametrize("replaces_rows", [False, True])
 def test_the_unread_echoes_of_the_hubs_inserts_do_not_excuse_a_deletion(site, replaces_rows):
-    site = site().filled(30 if replaces_rows else 1, shop=BRAKE, directions=TWO_WAY)
+    site = site().filled(30 if replaces_rows else 1, erp=NO_BRAKE, shop=BRAKE, directions=TWO_WAY)
     clock.stall("stream/shop")
     if replaces_rows:
         delete(site.erp, "true")

@@ -14,7 +14,7 @@ from tests.hub.gate.test_allowances import ANSWER
 from tests.hub.helpers import flow
 from tests.hub.scripted import deletion, row, system
 
-AT_MOST_THREE, HALF = "explicit_deletes_max = 3", "explicit_deletes_share = 0.5"
+AT_MOST_THREE, HALF = "explicit_deletes_max = 3\nexplicit_deletes_share = 0", "explicit_deletes_share = 0.5"
 FILTERED = '\nwhere = "size > `0`"'
 
 

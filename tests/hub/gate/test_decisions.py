@@ -19,7 +19,7 @@ from tests.hub.clock import clock
 from tests.hub.helpers import flow
 from tests.hub.scripted import at_each_sync, deletion, fail_once, note, row, system
 
-ASK, UNDO = 'existing = "ask"', "undo-1"
+ASK, OVERWRITE, UNDO = 'existing = "ask"', 'existing = "overwrite"', "undo-1"
 CHANGED_FILE = {"fingerprint": "of an earlier file"}
 SPARED_OWN, SPARED = Claim("spared", True), Claim("spared")
 
@@ -164,8 +164,8 @@ def test_a_system_that_cannot_show_its_rows_may_have_any_that_is_to_be_deleted(t
 @pytest.mark.parametrize(
     ("keys", "setup", "write", "fate"),
     [
-        ("", {"claim": FOREIGN}, {}, Fate("sent", "first copy")),
-        ("", {"claim": FOREIGN, "cause": "changed file"}, {}, HELD),
+        (OVERWRITE, {"claim": FOREIGN}, {}, Fate("sent", "first copy")),
+        (OVERWRITE, {"claim": FOREIGN, "cause": "changed file"}, {}, HELD),
         (ASK, {"claim": FOREIGN}, {}, HELD),
         (ASK, {"claim": FOREIGN}, {"name": "Old"}, SENT),
         (ASK, {"claim": Claim("held")}, {"name": "Old"}, SENT),
@@ -184,11 +184,11 @@ def test_an_update_of_a_claimed_row(target, keys, setup, write, fate):
 @pytest.mark.parametrize(
     ("keys", "claim", "write", "fate"),
     [
-        ("", FOREIGN, {}, Fate("sent", "first copy")),
-        ("", FOREIGN, {"erase": True}, SENT),
-        ("", FOREIGN, {"erase": True, "correlation": CHANGED_QUERY}, SENT),
-        ("", FOREIGN, {"version": 1}, Fate("ok", claim="foreign")),  # the record was deleted before the survey
-        ("", FOREIGN, {"correlation": UNDO}, Fate("ok", claim="foreign")),
+        (OVERWRITE, FOREIGN, {}, Fate("sent", "first copy")),
+        (OVERWRITE, FOREIGN, {"erase": True}, SENT),
+        (OVERWRITE, FOREIGN, {"erase": True, "correlation": CHANGED_QUERY}, SENT),
+        (OVERWRITE, FOREIGN, {"version": 1}, Fate("ok", claim="foreign")),  # the record was deleted before the survey
+        (OVERWRITE, FOREIGN, {"correlation": UNDO}, Fate("ok", claim="foreign")),
         (ASK, FOREIGN, {}, HELD),
         (ASK, Claim("held"), {}, Fate("ok", claim="foreign")),
         ("", Claim("held", is_deletion=True), {}, HELD),
@@ -246,14 +246,14 @@ def test_adopting_one_row_does_not_hide_that_another_is_withheld(target):
 
 
 def test_a_row_is_on_disk_before_it_is_overwritten(target, monkeypatch):
-    target = target(claim=FOREIGN)
+    target = target(OVERWRITE, claim=FOREIGN)
     syncs = at_each_sync(monkeypatch, lambda: (target.saved(), list(target.sent), list(target.claims.of(["1"]))))
     target.fate()
     assert syncs == [(["first copy"], [], ["1"])]
 
 
 def test_a_row_that_cannot_be_saved_is_not_overwritten_and_keeps_its_claim(target, monkeypatch):
-    target = target(claim=FOREIGN)
+    target = target(OVERWRITE, claim=FOREIGN)
     fail_once(monkeypatch, pages, "add")
     with pytest.raises(OSError, match="full"):
         target.fate()

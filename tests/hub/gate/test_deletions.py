@@ -59,6 +59,7 @@ def test_a_parent_stays_while_the_repair_of_its_children_waits(site):
     site, flows = site(), '[entities.review]\nresource = "review"\n'
     for system, direction in (("erp", "in"), ("shop", "out")):
         flows += f'[[flows]]\nsystem = "{system}"\nentity = "review"\ndirection = "{direction}"\nlatency_max = 0\n'
+        flows += "explicit_deletes_share = 0\n"
         getattr(site, system).run(REVIEWS)
     site.filled(20, more=flows)
     reviews = "INSERT INTO review VALUES " + ", ".join(f"({id}, 1)" for id in range(150))

@@ -51,7 +51,7 @@ def test_a_row_is_saved_although_a_person_has_allowed_its_overwriting(site):
 
 @pytest.mark.parametrize("is_edited", [False, True])
 def test_a_row_that_the_target_has_added_under_a_new_records_key_is_saved(site, is_edited):
-    site = site().filled(1)
+    site = site().filled(1, shop='existing = "overwrite"')
     clock.stall(*(name for name in site.running.workers() if name.startswith("out/")))
     insert(site.shop, [2], "Own"), insert(site.erp, [2])
     clock.sleep(1)

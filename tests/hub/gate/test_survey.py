@@ -57,7 +57,7 @@ def test_only_rows_that_exist_and_have_a_key_are_claimed(stages, scripts):
     assert (target.advance(), target.claimed()) == (True, ["3"])
 
 
-@pytest.mark.parametrize(("keys", "cause"), [('existing = "ask"', "first copy"), ("", "changed file")])
+@pytest.mark.parametrize(("keys", "cause"), [("", "first copy"), ('existing = "overwrite"', "changed file")])
 def test_a_target_that_cannot_be_listed_waits_if_its_rows_would_need_a_question(stages, scripts, keys, cause):
     target = Target(stages, scripts, keys)
     target.claims.store_survey(Survey(cause=cause))
@@ -71,7 +71,7 @@ def test_a_target_that_cannot_be_listed_waits_if_its_rows_would_need_a_question(
 
 
 def test_any_other_target_that_cannot_be_listed_counts_as_unsurveyed_until_its_first_copy_ends(stages, scripts):
-    target = Target(stages, scripts)
+    target = Target(stages, scripts, 'existing = "overwrite"')
     target.shop.down = True
     assert (target.advance(), target.claims.survey().fingerprint) == (True, UNSURVEYED)
     target.surveyor.note_delivered()

@@ -322,17 +322,14 @@ def test_addresses_that_are_swapped_between_two_kinds_of_database_are_noticed(hu
             until(lambda: all_conflicts(running) == ["identity", "identity"])
 
 
-def test_check_reports_one_database_under_two_names_and_a_targets_own_rows(site, tmp_path):
+def test_check_reports_one_database_under_two_names(site, tmp_path):
     erp, copy, path = site.new("erp").create(), site.new("copy").create(), tmp_path / "hub.toml"
 
     def findings(text):
         path.write_text(text)
         return " ".join(f"{row['level']}: {row['message']}" for row in check(path))
 
-    assert "already has rows" not in findings(one_way(erp, copy))
-    copy.add("Own")
-    assert "warning: copy already has rows in customers" in findings(one_way(erp, copy))
-    assert "already has rows" not in findings(one_way(erp, copy) + 'existing = "ask"')
+    assert "error" not in findings(one_way(erp, copy))
     copy.settings = erp.settings
     assert "error: copy and erp are the same database" in findings(one_way(erp, copy))
 

@@ -43,7 +43,6 @@ map = { buyer = "customer_id" }
     [
         ('ids = "local"\nmatch', 'ids = "own"\nmatch', 2, "local"),
         ('ids = "local"\nmatch', 'ids = "shared"\nmatch', 3, 'Add ids = "local"'),
-        ('match = "email"', 'match = ["name", "mail"]', 3, "'mail', which is not a field"),
         ('match = "email"', 'match = "id"', 3, "differs between the databases"),
         ('key = "id"', 'map = { email = "contact.email" }', 3, "no plain column for 'email'"),
         ('buyer = "customer" }', 'buyer = "client" }', 8, "Name one of customer, order"),
@@ -75,3 +74,9 @@ def test_the_check_names_a_key_that_is_not_generated_and_a_column_that_cannot_ho
     assert "the database does not generate customers.id" in findings
     assert "orders.customer gets keys of customers" in findings
     assert "orders.id gets keys" not in findings
+
+
+def test_match_names_a_listed_field_if_the_flow_reads_no_others(tmp_path):
+    text = FILE.replace('match = "email"', 'match = "mail"').replace('key = "id"', "all_columns = false")
+    with pytest.raises(ConfigError, match=r"hub.toml:3: .*'mail', which is not a field"):
+        parse(text, tmp_path / "hub.toml")

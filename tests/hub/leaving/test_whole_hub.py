@@ -15,6 +15,7 @@ from crdtsync.hub.operations import Rejected, actions
 from crdtsync.hub.operations.pending import Drain
 from tests.cli.running import call
 from tests.hub.clock import clock
+from tests.hub.file_edits import without_guards
 from tests.hub.helpers import until
 from tests.hub.leaving.removing import removal, remove, schema, sql_warnings, staying, warnings
 from tests.hub.triggers.shops import STOCK, in_all, lower_stock, sell, settle, shops
@@ -111,7 +112,7 @@ def test_a_flow_with_a_schedule_does_not_wait_for_its_next_run(database, write_f
 def test_partitions_deliver_and_halt_too(database, write_file, start, tmp_path):
     office, branch = shops(database, "sqlite", "sqlite")
     before, text = [schema(office), schema(branch)], write_file(office, branch)
-    text = re.sub(r"(?m)^(all_columns|table_like|schema|follow_\w+|new_tables) = .*|^known_tables = [^]]*]", "", text)
+    text = re.sub(r"(?m)^(table_like|schema|follow_\w+|new_tables) = .*|^known_tables = [^]]*]", "", text)
     (tmp_path / "hub.toml").write_text(text.replace("[entities.sale]", "[entities.sale]\npartitions = 2"))
     running = start()
     settle(office, branch)
@@ -196,7 +197,7 @@ def test_guards_that_the_file_gives_up_stay_for_what_is_pending_and_later_writes
     running.stop()
     sell(office, 8)
     file = running.config.path
-    file.write_text(file.read_text().replace("guard_triggers = true", "guard_triggers = false"))
+    file.write_text(without_guards(file.read_text()))
     running = start()
     until(lambda: warnings(running).count("has lost its guard") == 2, 60)
     assert office.run(STOCK) == branch.run(STOCK) == [(92,)]

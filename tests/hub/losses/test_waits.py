@@ -11,6 +11,7 @@ from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.waits import Waiting, WaitTracker
+from tests.hub.file_edits import with_flow_keys
 from tests.hub.losses.site import execute, flow, rows
 
 LAMP = "INSERT INTO items VALUES ('a', 'Lamp', 10)"
@@ -26,7 +27,7 @@ def stuck(site):
     erp, branch = site.database("erp"), site.database("branch")
     execute(erp, LAMP)
     branch.go_down()
-    site.start(flow("erp") + flow("branch"))
+    site.start(with_flow_keys(flow("erp") + flow("branch"), "all_columns = false"))  # so no table is looked at first
     return erp, branch
 
 

@@ -6,6 +6,7 @@ from crdtsync.hub.connectors.sql.tokens import tokens
 from crdtsync.hub.connectors.sql.trigger_bodies import body_of
 from crdtsync.hub.operations import actions, letters
 from crdtsync.hub.store import state
+from tests.hub.file_edits import without_guards
 from tests.hub.helpers import rows, until
 from tests.hub.triggers.shops import STOCK, in_all, is_healthy, lower_stock, reported, sell, settle, shops
 from tests.hub.triggers.test_effects import CHEAP_KINDS, PERMISSION
@@ -143,11 +144,10 @@ def test_a_check_runs_again_once_a_database_lacks_it(database, write_file, start
 
 
 @long
-@pytest.mark.parametrize("setting", ["", "guard_triggers = false"])
-def test_without_permission_nothing_waits_and_a_refusal_names_the_setting(database, write_file, start, setting):
+def test_without_permission_nothing_waits_and_a_refusal_names_the_setting(database, write_file, start):
     office, branch = shops(database, "sqlite", "sqlite")
     check_stock(office, branch)
-    before, running = office.definitions(), start(text := write_file(office, branch).replace(PERMISSION, setting))
+    before, running = office.definitions(), start(text := without_guards(write_file(office, branch)))
     settle(office, branch)
     assert is_healthy(running) and office.definitions() == before
     sell(branch, 5)

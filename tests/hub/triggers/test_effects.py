@@ -8,6 +8,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.batches import Batch
 from tests.cli.running import call
+from tests.hub.file_edits import with_system_keys, without_guards
 from tests.hub.helpers import until
 from tests.hub.triggers.shops import (
     LOWER_STOCK,
@@ -229,12 +230,11 @@ def test_init_plan_and_check_change_nothing_and_say_what_a_start_would(database,
     office.add_stamp()
     before, file = office.definitions(), tmp_path / "hub.toml"
     text = write_file(office, branch)
-    assert text.count(f"\n{PERMISSION}") == 2
     plan = call("hub", "plan", str(file), "--first-start").out
     assert plan.count("sale.lower_stock") == plan.count("gets a guard, so that") == 2
     assert plan.count("trigger: lower_stock (on sale, gets a guard)") == 2
     assert "product.stamp" in plan and "no other system has a trigger for that" in plan
-    file.write_text(text.replace(PERMISSION, ""))
+    file.write_text(without_guards(text))
     done = call("hub", "check", str(file))
     assert (done.out + done.err).count(f"set {PERMISSION}") == 2
     assert office.definitions() == before
@@ -253,7 +253,7 @@ def test_without_permission_the_hub_runs_and_names_the_trigger_and_the_cure(data
     office, branch = shops(database, "sqlite", "sqlite")
     lower_stock(office, branch)
     before, text = branch.definitions(), write_file(office, branch)
-    running = start(text.replace(PERMISSION, ""))
+    running = start(without_guards(text))
     settle(office, branch)
     assert f"set {PERMISSION} under [systems." in reported(running, "sale.lower_stock")
     assert status_of(running)["state"] == "degraded" and branch.definitions() == before
@@ -264,7 +264,7 @@ def test_without_permission_the_hub_runs_and_names_the_trigger_and_the_cure(data
     assert in_all(STOCK, office, branch) == [(92,)] and is_healthy(running)
 
     running.stop()
-    start(text.replace(PERMISSION, "guard_triggers = false"))
+    start(without_guards(text))
     until(lambda: office.definitions() == branch.definitions() == before)
 
 
@@ -479,7 +479,7 @@ def test_a_trigger_keeps_its_guard_when_its_twin_is_dropped(database, write_file
     assert in_all(STOCK, office, branch) == [(92,)]
     assert 'triggers."sale.lower_stock" = "guard"' in reported(running, "has been dropped or disabled")
     running.stop()
-    start(text.replace(PERMISSION, f'triggers."sale.lower_stock" = "run"\n{PERMISSION}'))
+    start(with_system_keys(text, 'triggers."sale.lower_stock" = "run"'))
     sell(office, 2)
     assert in_all(STOCK, office, branch) == [(90,)]
 

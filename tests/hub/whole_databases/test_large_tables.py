@@ -216,7 +216,7 @@ def test_a_table_that_is_not_exact_gets_its_key_to_an_exact_one(databases, hub, 
     flow = text.rpartition("[[flows]]")[2].partition("\n[entities")[0]
     others = flow.replace('entity = "*"\n', 'entity = "*"\nexcept = ["letters"]\n')
     own = flow.replace('entity = "*"\n', 'entity = "letters"\nmap = { email = "email" }\n')
-    own = re.sub(r"(?m)^(all_columns|follow_\w+) = .*\n", "", own)
+    own = re.sub(r"(?m)^follow_\w+ = .*\n", "", own)
     with hub(text.replace(flow, f"{others}\n[[flows]]{own}")) as running:
         has(target, FOREIGN_KEYS, [(True,)])
         come_to_follow(running)

@@ -9,7 +9,7 @@ from crdtsync.hub.commerce.orders import readers as documents
 from crdtsync.hub.commerce.shops import ACTIONS, ORDER_ID
 from crdtsync.hub.config.ids import column_of, field_names, holds_rows, is_local, match_fields
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.spec import Findings, Flow, HubConfig
+from crdtsync.hub.spec import Entity, Findings, Flow, HubConfig
 
 Mistakes = Iterator[tuple[str, str]]  # (key of the flow, message)
 
@@ -105,13 +105,24 @@ def _action(config: HubConfig, flow: Flow) -> Mistakes:
             yield "entity", f"Every {entity.name} would be one of the {flow.resource}. Add a condition: {example}."
     else:
         yield from _order_reference(config, flow)
-    known = field_names(config, entity)
+    known = _fields_for_conditions(config, entity)
     if known is not None and flow.where and not expressions.FUNCTION.fullmatch(flow.where):
         for name in sorted(expressions.roots(flow.where) - known - {"null"}):
-            yield "where", f"{entity.name} has no field `{name}`. Write text in single quotes, as in '{name}'."
+            yield (
+                "where",
+                f"{entity.name} has no field `{name}`. List it, or write text in quotes, as in '{name}'.",
+            )
     if not (flow.pii or flow.map):
         for name in (name for name in names if name in entity.fields and entity.fields[name].pii):
             yield "entity", f"{name!r} is personal data. Allow it with pii = true."
+
+
+def _fields_for_conditions(config: HubConfig, entity: Entity) -> set[str] | None:
+    """A text without its quotes would be read as a missing field, so a column counts only if the entity lists it."""
+    flows = config.flows_about(entity.name)
+    if entity.fields and any(flow.is_widened for flow in flows):
+        return {*entity.fields, *(name for flow in flows for name in (*map(column_of, flow.key_paths), *flow.map))}
+    return field_names(config, entity)
 
 
 def _order_reference(config: HubConfig, flow: Flow) -> Mistakes:

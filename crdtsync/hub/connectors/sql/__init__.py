@@ -125,7 +125,8 @@ def transforms_out(flow: Flow) -> bool:
 
 def unmapped_fields(flow: Flow) -> list[str]:
     """The fields of the entity that a flow without a map reads or writes under their own names."""
-    if flow.map or flow.movements or flow.transform or flow.transform_out or (flow.all_columns and flow.table_like):
+    follows_table = flow.all_columns and (flow.table_like or not flow.is_widened)
+    if flow.map or flow.movements or flow.transform or flow.transform_out or follows_table:
         return []
     return [name for name in flow.fields if flow.inbound or _writes(flow, name)]
 
@@ -145,8 +146,7 @@ def field_problems(flow: Flow, columns: Collection[str], add_column: Callable[[s
     for name in (name for name in fields if flow.column_for(name) not in (*columns, *key_columns(flow))):
         if _writes(flow, name):
             advice = f"Give the flow a `map`, list the field in `read_only`, or run: {add_column(name)}"
-            message = f"The table {table} has no column for the field {name!r}. {advice}"
-            yield Problem(message, flow, "resource", warning=flow.all_columns)  # which writes only what the table has
+            yield Problem(f"The table {table} has no column for the field {name!r}. {advice}", flow, "resource")
         elif not flow.outbound and flow.fields[name].merge != "ledger":
             message = f"The table {table} has no column for the field {name!r}. If it has another name, add a `map`."
             yield Problem(message, flow, "resource", warning=True)

@@ -182,7 +182,7 @@ def test_values_of_other_systems_are_converted_or_refused(site):
     ]
     definitions = ", ".join(f"c{number} {kind}" for number, (kind, *_) in enumerate(cases))
     site.run(f"CREATE TABLE kinds (id int PRIMARY KEY, {definitions})")
-    connector = site.connector(flow("kinds", "both"))
+    connector = site.connector(flow("kinds", "both") + "all_columns = false\n")  # which has no substitutes
     writes = [put(number, **{f"c{number}": value}) for number, (_, value, _) in enumerate(cases)]
     for number, result in enumerate(connector.write(connector.flows[0], writes)):
         if number < 11:

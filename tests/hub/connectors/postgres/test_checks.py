@@ -35,8 +35,9 @@ def test_the_advice_for_a_field_without_a_column_works(db):
     assert findings(db, fields, resource="absent") == []
 
 
-def test_columns_that_listing_a_field_leaves_out_are_named(db):
-    ((warning, message),) = findings(db, 'price = { type = "decimal" }')
+def test_columns_that_a_flow_leaves_out_are_named(db):
+    assert findings(db, 'price = { type = "decimal" }') == []
+    ((warning, message),) = findings(db, 'price = { type = "decimal" }', flow="all_columns = false")
     assert warning and "columns of products: name, notes" in message
     assert findings(db) == findings(db, 'price = "lww"', direction="out") == []
 
