@@ -64,6 +64,7 @@ class Store:
         """Recover the state, build the parts, and make the new incarnation durable. Use `open` instead."""
         self.core, self._directory = core, directory
         self.config, self.lock, self.counters, self.wal = core.config, core.lock, core.counters, core.wal
+        self.hybrid = core.hybrid
         self.buckets = catalog = Catalog(core)
         recovery = Recovery(core, catalog)
         ending = recovery.run()
