@@ -287,7 +287,7 @@ class Node(TypedAccessors, BulkCalls):
     def compact(self) -> Compacted:
         """Shrink the row table's file by returning its free pages to the file system. Reads and writes continue.
 
-        Afterwards the node's files have nothing left of the buckets that it has dropped, except in rescue files.
+        Afterwards the node's files have nothing left of deleted values and dropped buckets, except in rescue files.
 
         Returns the file's size in bytes before and after, which is 0 for a node in memory. The disk needs room for a
         copy of the table's data. Raises DiskFull, TableFailed, StoreDamaged, and Closed if the node closes meanwhile.

@@ -89,7 +89,7 @@ class Queries:
             raise self._refused(error) from error.__cause__
 
     def purge(self) -> None:
-        """Remove the records of dropped buckets from the index's files now. Raises IndexFailed."""
+        """Remove deleted records and dropped buckets from the index's files now. Raises IndexFailed."""
         if self._engine is not None:
             self._engine.purge()
 

@@ -142,10 +142,11 @@ class Copies:
                 self.drop(copy)
         return list(dict.fromkeys([*self._copies, *indexed]))
 
-    def trim(self) -> None:
-        """Remove the earlier versions of rows from the disk, unless a running query reads them."""
+    def trim(self) -> bool:
+        """Remove the earlier versions of rows from the disk. Return False if a running query reads them."""
         self.readers.outdate()
         self.untrimmed = not self.database.trim()
+        return not self.untrimmed
 
     # -- indexes
 

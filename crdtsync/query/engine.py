@@ -45,6 +45,7 @@ THREAD = "crdtsync-query"
 FOLLOW_INTERVAL = 1.0  # s between two rounds of the background thread
 RETRY_INTERVAL = 60.0  # s that it waits after the index has failed
 PAUSE = 0.0005  # s between two steps of copying, in which another thread can take the lock
+TRIM_PAUSE = 0.02  # s between two attempts to empty SQLite's log
 FORMER_SECONDS = 1.0  # for which a query remembers which of its tables have left the hub
 PLANS_MAX = 128
 TABLES_MAX = (COPIES_MAX - INDEXES_MAX) // 2  # of one query, so that they all fit into the index
@@ -330,8 +331,13 @@ class Engine:
         return self._maintain(lambda copies: list(copies.indexes))
 
     def purge(self) -> None:
-        """Do the background thread's work now, which deletes the tables of buckets that are no longer held."""
+        """Do the background thread's work now, until the files have no deleted record and no dropped bucket.
+
+        It waits for the running queries that read earlier versions of rows.
+        """
         self._maintain(self._follow_once)
+        while not self._maintain(Copies.trim):
+            time.sleep(TRIM_PAUSE)
 
     # -- the background thread
 

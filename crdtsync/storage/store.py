@@ -181,12 +181,12 @@ class Store:
         return self.compactor.compact()
 
     def _purge(self) -> None:
-        """Checkpoint until neither the WAL nor the row table has a row or key of a dropped bucket."""
+        """Checkpoint until neither the WAL nor the row table has a deleted value, or anything of a dropped bucket."""
         core = self.core
         self.wal.check_usable()
         # Without room for a segment there is none for a compaction either, whose error says how much is needed.
         with core.lock, suppress(DiskFull):
-            if self.holdings.has_dropped and not self.wal.failure():  # an open deletes all earlier segments
+            if not self.wal.failure():
                 self.wal.journal.roll()
                 self.wal.sync_under_lock()
                 core.meta_dirty = True

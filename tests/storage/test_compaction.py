@@ -271,6 +271,7 @@ def test_the_store_works_on_after_an_io_error(store: Store, file: Path, call: st
     def fail(*_: object) -> None:
         raise OSError(errno.EIO, "Input/output error")
 
+    store.wal.journal.prepare()  # the next segment, which the compaction begins, is renamed into place too
     with pytest.MonkeyPatch.context() as patch, pytest.raises(TableFailed, match="Input/output error"):
         patch.setattr(call, fail)
         store.compact()

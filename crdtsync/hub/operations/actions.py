@@ -29,7 +29,7 @@ from crdtsync.hub.stages.merge import counter_questions
 from crdtsync.hub.stages.merge.conflicts import answer_to
 from crdtsync.hub.stages.outbound.old_files import mark_of_sources
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.logs import purges, queues
 from crdtsync.hub.store.logs.dead_letters import delivery_id
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
@@ -270,11 +270,33 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
 
     Returns place, flow, status and detail for the store, each flow and each table of old data, after up to `wait`
     seconds.  The status is `erased`, `pending`, `failed`, or `manual` for a derived entity's history, and for a system
-    or a row that the hub does not write to.  A key that the hub has never seen is refused unless `unknown` is set,
-    because a mistyped key would be blocked for good.  The entity may be one that has ended or left the file.
+    or a row that the hub does not write to.  The store is `erased` once every node has rewritten its files.  A key
+    that the hub has never seen is refused unless `unknown` is set, because a mistyped key would be blocked for good.
+    The entity may be one that has ended or left the file.
 
     The records that refer to it stay.  They are listed as `manual` too, in rows that also have `keys` and `advice`.
     """
+    deadline = store.clock.monotonic() + wait
+    return await_files(store, entity, key, erase(store, entity, key, unknown=unknown, wait=wait), deadline)
+
+
+def await_files(store: State, entity: str, key: str, rows: list[Row], deadline: float) -> list[Row]:
+    """Complete the result of `erase`, once the nodes have rewritten their files or the monotonic clock is due."""
+    own, *others = rows
+    if own["status"] != "erased":
+        return rows
+    number = partition_of_record(describe(store), f"{entity}:{key}")
+
+    def outcome() -> tuple[str, str]:
+        return purges.outcome(store) if number is None else in_partition(store, number, purges.outcome)
+
+    wait_until(store.clock, lambda: outcome()[0] != "pending", deadline)
+    status, detail = outcome()
+    return [own | {"status": status, "detail": detail or own["detail"]}, *others]
+
+
+def erase(store: State, entity: str, key: str, *, unknown: bool = False, wait: float = 30) -> list[Row]:
+    """The first part of `forget`.  Many records can share one rewrite of the files, which `await_files` awaits."""
     hub, is_partition = describe(store), store.name.startswith(state.PARTITION_BUCKETS)
     require_forgettable(store, hub, entity)
     if not is_key(key):
@@ -288,7 +310,7 @@ def _erase(store: State, hub: Description, entity: str, key: str, *, unknown: bo
     derived = computed_from(store, hub, entity)
     histories = [{"place": name, "flow": "", "status": "manual", "detail": DERIVED} for name in derived]
     if (number := partition_of_record(hub, f"{entity}:{key}")) is not None:
-        rows = in_partition(store, number, forget, entity, key, unknown=unknown, wait=wait)
+        rows = in_partition(store, number, erase, entity, key, unknown=unknown, wait=wait)
         return [*rows, *histories]
 
     def merged() -> Published:
@@ -299,7 +321,13 @@ def _erase(store: State, hub: Description, entity: str, key: str, *, unknown: bo
         raise NotFound(f"The hub has never had {entity}:{key}.")
     queues.put(store, queues.MERGE, {"erase": key, "entity": entity})
     store.node.sync()
-    erased = wait_until(store.clock, lambda: (now := merged()).erased and now.version > before, deadline)
+    asked = store.clock.unique_id()
+
+    def is_carried_out() -> bool:
+        """The entry leaves the queue after the request to rewrite the files."""
+        return (now := merged()).erased and now.version > before and not backlog(store, queues.MERGE, asked)[0]
+
+    erased = wait_until(store.clock, is_carried_out, deadline)
     writers = [flow for flow in hub.writers(entity) if not flow.is_saga]
     for flow in writers if erased else ():
         # A one-way flow's cursor does not say where it is, and a batch or a run may be hours away.

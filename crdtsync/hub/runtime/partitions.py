@@ -21,6 +21,7 @@ from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.worker import Worker, has_record
 from crdtsync.hub.stages.partitions import layout
 from crdtsync.hub.stages.partitions.exchange import Exchange
+from crdtsync.hub.store.logs import purges
 from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps
@@ -50,6 +51,8 @@ OPERATIONS: dict[str, Callable[..., object]] = {
         actions.resume,
         actions.backfill,
         actions.forget,
+        actions.erase,
+        purges.outcome,
         actions.resolve,
         actions.request_merge,
         actions.answer_parts,

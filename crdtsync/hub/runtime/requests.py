@@ -28,7 +28,7 @@ from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.merge.publishing import publish
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.logs import change_starts, queues
+from crdtsync.hub.store.logs import change_starts, purges, queues
 from crdtsync.hub.store.logs.event_log import EventLog
 
 log = logging.getLogger("crdtsync.hub")
@@ -47,6 +47,7 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
         counters.answer(pipeline, request)
     elif "pieces" in request:
         pieces.erase(pipeline, request["pieces"])
+        purges.request(pipeline.state)
     elif request["entity"] in pipeline.mergers or _is_former(pipeline, request["entity"]):
         erase(pipeline, request["entity"], request["erase"], request.get("trace", ""))
 
@@ -188,6 +189,7 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
                 record.dirty[route.link_prefix] = route.rules
     for name in names:
         pieces.erase(pipeline, name)
+    purges.request(pipeline.state)
     log.info("Erased a record of %s", entity)
 
 

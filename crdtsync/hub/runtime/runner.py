@@ -6,6 +6,7 @@ import logging
 import os
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -30,6 +31,7 @@ from crdtsync.hub.runtime.reloading import checks
 from crdtsync.hub.runtime.reloading.reloader import Reloader, Target
 from crdtsync.hub.runtime.role_tasks import RoleTasks
 from crdtsync.hub.runtime.upkeep import Upkeep
+from crdtsync.hub.runtime.upkeep.purging import purge
 from crdtsync.hub.schema.tables.describer import publish_names
 from crdtsync.hub.schema.tables.sequences import set_ranges
 from crdtsync.hub.spec import HubConfig
@@ -44,7 +46,7 @@ from crdtsync.hub.stages.tracing.startup import check_tracing, replace_spans, sp
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.inventory import removed_sites, retirement, usage
-from crdtsync.hub.store.logs import heartbeats, reloads
+from crdtsync.hub.store.logs import heartbeats, purges, reloads
 from crdtsync.hub.store.logs.standbys import offer_confirmations
 from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.hub.store.state import State
@@ -140,6 +142,7 @@ class Hub:
         self._upkeep, self._disk = Upkeep(self.pipeline), DiskMeter(self.pipeline.state)
         self._stop_confirming: Callable[[], None] = lambda: None
         self._supervisor = Worker(self.context, "roles", self._supervise)
+        self._purger = Worker(self.context, "purge", partial(purge, store))
         self._pulses = Pulses(self.context)
         self._heartbeat = HeartbeatWriter(self.pipeline.state, self.pipeline.stats)
         self._watching = ExitStack()
@@ -147,6 +150,7 @@ class Hub:
             self._watching.enter_context(closing(Changes(store, state.PAUSED, self.context.changed)))
             for prefix in (added.ADDITIONS, ANSWERS, reloads.REQUEST, retirement.RETIRED, sites.ROOT):
                 self._watching.enter_context(closing(Changes(store, prefix, self._reloader.due)))
+            self._watching.enter_context(closing(Changes(store, purges.REQUEST, self._reloader.due, store.log_name)))
             self._stop_confirming = offer_confirmations(self.pipeline.state)
             if self.pipeline.spans:
                 self.pipeline.spans.tracer.open()
@@ -295,6 +299,7 @@ class Hub:
 
     def _shut_down(self) -> None:
         workers = [worker for workers in (*self._held.values(), *self._released.values()) for worker in workers]
+        workers.append(self._purger)
         for worker in workers:
             worker.stop()
         self._reloader.stop(STOP_SECONDS)
@@ -345,6 +350,11 @@ class Hub:
                 self._reloader.go_on()
                 self._is_draining = self._reloader.is_draining
 
+    def _start_purge(self) -> None:
+        if self._purger.join(0) and purges.due(self.pipeline.state):
+            self._purger = Worker(self.context, "purge", partial(purge, self.pipeline.state))
+            self._purger.start(self._scheduler)
+
     def _leave(self) -> None:
         """End the work of a site that has been removed.  Its last heartbeat tells the removal that it may go on."""
         if not self._is_retired:
@@ -361,6 +371,7 @@ class Hub:
             self._leave()
             return
         self._follow_reload()
+        self._start_purge()
         self._release(set())
         terms = self._coordination.terms(set(self._held), set(self._released))
         self._is_retired = self._is_retired or retirement.is_retired(self.pipeline.state)
@@ -458,6 +469,8 @@ class Hub:
             draining = {"state": "waiting", "waiting_for": drain.as_row()}
             released = (worker for workers in list(self._released.values()) for worker in workers)
             of_roles |= {worker.name: worker.status() | draining for worker in released}
+        if self._purger.failures:
+            of_roles[self._purger.name] = self._purger.status()
         return of_roles | self._coordination.workers() | self._reloader.workers()
 
 

@@ -201,8 +201,8 @@ def forget(store: State, output: str, entity: str, keys: tuple[str, ...], unknow
     """Erase a person's data from the hub's store, from its views (`hub view`) and from every target system.
 
     It cannot be undone, and later events for the key are ignored. The exit code is 1 if a target refuses the erasure,
-    and 3 if the erasure is still pending in a target. Run it again to see how far the erasure has come. The records
-    that refer to the person stay. The command names them, and says how to erase them.
+    and 3 if the erasure is still pending in a target or in a node's files. Run it again to see how far the erasure has
+    come. The records that refer to the person stay. The command names them, and says how to erase them.
     """
     from crdtsync.hub.operations import NotFound, actions
     from crdtsync.hub.operations.description import describe
@@ -210,14 +210,19 @@ def forget(store: State, output: str, entity: str, keys: tuple[str, ...], unknow
     actions.require_forgettable(store, describe(store), entity)
     if not yes:
         confirm(f"Erase {', '.join(f'{entity}:{key}' for key in keys)} in the store and in every target, permanently?")
-    rows: list[Row] = []
+    erased: dict[str, list[Row]] = {}
     try:
         for key in keys:
-            about = {"key": key} if len(keys) > 1 else {}
-            rows += [about | row for row in actions.forget(store, entity, key, unknown=unknown, wait=wait)]
+            deadline = store.clock.monotonic() + wait
+            erased[key] = actions.erase(store, entity, key, unknown=unknown, wait=wait)
     except NotFound as error:
         raise NotFound(error.message, hint="Check the key. Pass --unknown to erase and block it anyway.") from None
     finally:  # the keys before a mistyped one are erased
+        rows = [
+            ({"key": key} if len(keys) > 1 else {}) | row
+            for key, places in erased.items()
+            for row in actions.await_files(store, entity, key, places, deadline)
+        ]
         _print_erasures(output, rows)
     statuses = {row["status"] for row in rows}
     return 1 if "failed" in statuses else 3 if "pending" in statuses else 0

@@ -16,6 +16,7 @@
 | `runs`         | when each flow with a `schedule` is due, and how its last run went    |
 | `heartbeats`   | what the hubs that could take a system over have received             |
 | `reloads`      | the request to read the hub file again, and each hub's outcome        |
+| `purges`       | the request to rewrite the files after an erasure, and the answers    |
 | `allowance`    | what an answer with `--always` covers                                 |
 | `histogram`    | latencies in narrow buckets, and their percentiles                    |
 | `alerts`       | early warnings, and what each receiver of notifications has been told |
