@@ -97,7 +97,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     # higher priority are sent first, and an unlisted bucket has priority 0
     holders_min: int = 2  # status() warns if fewer members than this hold a bucket, unless every member holds it
     lease: float = 0.0  # s for which members keep deletions (tombstones) for this edge node while it is offline; 0
-    # means cluster.evict_after if that is set, and otherwise 24 hours
+    # means cluster.evict_after if that is set, and otherwise 30 days
     edge_lease_max: float = 30 * 86_400.0  # s that an edge node's `lease` may last at most; this member grants no
     # longer lease
     edges_max: int = 10_000  # maximum number of edge nodes that have a lease on this member
@@ -166,6 +166,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     collect_interval: float = 1.0  # s between rounds of tombstone garbage collection
     retire_after: int = 4  # when a bucket's version vector has this many actors from earlier runs of nodes, the cluster
     # removes (retires) them; 0: never
+    cells_kept: int = 32  # retired runs whose own totals a counter keeps; beyond that number the cluster adds them up
+    # (folds them), which keeps reads fast
     max_clock_skew_warn: float = 1.0  # s of difference from a peer's clock above which the node counts and logs the
     # difference
     max_clock_skew_alarm: float = 60.0  # s of difference from a peer's clock above which status() shows an alarm

@@ -35,7 +35,8 @@ INTEGER_MAX = {
     **dict.fromkeys(
         ("slice_rows", "actors_per_part_max", "members_max", "buckets_max", "links_max", "conflicts_kept", "calls_max",
          "connections_max", "bootstrap_expect", "edges_max", "holders_min", "retire_after", "user_streams_max",
-         "watchers_max", "streams_max", "attempts", "page_items", "watch_ahead", "stream_operations", "stream_window"),
+         "watchers_max", "streams_max", "attempts", "page_items", "watch_ahead", "stream_operations", "stream_window",
+         "cells_kept"),
         SOME,
     ),
     **dict.fromkeys(("credit_parts", "transfers_out_max", "fan_out", "full_mesh_max", "workers"), FEW),

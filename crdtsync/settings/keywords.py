@@ -67,6 +67,7 @@ class OpenSettings(TypedDict, total=False):
     actors_per_part_max: int
     collect_interval: float
     retire_after: int
+    cells_kept: int
     max_clock_skew_warn: float
     max_clock_skew_alarm: float
     fan_out: int
