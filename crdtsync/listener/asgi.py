@@ -49,6 +49,7 @@ IDLE_SECONDS = 20  # between requests; clients' pools drop theirs after 4 to 15,
 SWEEP_SECONDS = 1.0
 STOP_SECONDS = 3  # for requests in progress when the listener closes
 PEER_CERTIFICATE = "peer_certificate"  # in scope["state"]: the verified client certificate, as `getpeercert` returns it
+CONNECTION_NOTES = "connection_notes"  # in scope["state"]: a dict that all requests of one connection share
 
 
 class Listener:
@@ -129,8 +130,9 @@ class _Connection(HttpToolsProtocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         self._since = time.monotonic()  # of the last progress
         super().connection_made(transport)
+        self.app_state = {CONNECTION_NOTES: {}}
         if certificate := transport.get_extra_info("peercert"):
-            self.app_state = {PEER_CERTIFICATE: certificate}
+            self.app_state[PEER_CERTIFICATE] = certificate
         if len(self.connections) > CONNECTIONS_MAX:
             self._make_room()
 

@@ -15,6 +15,7 @@ from crdtsync.redis.commands.spec import Command
 from crdtsync.redis.database import Database
 from crdtsync.redis.limits import NAME_BYTES_MAX
 from crdtsync.redis.parser import Request
+from crdtsync.security.loopback import ENABLE_ACCESS
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
@@ -30,6 +31,7 @@ class Caller(Protocol):
     certified: Principal | None
     certified_until: float
     address: str
+    distrust: str
     database: Database
     requests: deque[Request]
 
@@ -42,7 +44,7 @@ class Access:
 
     @property
     def is_open(self) -> bool:
-        """Whether everybody may do everything."""
+        """Whether every client may do everything, unless its session has a `distrust`."""
         return not (self._needs_login or self.guard.enabled)
 
     # -- authentication
@@ -62,7 +64,12 @@ class Access:
 
     def is_stranger(self, session: Caller) -> bool:
         """Return whether a session has yet to authenticate."""
-        return session.who.via == "none" and not self.is_open
+        return session.who.via == "none" and (bool(session.distrust) or not self.is_open)
+
+    def check_own_user(self, session: Caller) -> None:
+        """Raise Denied for another user of the machine, while no login would keep that user out."""
+        if session.distrust and not self.guard.enabled:
+            raise Denied(session.distrust, hint=f"{ENABLE_ACCESS}, which is the client's password.", changed="")
 
     def check_user(self, session: Caller) -> None:
         """Raise Denied unless the session may use the commands that name no key."""
@@ -151,7 +158,7 @@ class Access:
     def may_hear(self, session: Caller, channel: bytes) -> bool:
         """Return whether a subscriber gets a message. Its roles may have changed since it subscribed."""
         if not self.guard.enabled:
-            return self.is_open
+            return self.is_open and not session.distrust
         name = _name(session.database, channel)
         return not _has_expired(session) and self.guard.allows(session.who, READ, CHANNELS, name)
 

@@ -148,6 +148,8 @@ class Connection:
         session = self.session
         session.who = session.shared.access.guard.authenticate(identity=client_in(certificate), address=session.address)
         session.certified, session.certified_until = session.who, ssl.cert_time_to_seconds(certificate["notAfter"])
+        if session.who.via != "none":  # which an edge node's certificate is
+            session.distrust = ""
         if (of_node := NodeCertificate.of_details(certificate)) is not None:
             self._host.of_nodes[self] = of_node
 

@@ -78,7 +78,7 @@ class Executor:
             requests = session.requests
             # Most clients send one request at a time, which is a run by itself and needs no `_advance`.
             is_single = len(requests) == 1 and is_open and session.steps is None and session.queue is None
-            single = is_single and not session.subscriptions and ALONE.get(requests[0][0])
+            single = is_single and not (session.subscriptions or session.distrust) and ALONE.get(requests[0][0])
             if commands := single or self._advance(session):
                 runs[session.database].append((session, commands))
         for database, some in runs.items():
@@ -96,7 +96,7 @@ class Executor:
         return []
 
     def _run_of(self, session: Session) -> list[Command]:
-        if session.only_listens:
+        if session.only_listens or (session.distrust and self._shared.is_open):
             return []
         commands: Iterator[Any] = takewhile(bool, map(IN_RUNS.get, map(_name_of, session.requests)))
         run = list(commands if self._shared.is_open else self._access.permitted(session, commands))
@@ -264,6 +264,7 @@ class Executor:
         return reply
 
     def _admitted(self, session: Session, request: Request) -> Command:
+        self._access.check_own_user(session)
         if isinstance(request, Oversized):
             raise ValueTooLarge(request.reason, hint="Compress or split the value.")
         command = COMMANDS.get(request[0].upper())

@@ -9,8 +9,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from operator import attrgetter
 
-from crdtsync.config import KIB
+from crdtsync.config import KIB, split_address
 from crdtsync.errors import Revoked, ServerBusy
+from crdtsync.listener.sockets import join_address
 from crdtsync.redis import replies
 from crdtsync.redis.acceptor import Acceptor
 from crdtsync.redis.connection import Connection
@@ -18,6 +19,7 @@ from crdtsync.redis.executor import Executor
 from crdtsync.redis.limits import BUFFERED_BYTES_MAX, CONNECTIONS_MAX
 from crdtsync.redis.poller import Poller
 from crdtsync.redis.session import Shared
+from crdtsync.security.loopback import distrust_caller, loopback_address
 from crdtsync.security.revocations import NodeCertificate
 from crdtsync.support.portable.epoll import CONNECTIONS_WATCHED_MAX
 from crdtsync.transport.descriptors import connection_limit
@@ -34,6 +36,7 @@ class Rounds:
         self.ready: dict[Connection, None] = {}
         self.of_nodes: dict[Connection, NodeCertificate] = {}
         self._acceptor, self._is_stopped = Acceptor(listening, self.poller, self._admit), False
+        self._loopback = loopback_address(join_address(*listening.getsockname()[:2]))
         shared.open(self.poller)
         self._executor = Executor(shared)
         self._connections: dict[Connection, None] = {}  # oldest first
@@ -98,6 +101,8 @@ class Rounds:
     def _admit(self, accepted: socket.socket, address: str) -> None:
         if len(self._connections) < self._connections_max or self._make_room():
             connection = Connection(self, accepted, address)
+            if self._loopback is not None:
+                connection.session.distrust = distrust_caller(split_address("The address", address), self._loopback)
             self._connections[connection] = None
             self.shared.sessions.add(connection.session)
             return

@@ -98,6 +98,7 @@ class Session:
         self.is_ending = False  # the connection closes once the replies are sent
         self.certified: Principal | None = None  # by the client's certificate
         self.certified_until = 0.0  # seconds since 1970
+        self.distrust = ""  # on loopback, why the client is not known to run as the node's user
         self.client_library: dict[bytes, bytes] = {}  # from CLIENT SETINFO
         self.subscriptions: dict[bytes, dict[bytes, None]] = {}  # which the broker maintains
         self.is_waiting = False  # for other members or for a key, so that it needs no serving

@@ -4,6 +4,7 @@
     identity           Identity(role, name) and the certificate names that encode it
     credentials        gRPC server and channel credentials, and `caller(context)`; imports gRPC
     hello              the choice between the host name and the node's fixed name in a TLS hello
+    loopback           without TLS, keeps the users of one machine apart
     validity           parses a certificate's dates, to check resumed sessions and revocations
     revocations        decides whether the certificate of a removed node is refused
     failed_handshakes  counts failed handshakes between nodes, which gRPC does not report

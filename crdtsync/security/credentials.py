@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from typing import Any
+from urllib.parse import unquote
 
 import grpc
 
@@ -80,6 +81,12 @@ def caller(context: Any, *, edges: bool = False) -> Identity:
     if not edges and (identity.role == EDGE or SITE.encode() in auth["peer_uri"]):
         raise only_for_replication(identity)
     return identity
+
+
+def peer_address(context: Any) -> tuple[str, int]:
+    """Return the IP address and port from which a call over TCP comes."""
+    host, _, port = unquote(context.peer()).partition(":")[2].rpartition(":")
+    return host.strip("[]"), int(port)
 
 
 def node_certificate(context: Any) -> NodeCertificate | None:

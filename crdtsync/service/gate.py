@@ -1,6 +1,7 @@
 """Access control for gRPC: the rule of each method, and the identification of callers.
 
-While access control is off, `Gate.caller` is None and handlers only keep callers out of the reserved buckets.
+While access control is off, `Gate.caller` is None and handlers only keep callers out of the reserved buckets. A
+loopback port without TLS then serves only the node's own user.
 """
 
 from __future__ import annotations
@@ -26,11 +27,13 @@ from crdtsync.access import (
     guard_of,
 )
 from crdtsync.access.policy import EVERYTHING
-from crdtsync.errors import StartingOver
-from crdtsync.security.credentials import caller, node_certificate
+from crdtsync.errors import Denied, StartingOver
+from crdtsync.security.credentials import caller, node_certificate, peer_address
+from crdtsync.security.loopback import ENABLE_ACCESS, distrust_caller
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
+    from crdtsync.support.portable.socket_owners import Address
 
 BY_KEY = ()  # any user may call it, and the handler checks or filters each key
 ANY_USER = ()  # it reveals no keys or values
@@ -73,6 +76,21 @@ RULES: dict[str, tuple[str, ...]] = {
 RECHECK_INTERVAL = 1.0  # seconds after which an idle stream notices a revocation
 
 _CALLER: ContextVar[Principal | None] = ContextVar("crdtsync_caller", default=None)  # each call is a task of its own
+# The loopback port of the present call, until its caller is known to be the node's user.
+_UNPROVEN_AT: ContextVar[Address | None] = ContextVar("crdtsync_unproven_at", default=None)
+HANDLER_KINDS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
+
+
+def on_loopback(handler: Any, listener: Address) -> Any:
+    """Return a method's handler for a loopback port without TLS. gRPC does not tell a call which port it came to."""
+    kind = next(each for each in HANDLER_KINDS if getattr(handler, each))
+    handle = getattr(handler, kind)
+
+    async def call(request: Any, context: Any) -> Any:
+        _UNPROVEN_AT.set(listener)
+        return await handle(request, context)
+
+    return handler._replace(**{kind: call})
 
 
 def forget_caller() -> None:
@@ -101,10 +119,16 @@ class Gate:
         return True
 
     def caller(self, context: Any) -> Principal | None:
-        """Return the caller, or None while access control is off. Raises Unauthenticated, BadIdentity, Revoked."""
+        """Return the caller, or None while access control is off. Raises Denied, BadIdentity or Revoked."""
         if self._revocations is not None and self._revocations.times():
             self._revocations.check(node_certificate(context))
-        return self.identify(context) if self._registry.policy.enabled else None
+        if self._registry.policy.enabled:
+            return self.identify(context)
+        if (listener := _UNPROVEN_AT.get()) is not None:
+            if reason := distrust_caller(peer_address(context), listener):
+                raise Denied(reason, hint=f"{ENABLE_ACCESS}, for --token-file or connect(token=...).")
+            _UNPROVEN_AT.set(None)
+        return None
 
     def identify(self, context: Any) -> Principal:
         """Return the caller, even while access control is off."""

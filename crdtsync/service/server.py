@@ -15,14 +15,15 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 import grpc.aio
 
-from crdtsync.config import ServeConfig, check_can_serve, make_serve_config, milliseconds
+from crdtsync.config import ServeConfig, check_can_serve, is_socket, make_serve_config, milliseconds
 from crdtsync.errors import Closed, InvariantViolated
 from crdtsync.replication import peers as states
 from crdtsync.security.credentials import ServerCredentials
+from crdtsync.security.loopback import loopback_address
 from crdtsync.service.admin import Admin
 from crdtsync.service.data import Data
 from crdtsync.service.directory import endpoints, publish
-from crdtsync.service.gate import Gate
+from crdtsync.service.gate import Gate, on_loopback
 from crdtsync.service.interceptor import Interceptor
 from crdtsync.service.listener import Listener, bind
 from crdtsync.service.workers import Workers
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from crdtsync.node.node import Node
     from crdtsync.service.health import Health
     from crdtsync.service.local.listener import LocalListener
+    from crdtsync.support.portable.socket_owners import Address
 
 log = logging.getLogger("crdtsync.service")
 aio: Any = grpc.aio  # the published stubs describe a different API
@@ -132,11 +134,14 @@ class Server:
         health.offer(server)
         offer_reflection(server, offered)
         server.add_generic_rpc_handlers((WrongPort(self._node),))
-        server.add_generic_rpc_handlers((Handlers(self._node.local.store.counters, offered),))  # consulted last
         await health.set(self._is_ready())
         # Each listener needs its own credentials, since reloading credentials work for only one port.
         credentials = None if self._node.tls is None else ServerCredentials(self._node.tls).grpc
         listener = bind(server, what, address, self.config.insecure, credentials)
+        is_plain_tcp = credentials is None and not is_socket(what, address)
+        loopback = loopback_address(listener.address) if is_plain_tcp else None
+        handlers = Handlers(self._node.local.store.counters, offered, loopback)
+        server.add_generic_rpc_handlers((handlers,))  # consulted last
         self._listeners.append(listener)
         self._servers.append(server)
         self._health.append(health)
@@ -233,10 +238,11 @@ def _check_thread() -> None:
 class Handlers:
     """Looks up the handler of a method. Unknown methods are counted and get UNIMPLEMENTED."""
 
-    def __init__(self, counters: Any, offered: dict[str, dict[str, Any]]) -> None:
+    def __init__(self, counters: Any, offered: dict[str, dict[str, Any]], loopback: Address | None) -> None:
+        """`loopback` is the listener's address, if that is a loopback port without TLS."""
         self._counters = counters
         self._by_path = {
-            f"/{service}/{method}": handler
+            f"/{service}/{method}": handler if loopback is None else on_loopback(handler, loopback)
             for service, methods in offered.items()
             for method, handler in methods.items()
         }

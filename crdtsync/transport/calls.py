@@ -10,6 +10,7 @@ import asyncio
 import threading
 import weakref
 from collections import OrderedDict
+from functools import partial
 from typing import Any
 
 import grpc
@@ -26,6 +27,7 @@ from crdtsync.errors import (
     UnsupportedByMember,
 )
 from crdtsync.security.hello import is_handshake_failure
+from crdtsync.support.channel_states import connected
 from crdtsync.support.clock import monotonic
 from crdtsync.transport.addresses import dial_target
 from crdtsync.transport.base import INVITED, BaseTransport, Call, Reply
@@ -49,6 +51,7 @@ class _Channel:
     def __init__(self, channel: Any, destination: tuple[str, str], material: object) -> None:
         self.destination, self.material = destination, material
         self.send, self.close = channel.unary_unary(CALL), channel.close
+        self.is_connected = partial(connected, channel)
 
 
 class Caller:
@@ -87,6 +90,8 @@ class Caller:
     def _send(self, address: str, member: str, host: str, request: bytes, deadline: float) -> bytes:
         channel, is_reusable = self._take(address, member, host), False
         try:
+            if not channel.is_connected() and (reason := self._tls.distrust(address)):  # the call would dial
+                raise Unreachable(reason)
             response: bytes = channel.send(request, timeout=max(deadline - monotonic(), 0.0))
             is_reusable = True
             return response

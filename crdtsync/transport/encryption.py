@@ -5,6 +5,8 @@ side, but it does verify a given DNS name, and every node's certificate has a DN
 therefore has two steps: call `Introduce` on whichever node is at the address to learn its name, then connect again and
 require the certificate for that name.
 
+Without TLS, a loopback port links only the nodes of one user, in both directions (`security.loopback`).
+
 The TLS hello names the dialled host, so that a shared port can route it. `security.hello` describes the fallback.
 """
 
@@ -28,14 +30,17 @@ from crdtsync.security.credentials import (
     invitation_of,
     name_options,
     node_certificate,
+    peer_address,
 )
 from crdtsync.security.diagnosis import TIMEOUT, Diagnosis, certificate_at, diagnose
 from crdtsync.security.failed_handshakes import FailedHandshakes
 from crdtsync.security.files import DATES_HINT, TlsFiles
 from crdtsync.security.hello import host_name
 from crdtsync.security.identity import ANY_NODE, EDGE, NODE, server_name
+from crdtsync.security.loopback import TRUST_PORT, distrust_caller, distrust_listener, loopback_address
 from crdtsync.security.revocations import NodeCertificate
 from crdtsync.support.clock import monotonic
+from crdtsync.support.portable.socket_owners import Address
 from crdtsync.support.threads import run_in_thread
 
 aio: Any = grpc.aio
@@ -43,6 +48,7 @@ log = logging.getLogger("crdtsync.transport")
 
 DIAGNOSIS_INTERVAL = 10.0  # minimum seconds between two probes of an unreachable address
 ADDRESSES_MAX = 1024  # addresses for which node names and failures are cached
+ONE_USER = "Run all nodes as one user, or give them certificates with `crdtsync tls`."
 
 
 class Encryption:
@@ -62,6 +68,7 @@ class Encryption:
         self._handshakes = FailedHandshakes(count)
         self._diagnoses: OrderedDict[str, tuple[float, Diagnosis]] = OrderedDict()
         self._warned = False
+        self._loopback: Address | None = None  # the port, if it is on loopback and has no TLS
 
     @property
     def kind(self) -> str:
@@ -91,7 +98,9 @@ class Encryption:
         """Bind the server to `target` and return the port. gRPC raises RuntimeError on failure."""
         if self._credentials is None:
             self.note_plaintext("listens", target)
-            return int(server.add_insecure_port(target))
+            port = int(server.add_insecure_port(target))
+            self._loopback = loopback_address(f"{target.rpartition(':')[0]}:{port}")
+            return port
         return int(server.add_secure_port(target, self._credentials.grpc))
 
     def note_plaintext(self, what: str, address: str) -> None:
@@ -108,9 +117,11 @@ class Encryption:
         """Return the calling node's name and edge role, or ("", None) without TLS. A member has the role None.
 
         `first` says whether this is the first call on its connection. Raises BadIdentity if the caller is not a node,
-        and Revoked.
+        or is another user of the machine, and Revoked.
         """
         if self.files is None:
+            if self._loopback is not None and (reason := distrust_caller(peer_address(context), self._loopback)):
+                raise BadIdentity(f"{reason} {ONE_USER}", hint="")
             return "", None
         if first:
             self._handshakes.arrived()
@@ -158,6 +169,12 @@ class Encryption:
             return api.insecure_channel(target, options)
         name = name_options(self.expected(node), host)
         return api.secure_channel(target, channel_credentials(self.files), [*options, *name])
+
+    def distrust(self, address: str) -> str:
+        """Return why nothing may be sent to a loopback address that another user may have taken, or ""."""
+        if self.files is not None or self._config.insecure or self._config.connect_proxy:
+            return ""
+        return (reason := distrust_listener(address)) and f"{reason} {TRUST_PORT}"
 
     async def certificate_of(self, node: str, address: str, host: str) -> NodeCertificate:
         """Return what is known of the certificate of a node that is about to be dialled. Raises OSError.

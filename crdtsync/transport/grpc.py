@@ -29,13 +29,14 @@ from crdtsync.security.credentials import node_certificate
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.hello import is_handshake_failure
 from crdtsync.security.identity import NAME_BYTES
+from crdtsync.security.loopback import TRUST_PORT
 from crdtsync.security.revocations import REVOKED, NodeCertificate
 from crdtsync.support.portable.processes import after_fork_in_child
 from crdtsync.transport import compression
 from crdtsync.transport.addresses import CLIENT_PORT, dial_target, resolve_listen_address, server_options
 from crdtsync.transport.base import BaseTransport, Call, Reply, TransportEvents
 from crdtsync.transport.calls import CALL, Callee, Caller
-from crdtsync.transport.encryption import Encryption
+from crdtsync.transport.encryption import ONE_USER, Encryption
 from crdtsync.transport.link import Link, Stream
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_mailbox
 from crdtsync.transport.outages import Outages
@@ -354,7 +355,7 @@ class GrpcTransport(BaseTransport):
                 return refusal
             ours = offers(self._zstd and not self._config.is_edge)
             call = channel.stream_stream(EXCHANGE)(metadata=ours)
-            reason = await self._wait_accepted(call)
+            reason = await self._wait_accepted(call) or self._tls.distrust(address)
             if not reason:
                 self._tls.reached(address, node, host)
                 self._outages.reached(address)
@@ -368,7 +369,7 @@ class GrpcTransport(BaseTransport):
         self._tls.forget(address)
         if reason.startswith(UNIMPLEMENTED):  # a gRPC server answered, so TLS is not the problem
             reason, misconfigured = _wrong_port(address, reason.removeprefix(UNIMPLEMENTED)), True
-        elif REVOKED in reason:
+        elif REVOKED in reason or reason.endswith((ONE_USER, TRUST_PORT)):
             misconfigured = True
         else:
             reason, misconfigured = await self._tls.explain(address, node, reason)

@@ -12,7 +12,7 @@ from crdtsync.errors import CrdtsyncError, Denied
 from crdtsync.listener.asgi import App, Message, Receive, Send
 from crdtsync.web import cors, sites
 from crdtsync.web.api import ROUTES
-from crdtsync.web.context import Context, no_hub
+from crdtsync.web.context import Context, distrust, no_hub
 from crdtsync.web.dispatch import Dispatcher, error_response
 from crdtsync.web.failures import HttpError, not_found
 from crdtsync.web.files import AppFolder, console_file
@@ -20,10 +20,10 @@ from crdtsync.web.metrics import probes
 
 
 class Application:
-    """`loopback`: the server listens on a loopback address. `insecure`: beyond it, no login is needed."""
+    """`insecure`: beyond loopback, no login is needed."""
 
-    def __init__(self, context: Context, loopback: bool, insecure: bool) -> None:
-        self._context, self._loopback, self._insecure = context, loopback, insecure
+    def __init__(self, context: Context, insecure: bool) -> None:
+        self._context, self._loopback, self._insecure = context, context.is_loopback, insecure
         self._folder = AppFolder(context.settings.http_app) if context.settings.http_app else None
         self._dispatcher = Dispatcher(context)
         self._routes = [(Matcher(route.path, route.handler, methods=[route.method]), route) for route in ROUTES]
@@ -36,6 +36,7 @@ class Application:
         try:
             self._context.check_certificate(scope)
             if path in probes.PATHS:
+                self._check_scraper(scope)
                 return await self._context.probes(scope, receive, send)
             if origin and cors.is_preflight(scope, headers):  # first, or the page could not read the errors below
                 app = cors.preflight_response(headers)
@@ -44,7 +45,7 @@ class Application:
             elif path.startswith("/api/"):
                 app = self._api(scope, headers, origin)
             else:
-                self._check_served(headers)
+                self._check_served(scope, headers)
                 if self._folder is not None and self._folder.covers(path):
                     app, added = await self._folder.file(scope), sites.APP_HEADERS
                 else:
@@ -63,7 +64,13 @@ class Application:
             )
         return protected
 
-    def _check_served(self, headers: Headers) -> None:
+    def _check_scraper(self, scope: Message) -> None:
+        """Metrics name buckets and flows. Health checks name nothing, so a supervisor of any user gets them."""
+        if self._loopback and scope["path"] == "/metrics" and scope["scheme"] == "http" and (reason := distrust(scope)):
+            raise Denied(reason, hint="To publish the metrics alone, start the node with --metrics HOST:PORT.")
+
+    def _check_served(self, scope: Message, headers: Headers) -> None:
+        self._context.check_own_user(scope)
         if not self._is_protected() and self._loopback:  # otherwise a rebound name has no credentials, and proxies work
             sites.check_host(headers)
 
@@ -76,7 +83,7 @@ class Application:
 
     def _api(self, scope: Message, headers: Headers, allowed_origin: str) -> App:
         self._context.check_enforced()
-        self._check_served(headers)
+        self._check_served(scope, headers)
         if not allowed_origin:
             sites.check_origin(headers)
         # Match before percent-decoding, so that an encoded slash or line break stays inside its parameter.

@@ -11,9 +11,11 @@ from starlette.requests import Request
 
 from crdtsync.access import ANONYMOUS, Guard, Principal, Scope, guard_of
 from crdtsync.errors import Denied, NotOffered, Unavailable
-from crdtsync.listener.asgi import PEER_CERTIFICATE, App, Message
+from crdtsync.listener.asgi import CONNECTION_NOTES, PEER_CERTIFICATE, App, Message
 from crdtsync.node.health import Health
 from crdtsync.node.node import Node
+from crdtsync.security.identity import EDGE, client_in
+from crdtsync.security.loopback import ENABLE_ACCESS, distrust_caller
 from crdtsync.security.revocations import NodeCertificate
 from crdtsync.support.threads import ThreadPool
 from crdtsync.web.limits import UserLimits
@@ -31,6 +33,7 @@ T = TypeVar("T")
 THREADS = 16  # for handlers; metrics and health checks do not wait for them
 QUERY_THREADS = 4  # for SQL queries, so that slow ones hold up no other request
 STOPPING = "The server is stopping."
+NOBODY = ("127.0.0.1", 0)  # the address of a client that left before it was accepted
 
 
 class Context:
@@ -41,6 +44,7 @@ class Context:
         self.settings = settings or WebSettings()
         self.provider, self.limits = _provider_of(self.settings), UserLimits(self.settings)
         self.unready = "The store is being opened and verified."  # why only probes are answered; empty when serving
+        self.is_loopback = False  # whether the server listens on a loopback address
         self.hub: Hub | None = None
         self.webhooks: App | None = None
         self.probes, self.logins = Probes(self.health), Logins()
@@ -83,6 +87,14 @@ class Context:
         if details and self._opened is not None and (tls := self._opened[0].tls) is not None:
             tls.revocations.check(NodeCertificate.of_details(details))
 
+    def check_own_user(self, scope: Message) -> None:
+        """Raise Denied if another user of the machine calls on loopback, where no login would keep that user out."""
+        if not self.is_loopback or self.serving()[1].enabled:
+            return
+        certificate = scope["state"].get(PEER_CERTIFICATE)
+        if (reason := distrust(scope)) and (certificate is None or client_in(certificate).role == EDGE):
+            raise Denied(reason, hint=f"{ENABLE_ACCESS}, for the console or the header `Authorization: Bearer TOKEN`.")
+
     def check_enforced(self) -> None:
         """Raise Unavailable if end users could log in and access control is off, which would let everyone in."""
         if self.provider is not None and not self.serving()[1].enabled:
@@ -101,6 +113,14 @@ class Context:
     def health(self) -> Health:
         now = Health(True, True, ()) if self._opened is None else self._opened[0].health()
         return Health(now.alive, False, (self.unready,)) if now.ready and self.unready else now
+
+
+def distrust(scope: Message) -> str:
+    """Return why a request on loopback is not known to come from the node's user, or ""."""
+    notes: dict[str, str] = scope["state"][CONNECTION_NOTES]
+    if "distrust" not in notes:
+        notes["distrust"] = distrust_caller(scope["client"] or NOBODY, scope["server"])
+    return notes["distrust"]
 
 
 def _provider_of(settings: WebSettings) -> Provider | None:
@@ -138,6 +158,7 @@ class Call:
         self.context.serving()
         self.context.check_certificate(self.request.scope)
         self.context.check_enforced()
+        self.context.check_own_user(self.request.scope)
         if self._end_user is not None:
             self.guard.check_valid(who := self._end_user)
         else:

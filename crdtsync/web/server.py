@@ -55,8 +55,9 @@ class HttpServer:
         context.settings.check_node(config)
         cert, key = (cert, key) if cert else (config.tls_cert, config.tls_key)
         tls = RenewingContext(cert, key, config.tls_ca).context if cert else None
+        context.is_loopback = is_loopback(split_address("http", address)[0])
         # A node with TLS may have `insecure` just for its metrics, and that must not open its data to the network.
-        app = Application(context, is_loopback(split_address("http", address)[0]), insecure and not config.tls_cert)
+        app = Application(context, insecure and not config.tls_cert)
         self._context, self._listener = context, Listener(app, address, "The HTTP server", tls)
         self.address = self._listener.address
         self.url = f"{'https' if tls else 'http'}://{self.address}"

@@ -57,6 +57,8 @@ class AsyncDriver(AsyncConnection):
         try:
             call = self._begin(step.node, step.method, "unary_unary", step.request, step.timeout)
             answer: bytes = await call
+            if step.method == "Describe":
+                self._factory.check_listener(step.node)
             return answer
         except asyncio.CancelledError:
             raise self._cancellation() from None

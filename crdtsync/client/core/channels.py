@@ -6,17 +6,20 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import UNIX, Node
 from crdtsync.config import ConnectConfig, milliseconds
+from crdtsync.errors import Denied
 from crdtsync.security.credentials import channel_credentials, name_options
 from crdtsync.security.diagnosis import Diagnosis, diagnose
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.hello import host_name
 from crdtsync.security.identity import ANY_NODE, server_name
+from crdtsync.security.loopback import TRUST_PORT, distrust_listener
+from crdtsync.support.channel_states import TRANSIENT_FAILURE, state_of
 from crdtsync.support.clock import monotonic
 
 SERVICE = "/crdtsync.v1.Data/"
-READY, TRANSIENT_FAILURE = 2, 3  # values of grpc.ChannelConnectivity; `core` does not import grpc
 RESOLVE_INTERVAL = 0.25  # seconds between DNS lookups of an unreachable node, at least; gRPC's default is 30
 RECONNECT_MIN, RECONNECT_MAX = 20, 200  # ms between gRPC's own reconnects; short, since `retry` does the backoff
 
@@ -52,7 +55,7 @@ class ChannelFactory:
         created, target, names_host = self._created[node]
         if (target, names_host) != (node.target, node.names_host):
             return True
-        return node.resolved and monotonic() - created >= RESOLVE_INTERVAL and _state(channel) == TRANSIENT_FAILURE
+        return node.resolved and monotonic() - created >= RESOLVE_INTERVAL and state_of(channel) == TRANSIENT_FAILURE
 
     def channel(self, grpc: Any, node: Node) -> Any:
         """Create a channel with `grpc`, which is that module or grpc.aio. Unix sockets never use TLS."""
@@ -68,6 +71,17 @@ class ChannelFactory:
         call: Callable[..., Any] = getattr(channel, kind)(method(name))
         return partial(call, metadata=self.metadata) if self.metadata else call
 
+    def check_listener(self, node: Node) -> None:
+        """Raise CallFailed if the loopback port that has answered Describe may be another user's.
+
+        A token is the way to the node of another user, so a client that has one does not ask.
+        """
+        if self._config.anywhere or self._config.token or node.address.startswith(UNIX):
+            return
+        if reason := distrust_listener(node.address):
+            node.identified = False
+            raise CallFailed(reason, Denied(reason, hint=TRUST_PORT), maybe_applied=False)
+
     def diagnose(self, node: Node) -> Diagnosis | None:
         """Probe why a node is unreachable. Takes at most two seconds."""
         if node.address.startswith(UNIX):
@@ -77,18 +91,6 @@ class ChannelFactory:
     def _name_of(self, node: Node) -> str:
         """Return the DNS name that the node's certificate must have."""
         return server_name(node.expected) if node.expected else self._name
-
-
-def connected(channel: Any) -> bool:
-    """Return whether a synchronous channel is connected. A lost connection is only re-established by the next call."""
-    return _state(channel) == READY
-
-
-def _state(channel: Any) -> int | None:
-    try:
-        return int(channel._channel.check_connectivity_state(False))  # the public API would need a thread
-    except ValueError:  # closed
-        return None
 
 
 def options(config: ConnectConfig) -> list[tuple[str, Any]]:

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import grpc
 
-from crdtsync.client.core.channels import ChannelFactory, connected, method
+from crdtsync.client.core.channels import ChannelFactory, method
 from crdtsync.client.core.effects import Diagnose, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
@@ -21,6 +21,7 @@ from crdtsync.client.sync.connection import Connection
 from crdtsync.client.sync.cygrpc_stream import CygrpcStream, begin
 from crdtsync.client.sync.sticky_stream import METADATA, StickyStream
 from crdtsync.errors import Closed, CrdtsyncError, Forked
+from crdtsync.support.channel_states import connected
 from crdtsync.support.portable import patched_by_gevent
 
 T = TypeVar("T")
@@ -117,6 +118,8 @@ class SyncDriver(Connection):
             if step.method == "Apply" and (response := self._lane(step.node).exchange(step)) is not None:
                 return response
             answer: bytes = self._call(step.node, step.method, "unary_unary")(step.request, timeout=step.timeout)
+            if step.method == "Describe":
+                self._factory.check_listener(step.node)
             return answer
         except grpc.RpcError as error:
             raise failed(error) from None

@@ -14,6 +14,8 @@ import threading
 from collections.abc import Coroutine
 from typing import Any, NamedTuple, Self, TypeVar
 
+from crdtsync.security.loopback import distrust_caller
+
 T = TypeVar("T")
 
 CHUNK_BYTES = 64 * 1024
@@ -21,6 +23,12 @@ CHUNKS_IN_FLIGHT = 64  # chunks buffered per direction of a connection during a 
 CALL_TIMEOUT = 10.0  # seconds; exceeded only on an overloaded machine
 NO_LINGER = struct.pack("ii", 1, 0)  # closing sends a reset
 TO_TARGET, FROM_TARGET = "to_target", "from_target"
+
+
+def _is_own(accepted: asyncio.StreamWriter) -> bool:
+    """A node sees the proxy's process as its caller, so the proxy has to keep the machine's other users out."""
+    caller, listener = (accepted.get_extra_info(end) for end in ("peername", "sockname"))
+    return caller is not None and not distrust_caller(caller[:2], listener[:2])
 
 
 class Proxy:
@@ -116,7 +124,7 @@ class Proxy:
         connection = Connection(task, writer)
         self._connections.add(connection)
         try:
-            if not self._is_cut:
+            if not self._is_cut and _is_own(writer):
                 await self._serve(reader, connection)
         except (OSError, ValueError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             pass  # a disconnect or an invalid request; the connection is reset below

@@ -8,6 +8,7 @@
 | `locks`         | locks files and directories until the process ends                      |
 | `folder_events` | waits for a write in a folder                                           |
 | `sockets`       | binds and waits for a socket, wakes an event loop, notices a dead line  |
+| `socket_owners` | tells which user has the other end of a connection on this machine      |
 | `epoll`         | waits for many sockets                                                  |
 | `local_sockets` | connects the processes of one machine through a name in a directory     |
 | `processes`     | handles forks, signals and background processes                         |

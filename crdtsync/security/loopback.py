@@ -1,0 +1,56 @@
+"""Keeps the users of one machine apart on loopback, which all of them can reach.
+
+Without a token or a certificate, the only proof is the system's word on who has the other end of a connection.  A
+process trusts its own user, and root, who can read its files anyway.  Where the system names nobody, it refuses.
+
+An answer holds for one connection.  It is never kept by address, since another user can take over a closed port.
+"""
+
+from __future__ import annotations
+
+from crdtsync.config import is_loopback, split_address
+from crdtsync.support.portable import socket_owners
+from crdtsync.support.portable.socket_owners import ROOT, Address, own_user
+
+EVERY_INTERFACE = ("0.0.0.0", "::")
+ENABLE_ACCESS = "Run it as the node's user. Or have that user run `crdtsync access enable` and give you a token"
+TRUST_PORT = "If that is the right node, use TLS on both sides, or trust the port with insecure=True or --insecure."
+
+
+def loopback_address(address: str) -> Address | None:
+    """Return the parts of "host:port", or None if it is beyond loopback."""
+    host, port = split_address("The address", address)
+    return (host, port) if is_loopback(host) else None
+
+
+def distrust_caller(caller: Address, listener: Address) -> str:
+    """Return why an accepted connection is not known to come from a trusted user, or ""."""
+    try:
+        user = socket_owners.user_of(caller, listener)
+    except OSError as error:
+        return f"This port is for the node's own user, and the system cannot say who calls: {error.strerror}."
+    if user in (own_user(), ROOT):
+        return ""
+    return f"This port is for the node's own user, and the caller is {user or 'not known to be that user'}."
+
+
+def distrust_listener(address: str) -> str:
+    """Return why a loopback address is not known to lead to a trusted user, or "".  Any other address gives "".
+
+    gRPC does not show its socket, so this looks at all that the address has.  Once a connection has been answered, its
+    other end is among them, even if the listener has closed.
+    """
+    if (parts := loopback_address(address)) is None:
+        return ""
+    host, port = parts
+    try:
+        found = socket_owners.sockets_at(port)
+    except OSError as error:
+        return f"The system cannot say who listens at {address}: {error.strerror}."
+    users = {each.user for each in found if each.local[0] == host}
+    if not users:
+        hosts = (*EVERY_INTERFACE, "127.0.0.1", "::1") if host == "localhost" else EVERY_INTERFACE
+        users = {each.user for each in found if each.local[0] in hosts}
+    if others := users - {own_user(), ROOT}:
+        return f"{address} belongs to {min(others)}, and this process runs as {own_user()}."
+    return "" if users else f"No process of {own_user()} listens at {address}."

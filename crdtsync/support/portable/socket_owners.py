@@ -1,0 +1,185 @@
+"""Tells which user has a TCP socket of this machine.  All functions raise OSError if the system cannot be asked.
+
+Linux answers through sock_diag(7) in microseconds.  Elsewhere, and in sandboxes without that interface, psutil lists
+the sockets of processes.  It may miss those of other users, so only a socket that is found proves anything.
+
+A user is named as in a message: "uid 1000", or on Windows by the name of the account.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import struct
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cache
+from typing import Any, NamedTuple
+
+Address = tuple[str, int]  # IP address and port
+
+ROOT = "uid 0"
+ANOTHER_USER = "another user"  # whom the system does not name
+MAPPED = "::ffff:"  # begins an IPv4 address in a socket of IPv6
+NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY = 4, 20
+ONE, ALL = 0x1, 0x301  # NLM_F_REQUEST, and with NLM_F_DUMP
+ERROR, DONE = 2, 3
+EVERY_STATE = 0xFFFFFFFF
+NO_COOKIE = b"\xff" * 8
+HEADER = struct.Struct("=IHH8x")  # nlmsghdr: length, type, flags
+REQUEST = struct.Struct("=BB2xI36s4x8s")  # inet_diag_req_v2: family, protocol, states, ends, cookie
+ENDS = struct.Struct(">HH16s16s")  # of inet_diag_sockid: both ports, then both addresses
+ANSWER = struct.Struct("=B3x36s24xII")  # inet_diag_msg: family, ends, uid, inode
+ANSWER_BYTES_MAX = 32 * 1024
+PROCESSES_KNOWN = 1024
+
+_process_at: dict[Address, Any] = {}  # where psutil has last found a connected socket
+
+
+class Socket(NamedTuple):
+    local: Address
+    remote: Address  # its port is 0 if the socket listens
+    user: str
+
+
+def own_user() -> str:
+    """Return the user of this process."""
+    if sys.platform == "win32":
+        return _own_account()
+    return f"uid {os.geteuid()}"
+
+
+def user_of(local: Address, remote: Address) -> str | None:
+    """Return who has the socket at `local` that is connected to `remote`, or None if none is found."""
+    local, remote = _plain(local), _plain(remote)
+    if _has_sock_diag():
+        found = _ask_kernel(socket.AF_INET6 if ":" in local[0] else socket.AF_INET, ONE, local, remote)
+    else:
+        found = _ask_last_process(local, remote) or _ask_processes(local[1])
+    # Without such a connection, the kernel answers with a listener of that port.
+    return next((each.user for each in found if each.local == local and each.remote == remote), None)
+
+
+def sockets_at(port: int) -> list[Socket]:
+    """Return the sockets that listen at a port, and their connections."""
+    if not _has_sock_diag():
+        return _ask_processes(port)
+    found = _ask_kernel(socket.AF_INET, ALL, ("0.0.0.0", port), ("0.0.0.0", 0))
+    return found + _ask_kernel(socket.AF_INET6, ALL, ("::", port), ("::", 0))
+
+
+def _plain(address: Address) -> Address:
+    return address[0].removeprefix(MAPPED), address[1]
+
+
+# -- Linux
+
+
+@cache
+def _has_sock_diag() -> bool:
+    """A kernel without it gives the same answer as for a socket that does not exist, so look for one that does."""
+    if sys.platform != "linux":
+        return False
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        try:
+            return bool(_ask_kernel(socket.AF_INET, ONE, probe.getsockname(), ("0.0.0.0", 0)))
+        except OSError as error:
+            if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS):
+                raise
+            return False
+
+
+def _ask_kernel(family: int, flags: int, local: Address, remote: Address) -> list[Socket]:
+    assert sys.platform == "linux"
+    ends = ENDS.pack(local[1], remote[1], socket.inet_pton(family, local[0]), socket.inet_pton(family, remote[0]))
+    request = REQUEST.pack(family, socket.IPPROTO_TCP, EVERY_STATE, ends, NO_COOKIE)
+    found = []
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(HEADER.pack(HEADER.size + REQUEST.size, SOCK_DIAG_BY_FAMILY, flags) + request)
+        for answer in _answers(kernel):
+            its_family, ends, uid, inode = ANSWER.unpack_from(answer)
+            if uid or inode:  # both are 0 for a socket that no process has, whoever had it
+                port, remote_port, host, remote_host = ENDS.unpack(ends)
+                both = (_host(its_family, host), port), (_host(its_family, remote_host), remote_port)
+                found.append(Socket(*both, f"uid {uid}"))
+            if flags == ONE:
+                break
+    return found
+
+
+def _answers(kernel: socket.socket) -> Iterator[bytes]:
+    while True:
+        data, at = kernel.recv(ANSWER_BYTES_MAX), 0
+        while at < len(data):
+            length, kind, _ = HEADER.unpack_from(data, at)
+            body, at = data[at + HEADER.size : at + length], at + length
+            if kind in (ERROR, DONE):
+                if (code := -int.from_bytes(body[:4], sys.byteorder, signed=True)) not in (0, errno.ENOENT):
+                    raise OSError(code, os.strerror(code))
+                return
+            yield body
+
+
+def _host(family: int, packed: bytes) -> str:
+    return socket.inet_ntop(family, packed[:4] if family == socket.AF_INET else packed).removeprefix(MAPPED)
+
+
+# -- the other systems
+
+
+def _ask_last_process(local: Address, remote: Address) -> list[Socket]:
+    """Asking one process is much cheaper than asking all, and as certain."""
+    import psutil
+
+    if (process := _process_at.get(local)) is not None:
+        with suppress(psutil.Error):
+            if any(_ends_of(each) == (local, remote) for each in process.net_connections("tcp")):
+                return [Socket(local, remote, _user_of_process(process))]
+    return []
+
+
+def _ask_processes(port: int) -> list[Socket]:
+    import psutil
+
+    if len(_process_at) > PROCESSES_KNOWN:
+        _process_at.clear()
+    found = []
+    for pid, connection in _connections():
+        local, remote = _ends_of(connection)
+        # A socket that no process has looks like that of another user, but only the latter can be listening.
+        if local[1] == port and (pid or connection.status == psutil.CONN_LISTEN):
+            user = ANOTHER_USER
+            with suppress(psutil.Error):
+                if pid:
+                    _process_at[local] = process = psutil.Process(pid)
+                    user = _user_of_process(process)
+            found.append(Socket(local, remote, user))
+    return found
+
+
+def _connections() -> Iterator[tuple[int | None, Any]]:
+    import psutil
+
+    try:
+        yield from ((each.pid, each) for each in psutil.net_connections("tcp"))
+    except psutil.AccessDenied:  # macOS shows a user only the sockets of that user's processes
+        for process in psutil.process_iter():
+            with suppress(psutil.Error):
+                yield from ((process.pid, each) for each in process.net_connections("tcp"))
+
+
+def _ends_of(connection: Any) -> tuple[Address, Address]:
+    return _plain(connection.laddr or ("", 0)), _plain(connection.raddr or ("", 0))
+
+
+def _user_of_process(process: Any) -> str:
+    return str(process.username()) if sys.platform == "win32" else f"uid {process.uids().effective}"
+
+
+@cache
+def _own_account() -> str:
+    import psutil
+
+    return _user_of_process(psutil.Process())
