@@ -140,7 +140,7 @@ HEAVY = {
     "opentelemetry": {"hub.stages.tracing.tracer", "hub.stages.tracing.inbound", "hub.stages.tracing.outbound"},
     "prometheus_client": {"web"},
     "pytest": {"testing.plugin", "testing.connectors"},
-    "psutil": {"devtools.bench"},
+    "psutil": {"devtools.bench", "support.portable.socket_owners"},
     "hdrh": {"devtools.bench"},
 }
 
