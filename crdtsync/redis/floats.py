@@ -13,20 +13,30 @@ PLACES = 17  # that INCRBYFLOAT keeps after the point
 SIGNIFICAND_BITS = 64  # of a long double on x86, in which INCRBYFLOAT adds
 TEXT_BYTES_MAX = 1000
 _FLOAT = re.compile(rb"[+-]?(?:([0-9]++\.?[0-9]*+|\.[0-9]++)(?:e[+-]?[0-9]{1,4})?|inf|infinity)", re.IGNORECASE)
+_HEXADECIMAL = re.compile(rb"[+-]?0x([0-9a-f]++\.?[0-9a-f]*+|\.[0-9a-f]++)(?:p([+-]?[0-9]{1,4}))?", re.IGNORECASE)
 
 
 def float_of(data: bytes) -> float | None:
     """Return the number that the bytes spell, or None if they spell none within the range of floats."""
-    if len(data) > TEXT_BYTES_MAX or (match := _FLOAT.fullmatch(data)) is None:
+    if len(data) > TEXT_BYTES_MAX or (match := _FLOAT.fullmatch(data) or _HEXADECIMAL.fullmatch(data)) is None:
         return None
-    number, digits = float(data), match[1]
+    try:
+        number, digits = float(data) if match.re is _FLOAT else float.fromhex(data.decode()), match[1]
+    except OverflowError:
+        return None
     is_beyond = digits and (math.isinf(number) or (not number and digits.strip(b"0.")))
     return None if is_beyond else number
 
 
 def decimal_of(data: bytes) -> Decimal | None:
     """Return what `float_of` does, without its rounding."""
-    return None if float_of(data) is None else Decimal(data.decode())
+    if (number := float_of(data)) is None:
+        return None
+    if (match := _HEXADECIMAL.fullmatch(data)) is None:
+        return Decimal(data.decode())
+    whole, _, part = match[1].partition(b".")
+    size = int(whole + part, 16) * Fraction(2) ** (int(match[2] or 0) - 4 * len(part))
+    return rounded(-size if number < 0 else size)
 
 
 def rounded(number: Decimal | Fraction) -> Decimal:

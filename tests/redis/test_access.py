@@ -93,7 +93,7 @@ def test_a_denied_script_is_told_that_its_earlier_writes_stay(secured, user):
     wire = user("shop", Rule(READ, "default", "cart:"), Rule(WRITE, "default", "cart:"))
     reply = wire("EVAL", "redis.call('INCR', 'cart:1') redis.call('INCR', 'secret')", 0)
     assert refused(reply, "earlier writes stay") and "Nothing was changed" not in reply.text
-    checks = {"INCR cart:1": 1, "INCR secret": NULL, "GET secret": NULL, "FLUSHDB": NULL}
+    checks = {"INCR cart:1": 1, "INCR secret": NULL, "GET secret": NULL, "FLUSHDB": NULL, "GET": 1}
     script = "return redis.acl_check_cmd(unpack(ARGV))"
     assert {command: wire("EVAL", script, 0, *command.split()) for command in checks} == checks
     assert wire("GET cart:1") == b"1"

@@ -163,6 +163,15 @@ def test_float_increments(wire, redis):
         comparison.check(*commands.among(drawn.parsed(templates)))
 
 
+def test_hexadecimal_floats(wire, redis):
+    comparison = Comparison(wire, redis)
+    valid = "0x10", "-0X1.8p1", "+0x.8", "0xAp-2", "0x1.", "0x20000000000001"
+    for number in (*valid, "0x", "0x1p", "0xg", "0x1_0", "1p3"):
+        comparison.check(f"ZADD z {number} m", f"ZINCRBY z {number} m", f"ZCOUNT z ({number} +inf", "ZSCORE z m")
+        comparison.check(f"INCRBYFLOAT n {number}", f"SET s {number}", "INCRBYFLOAT s 1", "GET s", "DEL n z")
+    comparison.check("ZADD z 0x1p9999 m", "ZADD z 0x1p-9999 m", "ZADD z 0x0p9999 m", "ZSCORE z m")
+
+
 def test_keys_that_have_expired(wire, redis):
     comparison = Comparison(wire, redis)
     comparison.check("SET s 5", "INCR s", "HSET h f 1", "HINCRBY h n 2", "SADD z a", "SET kept 1 EX 1000", "SET w 1")

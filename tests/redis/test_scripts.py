@@ -35,6 +35,9 @@ redis.setresp(3) redis.call('HSET', 'h', 'f', 1) return {redis.call('HGETALL', '
 return {redis.pcall(), redis.pcall('GET'), redis.pcall('GET', {}), redis.pcall('MULTI'), redis.pcall('EVAL', '', 0)}
 return {redis.call('SELECT', 0), collectgarbage(), collectgarbage('count') > 0, cjson.new().encode({1}), gcinfo() > 0}
 return {redis.acl_check_cmd('SET', 'a', 1), (pcall(redis.acl_check_cmd, 'NONE')), redis.call('GET', 'a')}
+return {redis.acl_check_cmd('lpush', 'l', 1), redis.acl_check_cmd('GET'), (pcall(redis.acl_check_cmd))}
+return {(pcall(collectgarbage, 'none')), (pcall(collectgarbage, {})), collectgarbage('setpause', 200)}
+return {collectgarbage('setstepmul', 200), collectgarbage('stop'), collectgarbage('restart'), collectgarbage(nil)}
 return {redis.REPL_NONE, redis.REPL_REPLICA, redis.breakpoint(), table.foreachi({7}, function(_, n) return n end)}
 error('mine')
 error({err='MY error'})

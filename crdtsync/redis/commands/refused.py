@@ -33,13 +33,13 @@ REASONS = {
     ),
     "a node does not compute it. Do so in the client": "LCS LOLWUT",
 }
-_REASON_OF = {name.encode(): reason for reason, names in REASONS.items() for name in names.split()}
+REASON_OF = {name.encode(): reason for reason, names in REASONS.items() for name in names.split()}
 
 
 def refusal(shared: Shared, request: Request) -> ErrorReply:
     """Count a command that is not in the table, and return its error. Clients recognize its first words."""
     start = f"unknown command '{shown(request[0])}'"
-    reason = _REASON_OF.get(request[0].upper())
+    reason = REASON_OF.get(request[0].upper())
     shared.note_refused("unknown" if reason is None else request[0].upper().decode())  # it may be a mistyped secret
     if reason is not None:
         return ErrorReply(f"{start} in crdtsync: {reason}.")

@@ -13,7 +13,7 @@ from crdtsync.errors import Denied, InvalidKey
 from crdtsync.redis import locks
 from crdtsync.redis.commands.arguments import to_integer, wrong_arity
 from crdtsync.redis.commands.connection import unknown_subcommand
-from crdtsync.redis.commands.refused import refusal
+from crdtsync.redis.commands.refused import REASON_OF, refusal
 from crdtsync.redis.commands.spec import NO_KEY, Command, Group, InMulti
 from crdtsync.redis.commands.transactions import run_inside
 from crdtsync.redis.hub_records import entity_of
@@ -195,10 +195,12 @@ class ScriptCommands:
 
     def _is_permitted(self, request: Request) -> bytes:
         """Answer redis.acl_check_cmd."""
-        session = self._session
-        command = session.shared.commands.get(request[0].upper()) if request else None
-        if command is None or len(request) not in command.lengths:
+        session, name = self._session, request[0].upper() if request else b""
+        command = session.shared.commands.get(name)
+        if command is None and name not in REASON_OF:
             return ErrorReply("Invalid command passed to redis.acl_check_cmd()").reply
+        if command is None or len(request) not in command.lengths:  # it reaches no key, so no role forbids it
+            return ONE
         return ONE if not self._is_checked or session.shared.access.allows(session, command, request) else ZERO
 
     def _admitted(self, request: Request) -> Command:

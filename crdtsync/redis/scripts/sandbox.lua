@@ -11,6 +11,7 @@ local LARGE_BYTES, LARGE_HOOK_INSTRUCTIONS = 2 ^ 24, 20 -- with so much memory, 
 local ITEMS_MAX = BYTES_MAX / 16 -- no array can have more
 local REPL_ALL = 3
 local ONLY_CHECK = 0 -- in place of the protocol's version, it asks whether the user may run a command
+local COLLECTOR_SETTINGS = { stop = 0, restart = 0, setpause = 200, setstepmul = 200 } -- and what Lua answers
 local SOURCE = "@user_script"
 local select, type, unpack = select, type, unpack
 local sethook, decode, encode = debug.sethook, resp.decode, resp.encode
@@ -189,9 +190,13 @@ local globals = {
   end,
   collectgarbage = function(option) -- the collector's settings would outlast the script, so they are ignored
     if option == "count" then return collectgarbage(option) end
-    if option == nil or option == "collect" or option == "step" then collectgarbage() end
+    if option == nil or option == "collect" or option == "step" then
+      collectgarbage()
+    elseif not COLLECTOR_SETTINGS[option] then
+      error("bad argument #1 to 'collectgarbage' (invalid option '" .. tostring(option) .. "')", 2)
+    end
     check_limits()
-    return option == "step" or 0
+    return option == "step" or COLLECTOR_SETTINGS[option] or 0
   end,
   rawset = function(items, key, value)
     if shared[items] then refuse_change() end
