@@ -39,7 +39,13 @@ SET_UP = f"""
         /*!80000 , max_execution_time = {{milliseconds}}, information_schema_stats_expiry = 0 */;
     SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; {ANNOUNCEMENT}
 """
-STARTED = "SELECT UUID_SHORT() >> 24"  # these bits hold the server's id and the second in which it started
+# The second in which the server started.  Both terms count from the statement's start, so they cannot drift apart.
+# Stored epochs have the server's id in the upper bits.
+STARTED = (
+    "SELECT ((@@server_id & 255) << 32) + UNIX_TIMESTAMP() - CAST(variable_value AS SIGNED) "
+    "FROM /*M! information_schema.global_status */ /*!80000 performance_schema.global_status */ "
+    "WHERE variable_name = 'Uptime'"
+)
 IDENTITY = "COALESCE(/*!80000 @@server_uuid, */ @@server_id)"
 PROCESS = f"CONCAT_WS('/', {IDENTITY}, @@hostname, @@port, ({STARTED}))"
 # ProxySQL would answer a plain CONNECTION_ID() itself.  A greeting has only these bits of it.

@@ -29,3 +29,15 @@ def test_a_logged_statement_has_the_sql_mode_of_its_session(site, monkeypatch):
     stream.read()
     modes = {each.sql_mode for each in seen if "C:" in each.text}
     assert modes == {statements.NO_BACKSLASH_ESCAPES | statements.ANSI_QUOTES}
+
+
+def test_a_server_is_the_same_after_its_short_uuids_have_carried_into_their_time(site):
+    site.run(ITEMS)
+
+    def seen():
+        connector = site.connector(flow("items"))
+        return connector._db.running_process(), connector.data_epoch(connector.flows[0])
+
+    before, time_bits = seen(), site.run("SELECT UUID_SHORT() >> 24")
+    site.run("DO BENCHMARK(1 << 24, UUID_SHORT())")
+    assert site.run("SELECT UUID_SHORT() >> 24") != time_bits and seen() == before
