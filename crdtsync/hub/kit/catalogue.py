@@ -127,6 +127,10 @@ class SchemaObject:
     def __init_subclass__(cls) -> None:
         OBJECT_CLASSES[cls.__name__] = cls
 
+    def recognised(self, ids: Iterable[ObjectId]) -> SchemaObject:
+        """Return it under the name that it has in `ids`, if it is a copy whose name had to be shortened."""
+        return self
+
 
 OBJECT_CLASSES: dict[str, type[SchemaObject]] = {}  # by name, so that a stored object gets its connector's class
 

@@ -10,11 +10,13 @@ from crdtsync.hub.connectors.mysql.exact.collations import nearest
 from crdtsync.hub.connectors.mysql.exact.listing import Listing
 from crdtsync.hub.connectors.mysql.tables import Tables
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
+from crdtsync.hub.schema.tables.recopying.progress import load_recopies
 from tests.hub.helpers import until
 from tests.hub.kinds.test_closest import is_healthy
 from tests.hub.servers import mysql
 from tests.hub.whole_databases.copying import is_in_step
 from tests.hub.whole_databases.databases import ERRORS, has, status_of
+from tests.hub.whole_databases.test_lossy_migrations import widen_key
 
 OF_MYSQL_9 = """
     CREATE TABLE item (
@@ -123,24 +125,52 @@ def test_a_table_that_is_no_exact_copy_has_a_vector_where_the_server_does(is_mar
 
 
 @pytest.mark.long
-def test_constraints_whose_names_other_tables_have_are_copied_and_follow_their_model(database, connect):
+@pytest.mark.parametrize(("sane", "one"), [("sane", "1"), ("s" * 64, "1" * 47)], ids=["short", "long"])
+def test_constraints_whose_names_other_tables_have_are_copied_and_follow_their_model(database, connect, sane, one):
     """MariaDB lets two tables have a check of one name, and from 12.1 on a foreign key too."""
     source, target = database("mariadb"), database("mysql9")
-    key = 'CONSTRAINT "1" FOREIGN KEY (a) REFERENCES'
+    key = f'CONSTRAINT "{one}" FOREIGN KEY (a) REFERENCES'
     target.run(f"CREATE TABLE own (id int PRIMARY KEY, a int, {key} own (id))")
-    source.run("CREATE TABLE a (id int PRIMARY KEY, n int, CONSTRAINT sane CHECK (n > 0))")
-    source.run(f"CREATE TABLE b (id int PRIMARY KEY, n int, a int, CONSTRAINT sane CHECK (n > 1), {key} a (id))")
+    source.run(f"CREATE TABLE a (id int PRIMARY KEY, n int, CONSTRAINT {sane} CHECK (n > 0))")
+    source.run(f"CREATE TABLE b (id int PRIMARY KEY, n int, a int, CONSTRAINT {sane} CHECK (n > 1), {key} a (id))")
     running = connect(source, target)
     until(lambda: "`n` > 0" in definition(target, "a") if target.rows("SELECT 1 FROM b") == [] else False)
     until(lambda: "`n` > 1" in definition(target, "b") and "REFERENCES `a`" in definition(target, "b"))
     until(lambda: is_healthy(running))
 
     for table in "ab":
-        source.run(f"ALTER TABLE {table} DROP CONSTRAINT sane, ADD CONSTRAINT sane CHECK (n > 5)")
+        source.run(f"ALTER TABLE {table} DROP CONSTRAINT {sane}, ADD CONSTRAINT {sane} CHECK (n > 5)")
     until(lambda: all("`n` > 5" in definition(target, table) for table in "ab"))
-    source.run('ALTER TABLE b DROP FOREIGN KEY "1", DROP CONSTRAINT sane')
+    source.run(f'ALTER TABLE b DROP FOREIGN KEY "{one}", DROP CONSTRAINT {sane}')
     until(lambda: "CONSTRAINT" not in definition(target, "b"))
     until(lambda: is_healthy(running))
+
+
+@pytest.mark.long
+def test_a_table_that_is_copied_again_keeps_one_check_with_a_shortened_name(database, connect):
+    source, target = database("mariadb"), database("mysql9")
+    for table in "a", "item":
+        source.run(f"CREATE TABLE {table} (id int PRIMARY KEY, n int, CONSTRAINT {'s' * 51} CHECK (n > 0))")
+    source.run("INSERT INTO item VALUES (1, 7)")
+    running = connect(source, target)
+    has(target, "SELECT id FROM item", [(1,)])
+    until(lambda: "_crdtsync_" in definition(target, "item"))
+    widen_key(source)
+    has(target, "SELECT place FROM item ORDER BY 1", [(1,), (2,)])
+    until(lambda: not load_recopies(running.pipeline.state) and "CHECK" in definition(target, "item"), 60)
+    assert is_in_step(running) and definition(target, "item").count("CHECK") == 1
+
+
+@pytest.mark.long
+def test_the_unnamed_checks_of_a_table_with_a_long_name_are_copied(database, connect):
+    source, target, table = database("mariadb"), database("mysql9"), "t" * 62
+    source.run(f"CREATE TABLE {table} (id int PRIMARY KEY, n int, CHECK (n > 0), CHECK (n < 9))")
+    running = connect(source, target)
+    has(target, f"SELECT id FROM {table}", [])
+    until(lambda: definition(target, table).count("CHECK") == 2)
+    source.run(f"ALTER TABLE {table} DROP CONSTRAINT CONSTRAINT_2")
+    until(lambda: "`n` < 9" not in definition(target, table))
+    assert "`n` > 0" in definition(target, table) and is_in_step(running)
 
 
 @pytest.mark.long

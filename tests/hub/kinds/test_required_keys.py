@@ -7,6 +7,7 @@ from tests.hub.helpers import until
 from tests.hub.kinds.test_other_products import definition
 from tests.hub.servers import mysql
 from tests.hub.whole_databases.copying import is_in_step
+from tests.hub.whole_databases.databases import status_of
 from tests.hub.whole_databases.sites import TWO_WAY, has
 from tests.hub.whole_databases.test_lossy_migrations import saved_tables, widen_key
 
@@ -68,6 +69,37 @@ def test_a_new_table_without_a_primary_key_looks_like_its_model(request, databas
         source.run("ALTER TABLE code ADD PRIMARY KEY (name)", "ALTER TABLE ticket ADD PRIMARY KEY (n)")
         until(lambda: "PRIMARY KEY (`name`)" in definition(target, "code"), 60)
         until(lambda: "PRIMARY KEY (`n`)" in definition(target, "ticket"), 60)
+    assert is_in_step(running)
+
+
+@pytest.mark.parametrize("kind", ["hosted_mysql", "hosted_mariadb"])
+def test_the_key_of_a_partitioned_table_has_the_columns_of_its_partitioning(database, connect, kind):
+    source, target = database("mariadb"), database(kind)
+    source.run(
+        f"{TAGS} PARTITION BY HASH (post) PARTITIONS 2",
+        CODES,
+        """CREATE TABLE visit (n int NOT NULL AUTO_INCREMENT, day date NOT NULL, year int, KEY (n))
+            PARTITION BY RANGE (year(day)) SUBPARTITION BY KEY (n) (PARTITION year VALUES LESS THAN (3000))""",
+        "INSERT INTO tag VALUES (1, 'a'), (1, 'a'), (2, 'b')",
+        "INSERT INTO code VALUES ('x', 1)",
+    )
+    running = connect(source, target, options=TWO_WAY)
+    exchange_rows(source, target)
+    until(lambda: "BY HASH" in definition(target, "tag") and "SUBPARTITION" in definition(target, "visit"), 60)
+    source.run("ALTER TABLE tag PARTITION BY KEY (word) PARTITIONS 3", "INSERT INTO tag VALUES (4, 'e')")
+    until(lambda: "PRIMARY KEY (`crdtsync_row`,`word`)" in definition(target, "tag"), 60)
+    has(target, "SELECT * FROM tag ORDER BY 1", [(1, "a"), (3, "d"), (4, "e")])
+    assert is_in_step(running)
+
+
+def test_a_table_is_not_partitioned_by_a_column_that_the_key_would_make_not_null(database, connect):
+    source, target = database("mariadb"), database("hosted_mariadb")
+    source.run("CREATE TABLE log (n int) PARTITION BY HASH (n) PARTITIONS 2", "INSERT INTO log VALUES (NULL), (1)")
+    running = connect(source, target)
+    has(target, "SELECT n FROM log ORDER BY 1", [(None,), (1,)])
+    until(lambda: "NOT NULL, unlike n" in str(status_of(running)["warnings"]), 60)
+    source.run("DELETE FROM log WHERE n IS NULL", "ALTER TABLE log MODIFY n int NOT NULL")
+    until(lambda: "BY HASH" in definition(target, "log"), 90)
     assert is_in_step(running)
 
 

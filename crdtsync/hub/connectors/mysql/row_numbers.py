@@ -22,7 +22,8 @@ KEY_SETTINGS = """
     WHERE Variable_name IN ('sql_require_primary_key', 'sql_generate_invisible_primary_key', 'innodb_force_primary_key')
 """
 LINE = re.compile(rf"^  `{COLUMN}` [^\n]* INVISIBLE\b[^\n]*,\n", re.MULTILINE)
-KEY_LINE = re.compile(rf",\n  PRIMARY KEY \((?:`[^\n]*`,)?`{COLUMN}`\)[^,\n]*")
+# The group has the key's own columns.  Those of the table's partitioning may follow.
+KEY_LINE = re.compile(rf",\n  PRIMARY KEY \(((?:`[^\n]*`,)?`{COLUMN}`)(?:,`[^\n]*`)?\)[^,\n]*")
 
 
 class InvisibleKey(NamedTuple):
@@ -76,10 +77,11 @@ def without_key(definition: str) -> str:
     return KEY_LINE.sub("", rest) if count else definition
 
 
-def has_key(db: Database, table: str) -> bool:
-    """Return whether a table has the invisible key."""
+def key_of(db: Database, table: str) -> str:
+    """Return the own columns of a table's invisible key in SQL, or an empty string if it has none."""
     with unavailable_on_error():
-        return LINE.search(db.texts(f"SHOW CREATE TABLE {table_name(table)}")[0][1]) is not None
+        definition = db.texts(f"SHOW CREATE TABLE {table_name(table)}")[0][1]
+    return found[1] if LINE.search(definition) and (found := KEY_LINE.search(definition)) else ""
 
 
 def is_key(column: str, extra: str) -> bool:

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
+from itertools import chain
 
 from crdtsync.hub.kit.alterations import alterations_of, is_rule, is_unique_key
 from crdtsync.hub.kit.catalogue import (
@@ -48,13 +49,18 @@ class Listing:
         self.objects: dict[ObjectId, SchemaObject] = {}
         self._version = ""
 
-    def refresh(self, catalogue: Catalogue | Description) -> bool:
-        """Returns whether they have changed."""
+    def refresh(self, catalogue: Catalogue | Description, *known: Collection[ObjectId]) -> bool:
+        """Returns whether they have changed.  `known` has the objects of which they may be copies."""
         version, before = catalogue.schema_version(), self.objects
         if version and version == self._version:
             return False
-        self.objects, self._version = {each.id: each for each in catalogue.schema_objects()}, version
+        self.objects, self._version = by_id(catalogue.schema_objects(), *known), version
         return self.objects != before
+
+
+def by_id(objects: Iterable[SchemaObject], *known: Collection[ObjectId]) -> dict[ObjectId, SchemaObject]:
+    """Return the objects, each under the name of the one in `known` that it is a copy of."""
+    return {each.id: each for each in (each.recognised(chain(*known)) for each in objects)}
 
 
 class Copied:
@@ -166,7 +172,7 @@ class Copier:
         """Returns whether the system's own schema is new to it."""
         if self._model.refresh(model):
             self._unsettle()
-        if has_changed := self._target.refresh(catalogue):
+        if has_changed := self._target.refresh(catalogue, self._model.objects, self._copied.digests):
             self._unsettle()
         return has_changed
 
@@ -293,7 +299,7 @@ class Copier:
 
     def _read_target(self, catalogue: Catalogue) -> None:
         catalogue.forget()
-        self._target.refresh(catalogue)
+        self._target.refresh(catalogue, self._model.objects, self._copied.digests)
 
     def _is_in_the_way(self, work: Pass, wanted: SchemaObject) -> bool:
         """Whether it is a changed rule that has to wait for rows, which its earlier form may refuse."""

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
 
 from crdtsync.hub.connectors.mysql.database import quote
 from crdtsync.hub.connectors.mysql.details import CONSTRAINT, INDEX, lines_of, unquoted
-from crdtsync.hub.connectors.mysql.exact.constraint_names import name_in, without_suffix
+from crdtsync.hub.connectors.mysql.exact.constraint_names import KINDS, STEM_MAX, name_in, stem_of, without_suffix
 from crdtsync.hub.connectors.mysql.guards import lexicon_of
 from crdtsync.hub.connectors.mysql.tables import FOREIGN_KEY, QUOTED, Column, Name, Relation
 from crdtsync.hub.connectors.sql.definitions import empty, nullable
@@ -28,6 +28,14 @@ class MySQLObject(SchemaObject):
     column: Column | None = None  # that it is
     sql_mode: str = ""  # under which a program was created
     collation: str = ""  # of the texts in a program
+
+    def recognised(self, ids: Iterable[ObjectId]) -> MySQLObject:
+        own = self.id
+        if own.kind not in KINDS or len(own.name) != STEM_MAX or self.line == self.definition:
+            return self
+        name = next((id.name for id in ids if id.name != own.name and stem_of(id.name) == own.name), own.name)
+        definition = self.definition.replace(quote(own.name), quote(name), 1)
+        return replace(self, id=own._replace(name=name), definition=definition)
 
 
 def objects_of(

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 
 from crdtsync.hub.connectors.mysql import guards, row_numbers, values
 from crdtsync.hub.connectors.mysql.alterations import alter
 from crdtsync.hub.connectors.mysql.database import Database, quote, table_name, text_literal, unavailable_on_error
-from crdtsync.hub.connectors.mysql.details import CONSTRAINT
+from crdtsync.hub.connectors.mysql.details import CONSTRAINT, unquoted
 from crdtsync.hub.connectors.mysql.exact import collations, constraint_names, products
-from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
+from crdtsync.hub.connectors.mysql.exact.tables import PARTITIONS, MySQLObject
 from crdtsync.hub.connectors.mysql.references import modify_column
-from crdtsync.hub.connectors.mysql.tables import Column, Tables
+from crdtsync.hub.connectors.mysql.tables import QUOTED, Column, Tables
 from crdtsync.hub.connectors.sql.definitions import nullable
 from crdtsync.hub.kit.catalogue import SchemaObject, SchemaRefused
 
 PROGRAMS = ("view", "function", "procedure", "trigger")
+EXPRESSIONS = re.compile(r"PARTITION BY [^(\n]*(\(.*)")  # of partitions and subpartitions, each on its line
 HIDDEN = (
     "the user of that system may not read its definition, which takes SHOW VIEW for a view, and for a routine "
     "SHOW_ROUTINE in MySQL or SELECT on mysql.proc in MariaDB"
@@ -26,16 +28,37 @@ HIDDEN = (
 def create(db: Database, wanted: SchemaObject) -> None:
     assert isinstance(wanted, MySQLObject)
     id, statements = wanted.id, _creation(db, wanted)
-    if id.kind == "table":
-        statements = [row_numbers.with_key(db, each) for each in statements]
-    elif id.kind == "primary key" and row_numbers.has_key(db, id.table):
+    if id.kind == "table" and row_numbers.key_for(db, statements[0]):
+        # The partitioning then is a lacking part, which is added with the key that it needs.
+        statements = [row_numbers.with_key(db, PARTITIONS.sub("", each)) for each in statements]
+    elif id.kind == "partitioning" and (key := row_numbers.key_of(db, id.table)):
+        columns = ", ".join([key, *(each for each in _partitioned_by(db, wanted) if each not in key)])
+        statements = [
+            PARTITIONS.sub(lambda found: f" DROP PRIMARY KEY, ADD PRIMARY KEY ({columns}){found[0]}", statements[0])
+        ]
+    elif id.kind == "primary key" and row_numbers.key_of(db, id.table):
         statements = [f"{each}, DROP PRIMARY KEY, DROP COLUMN {row_numbers.COLUMN}" for each in statements]
     try:
         _run(db, wanted, statements)
     except SchemaRefused as error:
-        if error.is_passing or id.kind not in constraint_names.KINDS or not constraint_names.is_taken(db, id):
+        if error.is_passing or id.kind not in constraint_names.KINDS or constraint_names.is_available(db, id):
             raise
         _run(db, wanted, [constraint_names.renamed(each, constraint_names.with_suffix(id)) for each in statements])
+
+
+def _partitioned_by(db: Database, partitioning: MySQLObject) -> list[str]:
+    """Return its columns in SQL.  The server wants them in the primary key, which would make them NOT NULL."""
+    with unavailable_on_error():
+        table = Tables(db).require(partitioning.id.table)
+    words = re.findall(rf"{QUOTED}|\w++(?!\()", " ".join(EXPRESSIONS.findall(partitioning.definition)))
+    names = {(unquoted(word) if word.startswith("`") else word).lower() for word in words}
+    columns = [column for name, column in table.columns.items() if name.lower() in names]
+    if optional := [column.name for column in columns if column.nullable]:
+        raise SchemaRefused(
+            "that server requires a primary key in every table, so it can partition one only by columns that are "
+            f"NOT NULL, unlike {', '.join(optional)}"
+        )
+    return [quote(column.name) for column in columns]
 
 
 def update(db: Database, wanted: SchemaObject, present: SchemaObject) -> None:

@@ -14,7 +14,7 @@ from crdtsync.hub.kit.catalogue import ObjectId, SchemaObject, in_order
 from crdtsync.hub.schema.tables import keys
 from crdtsync.hub.schema.tables.choice import is_copied_as_it_is
 from crdtsync.hub.schema.tables.closest import without_triggers
-from crdtsync.hub.schema.tables.copier import Copied
+from crdtsync.hub.schema.tables.copier import Copied, by_id
 from crdtsync.hub.schema.tables.creation import note_creation, parents_of
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
@@ -55,7 +55,7 @@ class NewTable:
     @cached_property
     def _present(self) -> dict[ObjectId, SchemaObject]:
         self._look.catalogue.forget()
-        return {each.id: each for each in self._look.catalogue.schema_objects()}
+        return by_id(self._look.catalogue.schema_objects(), self._copied.digests)
 
     def create(self, switch: Switch) -> None:
         look, recopy, flow, is_exact = self._look, self._recopy, self._flow, self._can_be_exact()
