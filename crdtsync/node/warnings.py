@@ -1,4 +1,4 @@
-"""The warnings of a node that works, but cannot replicate with some of its peers, or will soon be unable to.
+"""The warnings of a node that works, but may have lost writes, or cannot replicate with some peers now or soon.
 
 Each cause gives one warning. Its words stay the same while the cause lasts, so a hub can pass it on without traffic.
 """
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from crdtsync.security.files import TlsFiles
 
 NAMES_SHOWN = 4
-CERTIFICATE, REFUSED = "certificate", "refused"
+CERTIFICATE, REFUSED, STORAGE = "certificate", "refused", "storage"
 
 
 class NodeWarning(NamedTuple):
-    """`cause` is "certificate" or "refused", and `reason` tells the warnings of one cause apart."""
+    """`cause` is "certificate", "refused" or "storage", and `reason` tells the warnings of one cause apart."""
 
     cause: str
     reason: str
@@ -45,6 +45,14 @@ def node_warnings(
         elif tls.days_left() > 0:  # otherwise the expiry is why its handshakes fail
             found += _of_handshakes(node, members, refusals, tls)
     return found
+
+
+def of_dropped_ends(node: str, files: list[str]) -> list[NodeWarning]:
+    """Return a warning if the node has set aside a corrupt end of its write-ahead log."""
+    text = f"The end of the write-ahead log of {node} was corrupt, so its last writes before a crash may be lost."
+    names = ", ".join(f"journal/{name}" for name in files)
+    remedy = f"Check the disk and those writes. Then delete {names}, which has their bytes, from the node's directory."
+    return [NodeWarning(STORAGE, "corrupt_log", text, remedy)] if files else []
 
 
 def _of_refusals(node: str, refusals: Refusals) -> Iterator[NodeWarning]:

@@ -32,9 +32,11 @@ from crdtsync.storage.table.encoding import (
 )
 from crdtsync.storage.table.kv import Pairs, Snapshot
 from crdtsync.storage.wal import record_types
-from crdtsync.storage.wal.framing import HEADER_SIZE, Position, segment_number
+from crdtsync.storage.wal.framing import HEADER_SIZE, Position, segment_name, segment_number
 from crdtsync.storage.wal.record_types import members_of, rows_of
 from crdtsync.storage.wal.replay import ReplayResult, describe, replay
+
+DROPPED_END = ".end.damaged"  # ends the name of a file with the corrupt end of a segment
 
 
 class Recovery:
@@ -50,7 +52,7 @@ class Recovery:
         """Recover the state and return where the WAL ends. Raises StoreDamaged, UnsupportedFormat.
 
         A corrupt WAL, unlike a torn tail, is refused unless `accept_damage` is set. Its files are then copied to
-        *.damaged.
+        *.damaged. If the corrupt record is not known to have been synced, it is only kept and reported.
         """
         core = self._core
         steps.finish(core.table, lambda: core.table.reserve(0))
@@ -73,6 +75,10 @@ class Recovery:
                 if name in core.disk.list():
                     core.disk.write(f"{name}.damaged", core.disk.read(name))
             core.counters["damage_accepted"] += 1
+        elif ending.dropped:
+            name = segment_name(ending.bad.segment) + DROPPED_END
+            core.disk.write(name, ending.dropped)
+            log.error("%s: %s Their bytes are kept in journal/%s.", core.node, describe(ending), name)
         if not logged:
             for name, bucket in core.named.items():
                 core.deletions.distrust(name, bucket.floor)

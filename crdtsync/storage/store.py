@@ -27,9 +27,10 @@ from crdtsync.storage.holdings import Holdings
 from crdtsync.storage.idempotency import IdempotentWrites
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.integrity import clean_shutdown
+from crdtsync.storage.integrity.format_1 import find_misplaced_row
 from crdtsync.storage.integrity.repair import RowRepair
 from crdtsync.storage.integrity.salvage import salvage
-from crdtsync.storage.recovery import Recovery
+from crdtsync.storage.recovery import DROPPED_END, Recovery
 from crdtsync.storage.retirements import Retirements
 from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.delta_reader import DeltaReader
@@ -69,6 +70,7 @@ class Store:
         recovery = Recovery(core, catalog)
         ending = recovery.run()
         self.node = core.node = _node_name(core)
+        self._dropped_ends = [name for name in core.disk.list() if name.endswith(DROPPED_END)]
 
         self.identity = identity = Identity(core)
         self.checkpointer = checkpointer = Checkpointer(core, recovery.saved_actors, recovery.old_requests)
@@ -166,6 +168,13 @@ class Store:
     def side_file(self, name: str, shape: type[dict[str, T]]) -> SideFile[str, T]:
         """Return a small table that is kept beside the write-ahead log."""
         return SideFile(self.core.disk, name, shape, self.counters)
+
+    def dropped_ends(self) -> list[str]:
+        """Return the files that hold a corrupt end of the WAL, until the operator deletes them."""
+        if self._dropped_ends:
+            with suppress(OSError):
+                self._dropped_ends = sorted(set(self._dropped_ends).intersection(self.core.disk.list()))
+        return self._dropped_ends
 
     def flush(self) -> None:
         """Make all writes so far durable. Raises JournalFailed, Closed, Forked."""
@@ -325,13 +334,14 @@ def _open_table(path: pathlib.Path, config: Config) -> tuple[LmdbMap, dict[str, 
     """
     clean_up(path)
     verified, problem = clean_shutdown.find_problem(path, config.verify_on_open)
+    problem = problem or find_misplaced_row(path)
     if problem and not config.accept_damage:
         raise clean_shutdown.refuse(path, problem)
     counters: dict[str, int] = {}
     if problem:
         log.error("%s is corrupt: %s.", path, problem)
         counters = {"tables_salvaged": 1, "rows_forgotten": salvage(path).forgotten}
-    counters["tables_verified"] = int(verified)
+    counters["tables_verified"] = int(verified or bool(problem))
     table = LmdbMap(path, config.map_bytes, upgrade=True)
     clean_shutdown.mark_open(path, verified)
     return table, counters

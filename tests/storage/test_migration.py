@@ -118,6 +118,25 @@ def test_an_earlier_format_is_not_converted_or_written_without_its_marker(tmp_pa
     assert names_in(path / "table.mdb").isdisjoint(PACKED.values()) and "format 1.5" in (path / "CRDTSYNC").read_text()
 
 
+@pytest.mark.parametrize("place", [0, 3, -2, -1], ids=["bucket high", "bucket low", "name", "last byte"])
+@pytest.mark.parametrize("row", [0, 5, -1])
+def test_a_corrupt_key_stops_the_upgrade(tmp_path: Path, row: int, place: int) -> None:
+    path = unpacked(EARLIER[-1], tmp_path)
+    with closing(open_environment(str(path / "table.mdb"), 1 << 26)) as env:
+        database = env.open_db(ROWS.encode())
+        with env.begin(database, write=True) as txn:
+            key, value = list(txn.cursor())[row]
+            wrong = bytearray(key)
+            wrong[place] ^= 0x40
+            assert txn.delete(key) and txn.put(bytes(wrong), value, overwrite=False)
+    for _ in range(2):
+        with pytest.raises(StoreDamaged, match=r"the key of the row .* is corrupt.*accept_damage"):
+            open_store(path, seed=3, **SETTINGS, verify_on_open="never")
+    assert ROWS in names_in(path / "table.mdb")
+    with closing(open_store(path, seed=3, **SETTINGS, accept_damage=True)) as store:
+        assert store.counters["tables_salvaged"]
+
+
 def test_check_leaves_an_earlier_format_as_it_is(tmp_path: Path) -> None:
     path = unpacked(EARLIER[-1], tmp_path)
     before = [(path / name).read_bytes() for name in ("CRDTSYNC", "table.mdb")]

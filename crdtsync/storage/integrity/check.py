@@ -246,7 +246,7 @@ def _check_wal(path: Path, store: int, start: Position, buckets: set[int], repor
     except (OSError, CrdtsyncError) as error:
         report.problem(f"Cannot read the write-ahead log: {error}.")
         return
-    if ending.damaged:
+    if ending.damaged or ending.dropped:
         report.problem(describe(ending))
     elif ending.problem:
         report.notes.append(f"The WAL ends in a torn record, which is normal after a crash: {ending.problem}.")

@@ -105,6 +105,11 @@ class LmdbMap:
             self.close()
             raise
 
+    @property
+    def has_unpacked_rows(self) -> bool:
+        """Whether rows are still stored as in format 1."""
+        return ROWS in self._databases
+
     def _upgrade(self, name: str) -> None:
         """Move a database's entries into blocks, or continue to."""
         log.info("%s: converting the database %r to blocks", self.path, name)

@@ -24,6 +24,7 @@ from crdtsync.storage.wal.framing import (
     synced_after,
 )
 from crdtsync.storage.wal.record_types import run_as_write
+from crdtsync.storage.wal.tears import has_corrupt_slot, is_corrupt
 
 
 class ReplayResult(NamedTuple):
@@ -36,6 +37,7 @@ class ReplayResult(NamedTuple):
     records: int  # records replayed
     problem: str  # what is wrong after `position`; "" if the WAL ends cleanly
     damaged: tuple[str, ...]  # if a synced record was lost: the files from the bad record on
+    dropped: bytes = b""  # otherwise, if the bad record is corrupt and not just torn: its segment from there on
 
 
 def replay(disk: Disk, store: int, start: Position, apply: Callable[[bytes], None]) -> ReplayResult:
@@ -65,6 +67,8 @@ class _Replayer:
         self.certain = False  # the problem is corruption regardless of the synced record number
         self.doubt: Position | None = None  # a run that may lack its last step, unless a later record confirms it
         self.group: list[bytes] = []
+        self.follows_run = False
+        self.corrupt: dict[Position, bytes] = {}  # the rest of the segment at each bad record that is not just torn
 
     def segment(self, number: int) -> bool:
         """Replay one segment. Return False if the replay ends here."""
@@ -111,12 +115,17 @@ class _Replayer:
                 return True
             if isinstance(record, str):
                 self.synced = max(self.synced, synced_after(data, self.at.offset, self.at.record, self.major))
+                if is_corrupt(data, self.at, self.major, self.follows_run):
+                    self.corrupt[self.at] = data[self.at.offset :]
                 return self._stop(f"the record {record}")
             self.synced = max(self.synced, record.synced)
             self._apply_record(record)
             self._clear_doubt()
             if record.doubtful:
                 self.doubt = self.at
+                if has_corrupt_slot(data[self.at.offset : record.end]):
+                    self.corrupt[self.at] = data[self.at.offset :]
+            self.follows_run = record.step is not None
             self.at = Position(self.at.segment, record.end, self.at.record + 1, record.seed)
 
     def _apply_record(self, record: Record) -> None:
@@ -154,7 +163,8 @@ class _Replayer:
             self.problem = "a slot of the run fails its checksum, and may have held its last step"
         files = [segment_name(number) for number in self.numbers if number >= bad.segment or missing]
         damaged = self._damaged(files) if lost else ()
-        return ReplayResult(self.at, bad, self.last, self.synced, self.records, self.problem, damaged)
+        dropped = b"" if lost else self.corrupt.get(bad, b"").rstrip(b"\0")
+        return ReplayResult(self.at, bad, self.last, self.synced, self.records, self.problem, damaged, dropped)
 
     def _damaged(self, files: list[str]) -> tuple[str, ...]:
         held = [segment_name(number) for number in self.numbers if number == self.at.segment - 1]
@@ -171,10 +181,11 @@ class _Replayer:
 def describe(ending: ReplayResult) -> str:
     """Describe corruption in one sentence, with its file, offset and record."""
     at = ending.bad
-    return (
-        f"Journal {ending.damaged[0]}, offset {at.offset}, record {at.record}: {ending.problem}, "
-        f"though records up to {ending.synced} are known to have been synced."
-    )
+    if ending.damaged:
+        name, why = ending.damaged[0], f"though records up to {ending.synced} are known to have been synced"
+    else:
+        name, why = segment_name(at.segment), "which a crash does not explain, so the last writes may be lost"
+    return f"Journal {name}, offset {at.offset}, record {at.record}: {ending.problem}, {why}."
 
 
 __all__ = ["ReplayResult", "describe", "replay"]
