@@ -203,6 +203,28 @@ def test_a_stream_is_bounded(server):
     assert 200 <= server.client.xlen("changes") <= 300
 
 
+def test_a_stream_keeps_what_any_group_has_not_acknowledged(server):
+    client = server.client
+    for group in ("quick", "slow"):
+        client.xgroup_create("changes", group, "0", mkstream=True)
+
+    def read(group):
+        return [id for id, _ in client.xreadgroup(group, "worker", {"changes": ">"})[0][1]]
+
+    with connect(server.url, STREAM + "max_length = 200") as sink:
+        write(sink, *[put(str(n)) for n in range(1000)])
+        client.xack("changes", "quick", *read("quick"))
+        write(sink, put("unread"))
+        ids = read("slow")
+        assert len(ids) == 1001
+        client.xack("changes", "slow", *ids[:500], *ids[501:])
+        write(sink, put("pending"))
+        assert client.xrange("changes", ids[500], ids[500]) and client.xlen("changes") <= 602
+        client.xack("changes", "slow", ids[500])
+        write(sink, put("acknowledged"))
+    assert 200 <= client.xlen("changes") <= 300
+
+
 def test_an_erasure_removes_the_earlier_entries_of_the_record(server):
     with connect(server.url, STREAM) as sink:
         write(sink, put("a", name="Ada"), *[put(str(n)) for n in range(1200)])

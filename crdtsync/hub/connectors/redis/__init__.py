@@ -133,7 +133,10 @@ class Redis(Connector, CanStream, CanScan, CanWrite, CanIdentify, CanLookUp):
                     packed += commands(flow, [write])
                 except (TypeError, ValueError) as error:
                     results[index] = Result("rejected", f"The record cannot be encoded: {error}")
-        self.client.transaction(packed)
+        if mode == "stream" and packed:
+            streams.send(self.client, flow, packed)
+        else:
+            self.client.transaction(packed)
         return results
 
     def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:

@@ -82,7 +82,13 @@ class RedisOptions(Table, kw_only=True):
         ),
     ] = "json"
     body_field: Annotated[str, about("Stream: the field of an entry that holds the message.")] = "body"
-    max_length: Annotated[Count, about("Outbound stream: Redis trims the stream to about this many entries.")] = 100_000
+    max_length: Annotated[
+        Count,
+        about(
+            "Outbound stream: the hub trims the stream to about this many entries. It keeps every entry that a "
+            "consumer group has not acknowledged."
+        ),
+    ] = 100_000
     start: Annotated[
         Literal["earliest", "latest"],
         about(

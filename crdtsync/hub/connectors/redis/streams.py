@@ -10,13 +10,14 @@ from typing import Any
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page, Write
 from crdtsync.hub.connectors import messages
-from crdtsync.hub.connectors.redis.client import PAGE, Client, pack, pairs
+from crdtsync.hub.connectors.redis.client import PAGE, Client, pack, pairs, refused
 from crdtsync.hub.kit import trace_context as context
 from crdtsync.hub.kit.hub_objects import HubObject
 from crdtsync.hub.spec import Flow
 
 KEY_FIELD = "key"
 CONSUMER = "hub"  # the same on every node, so that a node that takes over inherits the pending entries
+BLOCK_ENTRIES = 100  # Redis trims whole blocks, which by default have at most this many entries
 TRIMMED = "trimmed or deleted before the hub stored {}. Send again what is missing, and keep the stream longer."
 UNREAD = "Entries that the hub had not read are lost. Send again what is missing."
 
@@ -29,8 +30,23 @@ def append(flow: Flow, writes: Sequence[Write]) -> list[bytes]:
     for write in writes:
         body, headers = messages.encode(flow, write, options.format)
         fields = (KEY_FIELD, write.key, options.body_field, body, *chain.from_iterable(headers.items()))
-        commands.append(pack(("XADD", flow.resource, "MAXLEN", "~", options.max_length, "*", *fields)))
+        commands.append(pack(("XADD", flow.resource, "*", *fields)))
     return commands
+
+
+def send(client: Client, flow: Flow, packed: list[bytes]) -> None:
+    """Run the commands of `append`.  Then trim the stream, but only of what every consumer group has acknowledged."""
+    stream, max_length = flow.resource, flow.options.max_length
+    *_, length, groups = client.transaction([*packed, pack(("XLEN", stream)), pack(("XINFO", "GROUPS", stream))])
+    if (excess := length - max_length) < min(BLOCK_ENTRIES, max_length):
+        return
+    groups = list(map(pairs, groups))
+    summaries = client.attempt(*[("XPENDING", stream, group["name"]) for group in groups if group["pending"]])
+    if any(map(refused, summaries)):  # a group has just been destroyed
+        return
+    needed = [group["last-delivered-id"] for group in groups] + [oldest for _, oldest, *_ in summaries if oldest]
+    threshold = ("MINID", "~", min(needed, key=_order)) if needed else ("MAXLEN", "~", max_length)
+    client.call(("XTRIM", stream, *threshold, "LIMIT", excess))
 
 
 def erase(client: Client, stream: str, keys: set[bytes]) -> None:
