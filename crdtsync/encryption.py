@@ -63,12 +63,12 @@ def identities(files: Iterable[str | os.PathLike[str]]) -> list[Any]:
 
 def _identities_in(path: Path) -> list[Any]:
     age = _library()
-    hint = "Name the file that `age-keygen -o FILE` wrote, or an SSH private key. Neither may have a passphrase."
+    hint = "Name the file that `age-keygen -o FILE` wrote, or an SSH private key, in UTF-8 and without a passphrase."
     if SECRET_PREFIX in str(path).upper():
         raise ConfigError("A secret key was given in place of the name of its file.", hint=hint)
     with path.open("rb") as file:
         content = file.read(IDENTITY_BYTES_MAX)
-    text = content.decode("utf-16" if content.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig", "replace")
+    text = content.decode("utf-8-sig", "replace")
     lines = [line for line in map(str.strip, text.splitlines()) if line and not line.startswith("#")]
     try:
         if lines and lines[0].endswith("PRIVATE KEY-----"):

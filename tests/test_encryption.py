@@ -101,10 +101,16 @@ def test_a_full_disk_is_reported_as_such(keys, size):
         file.writelines([bytes(size), bytes(size)])
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_an_identity_file_may_come_from_windows(tmp_path, keys, encoding):
     (tmp_path / "copy").write_text((tmp_path / "identity").read_text() + " \n", encoding, newline="\r\n")
     assert encryption.fit(keys[0], encryption.identities([tmp_path / "copy"]))
+
+
+def test_an_identity_file_in_another_encoding_is_refused(tmp_path, keys):
+    (tmp_path / "copy").write_text((tmp_path / "identity").read_text(), "utf-16")
+    with pytest.raises(ConfigError, match="in UTF-8"):
+        encryption.identities([tmp_path / "copy"])
 
 
 def test_a_key_in_the_wrong_place_is_refused_and_not_quoted(tmp_path):

@@ -304,7 +304,7 @@ def read_token(file: Path | None) -> str:
     """Return the access token in a file or else in the environment, or "". No flag takes it, since `ps` shows flags."""
     if file is None:
         return os.environ.get("CRDTSYNC_TOKEN", "").strip()
-    with file.open(errors="replace") as opened:
+    with file.open(encoding="utf-8-sig", errors="replace") as opened:
         token = opened.read(1024).strip()
     if not token:
         raise click.UsageError(f"--token-file {safe(str(file))} is empty.")

@@ -14,6 +14,7 @@ from crdtsync.files.table import (
     EVERYTHING,
     ROW_MAX,
     Layout,
+    Mark,
     MissingColumn,
     PartialRow,
     Reading,
@@ -110,8 +111,11 @@ class CsvTable(Table):
             shown = printable(text) + "\n" * (unfinished and ended) if error else ""
             yield Record(first.number, last.number, cells, error, shown, mark.length, mark, unfinished)
 
+    def check_encoding(self, after: Mark | None) -> None:
+        self._text.survey(after)
+
     def notes(self) -> list[str]:
-        return self._text.notes() + (self._grid.notes() if self._grid else [])
+        return self._grid.notes() if self._grid else []
 
     def warnings(self) -> list[str]:
         return self._grid.warnings() if self._grid else []

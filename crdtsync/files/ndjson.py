@@ -10,6 +10,7 @@ from crdtsync.files.table import (
     EVERYTHING,
     FENCE,
     Layout,
+    Mark,
     PartialRow,
     Reading,
     Row,
@@ -36,8 +37,6 @@ class NdjsonTable(Table):
                 "array, and jq -c . indented objects."
             )
         self._text, self._layout, self.total, self.plain = text, layout, text.line_count, text.plain
-        if layout.verbatim:
-            text.undecided = False  # programs write JSON as UTF-8, so anything else is damage
 
     def rows(self, reading: Reading = EVERYTHING) -> Iterator[Row]:
         limit, blank_from = self._layout.line_max, 0
@@ -84,8 +83,8 @@ class NdjsonTable(Table):
                 data[wanted] = data.pop(similar[0])
         return data
 
-    def notes(self) -> list[str]:
-        return self._text.notes()
+    def check_encoding(self, after: Mark | None) -> None:
+        self._text.survey(after)
 
 
 def _deeper(value: Any, levels: int) -> bool:

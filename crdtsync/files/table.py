@@ -41,10 +41,10 @@ class Layout:
 
     columns: Sequence[str] = ()  # a column that differs from one of these only in case or spacing gets its name
     required: Sequence[str] = ()  # the key columns, or others without which a file with a header is refused
-    format: str = ""  # "csv" or "ndjson", for text.  Empty, here and in the next three: detect it
-    encoding: str = ""
+    format: str = ""  # "csv" or "ndjson", for text.  Empty, here and in the next two: detect it
     delimiter: str = ""
     sheet: str = ""
+    encoding: str = ""  # empty: UTF-8
     loads: Callable[[str], Any] = json.loads  # parses a line of NDJSON, or raises ValueError
     option: Callable[[str], str] = "`{}`".format  # spells the name of an option for a message
     row_max: int = ROW_MAX  # bytes in a row of cells
@@ -53,7 +53,7 @@ class Layout:
     allow_nul: bool = False  # otherwise a NUL character is taken for damage
     shops: bool = True  # whether to join the rows of a shop's product export
     streaming: bool = False  # do not read the whole file on opening, to check it and count its rows
-    growing: bool = False  # the header may not be complete yet
+    growing: bool = False  # the file may end anywhere, even within its header
 
 
 class Mark(NamedTuple):
@@ -111,6 +111,9 @@ class Table:
     def rows(self, reading: Reading = EVERYTHING) -> Iterator[Row]:
         """The rows in order.  Raises UnreadableFile."""
         raise NotImplementedError
+
+    def check_encoding(self, after: Mark | None) -> None:
+        """Raises UnreadableFile if a line after the mark cannot be decoded.  A pipe has no pass to spare for it."""
 
     def notes(self) -> list[str]:
         """What the reader has assumed or left out so far, as sentences."""

@@ -1,6 +1,6 @@
 """The lines of a text file: unpacked, decoded, bounded in length, and with the offsets at which a reader can resume.
 
-Offsets count the bytes of the file itself if it is plain UTF-8 or windows-1252, and otherwise those of its UTF-8 form.
+Offsets count the bytes of the file itself if it is plain UTF-8, and otherwise those of its UTF-8 form.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import codecs
 import re
 import zlib
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple
@@ -17,16 +18,13 @@ from crdtsync.files.table import Layout, Mark, UnreadableFile
 
 CHECKED_BYTES = 2**26  # length of the checksummed prefix; every resumed run rereads it, in about 0.1 s
 BREAKS = (b"\n", b"\r")
-BOMS = {
-    (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE): "utf-32",
-    (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE): "utf-16",
-    (codecs.BOM_UTF8,): "utf-8",
-}
-# Bytes that cannot be decoded become this lone surrogate, which no valid text has, so only their row is lost.
-INVALID = "\udcff"
+# Bytes that a named encoding lacks become a lone surrogate, which is no UTF-8 either, so that their line is found.
 MARK_INVALID = "crdtsync.mark_invalid"
-codecs.register_error(MARK_INVALID, lambda error: (INVALID * (error.end - error.start), error.end))
-VALID_NON_ASCII = re.compile(f"[^\\x00-\\x7f{INVALID}]")
+codecs.register_error(MARK_INVALID, lambda error: ("\udcff", error.end))
+
+
+class WrongEncoding(UnreadableFile):
+    """A file is not in the encoding that was named, or else not in UTF-8."""
 
 
 class Line(NamedTuple):
@@ -47,17 +45,14 @@ class Text:
         self._gzipped = head_of(stream.chunks(), 2) == GZIP
         if self._gzipped and stream.seekable:
             check_gzip(stream)
-        head = head_of(self._unpacked(), 256)
-        marked = next((name for marks, name in BOMS.items() if head.startswith(marks)), "")
-        known = marked or layout.encoding or _utf16_without_bom(head)
-        self.encoding = codecs.lookup(known or "utf-8").name
-        self.undecided = not known  # UTF-8 until a line is not; then it may be windows-1252
-        self._recoded = self.encoding != "utf-8"
+        has_utf8_mark = head_of(self._unpacked(), 3) == codecs.BOM_UTF8
+        self._encoding = layout.encoding if layout.encoding and not has_utf8_mark else "UTF-8"
+        self._recoded = codecs.lookup(self._encoding).name != "utf-8"
         self.plain = not (self._gzipped or self._recoded)  # offsets are those of the file
         self.start = head_of(self._chunks(), 256).decode(errors="replace").lstrip("\ufeff \t\r\n")
         if "\0" in re.split("[\r\n]", self.start)[0]:
-            raise UnreadableFile("The file is not text. Use CSV, NDJSON, xlsx or Parquet.")
-        self.line_count = 0 if layout.streaming else self._survey(self._chunks())
+            raise self._wrong_encoding(1)
+        self.line_count = 0 if layout.streaming else self.survey()
 
     def _unpacked(self) -> Iterator[bytes]:
         return gunzip(self._stream.chunks()) if self._gzipped else self._stream.chunks()
@@ -66,43 +61,46 @@ class Text:
         if not self._recoded:
             yield from self._unpacked()
             return
+        decoder = codecs.getincrementaldecoder(self._encoding)(MARK_INVALID)
         try:
-            for text in codecs.iterdecode(self._unpacked(), self.encoding, MARK_INVALID):
-                yield text.encode(errors="surrogatepass")
+            for chunk in chain(self._unpacked(), [b""]):
+                if text := decoder.decode(chunk, final=not chunk and not self._layout.growing):
+                    yield text.encode(errors="surrogatepass")
         except UnicodeError as error:  # "utf-16" without a BOM
             option = self._layout.option("encoding")
-            raise UnreadableFile(f"The file is not {self.encoding}: {error}. Correct {option}.") from None
+            raise WrongEncoding(f"Line 1 is not {self._encoding}: {error}. Correct {option}.") from None
 
-    def _survey(self, chunks: Iterable[bytes]) -> int:
-        """Count the lines.  Text with invalid UTF-8 and no valid multi-byte character is windows-1252."""
-        invalid = other_script = False
+    def _wrong_encoding(self, number: int) -> WrongEncoding:
+        return WrongEncoding(
+            f"Line {number} is not {self._encoding} text. Save the file as UTF-8, or set "
+            f"{self._layout.option('encoding')} to its encoding, such as windows-1250, windows-1252 or utf-16."
+        )
+
+    def survey(self, after: Mark | None = None) -> int:
+        """Check the encoding of the lines after a mark, and roughly count them.  Raises UnreadableFile."""
+        chunks = self._stream.chunks(after.end) if after and self.plain else self._chunks()
         count, last = 0, "\n"
-        for text in codecs.iterdecode(chunks, "utf-8", MARK_INVALID):
-            count, last = count + (text.count("\n") or text.count("\r")), text[-1]
-            if self.undecided and not text.isascii():
-                self.undecided = not VALID_NON_ASCII.search(text)
-                invalid |= INVALID in text
-                other_script |= INVALID * 4 in text  # Western words do not have four accents in a row
-        if self.undecided and invalid:
-            if other_script:
-                option = self._layout.option("encoding")
-                raise UnreadableFile(f"The file is neither UTF-8 nor windows-1252. Save it as UTF-8, or set {option}.")
-            self.encoding, self.undecided = "windows-1252", False
+        try:
+            for text in codecs.iterdecode(chunks, "utf-8"):
+                count, last = count + (text.count("\n") or text.count("\r")), text[-1]
+        except UnicodeDecodeError:
+            deque(self.lines(self._layout.line_max, after), 0)  # far slower, but its error names the line
+        except UnreadableFile:
+            if not self._layout.growing:  # else the rest of the archive is yet to come
+                raise
         return count + (last not in "\r\n")
 
     def lines(self, limit: int, after: Mark | None = None) -> Iterator[Line]:
         """The lines after a mark, each cut off beyond `limit` bytes.  Raises UnreadableFile."""
         number, end, start, raws = self._resume(after, limit) if after else (0, 0, 0, _split(self._chunks(), limit))
+        is_complete = not self._layout.growing  # else it may end within a character
         for raw in raws:
             number, end, start = number + 1, end + len(raw), checksum(raw, end, start)
-            text = "" if len(raw) > limit else raw.decode() if raw.isascii() else self._decode(raw)
+            try:
+                text = "" if len(raw) > limit else codecs.utf_8_decode(raw, "strict", is_complete)[0]
+            except UnicodeDecodeError:
+                raise self._wrong_encoding(number) from None
             yield Line(number, text.removeprefix("\ufeff") if number == 1 else text, raw, end, start)
-
-    def _decode(self, raw: bytes | bytearray) -> str:
-        if self.undecided:
-            valid = INVALID not in raw.decode("utf-8", MARK_INVALID)
-            self._survey(self._chunks() if self._stream.seekable and not valid else [bytes(raw)])
-        return raw.decode("utf-8" if self._recoded else self.encoding, MARK_INVALID)
 
     def _resume(self, mark: Mark, limit: int) -> tuple[int, int, int, Iterator[bytes | bytearray]]:
         """Check that the file is the one that `mark` came from.  Returns line number, offset, checksum and the rest."""
@@ -135,19 +133,9 @@ class Text:
 
     def problem(self, row: str) -> str:
         """Why the text of a row cannot be used, or an empty string."""
-        if (at := row.find(INVALID)) >= 0:
-            return (
-                f"Not {self.encoding.upper()}: byte {len(row[:at].encode())} of the row. "
-                f"Save the file as UTF-8, or set {self._layout.option('encoding')}."
-            )
         if not self._layout.allow_nul and "\0" in row:
             return "The row has a NUL character. The file may be damaged."
         return ""
-
-    def notes(self) -> list[str]:
-        if self.encoding != "windows-1252":
-            return []
-        return [f"Read as windows-1252. If accents look wrong, set {self._layout.option('encoding')}."]
 
 
 def checksum(data: bytes | bytearray, at: int, before: int = 0) -> int:
@@ -165,7 +153,7 @@ def mark_of(lines: Sequence[Line]) -> Mark:
 
 def printable(text: str) -> str:
     """The start of a bad row, fit to be stored and shown."""
-    return text[:2000].rstrip("\r\n").replace(INVALID, "\ufffd").replace("\0", "\ufffd")
+    return text[:2000].rstrip("\r\n").replace("\0", "\ufffd")
 
 
 def _split(chunks: Iterable[bytes], limit: int) -> Iterator[bytes | bytearray]:
@@ -188,11 +176,3 @@ def _split(chunks: Iterable[bytes], limit: int) -> Iterator[bytes | bytearray]:
     held += carried
     if held and not skipping:
         yield held
-
-
-def _utf16_without_bom(head: bytes) -> str:
-    """Mostly ASCII text has a zero in every other byte."""
-    even, odd = head[::2].count(0), head[1::2].count(0)
-    if max(even, odd) > len(head) / 4 > 4 * min(even, odd):
-        return "utf-16-be" if even > odd else "utf-16-le"
-    return ""

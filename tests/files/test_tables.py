@@ -37,8 +37,8 @@ def delimited(mark):
 
 SAVED = {
     "clean": CLEAN,
-    **{name: CLEAN.encode(name) for name in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "cp1252")},
-    "gzip": gzip.compress(CLEAN.encode("utf-16")),
+    "byte order mark": CLEAN.encode("utf-8-sig"),
+    "gzip": gzip.compress(CLEAN.encode()),
     "crlf": CLEAN.replace("\n", "\r\n"),
     "cr": CLEAN.replace("\n", "\r"),
     "no last line break": CLEAN.rstrip(),
@@ -86,7 +86,6 @@ def test_an_exact_name_wins_over_a_similar_one():
         (b"B,x,y", "Quote cells"),
         (b'B,"open', "quote is not closed"),
         (b'B,"x"y', "quote is not closed"),
-        (b"B,\xff", "Not UTF-8: byte 2"),
         (b"B,\0\0", "NUL"),
         pytest.param(b"," * (3 * ROW_MAX), "larger than 1,048,576 bytes", id="long"),
     ],
@@ -116,11 +115,33 @@ def test_a_long_line_is_not_held_in_memory():
     assert peak < 12 << 20
 
 
-def test_another_script_needs_its_encoding():
-    content = "sku\nМолоко\n".encode("cp1251")
-    with pytest.raises(UnreadableFile, match="set `encoding`"):
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize(
+    ("encoding", "key", "line"),
+    [
+        ("cp1250", "Łódź", 42), ("cp1251", "Молоко", 42), ("cp1252", "Café", 42), ("shift_jis", "東京", 42),
+        ("utf-16", "Łódź", 1), ("utf-16-le", "A", 1), ("utf-16-be", "A", 1), ("utf-32", "Łódź", 1),
+    ],
+)  # fmt: skip
+def test_any_encoding_but_utf8_must_be_named(encoding, key, line, pack):
+    content = pack(("sku\n" + "A\n" * 40 + key).encode(encoding))
+    with pytest.raises(UnreadableFile, match=f"Line {line} is not UTF-8 text.* set `encoding`"):
         table(content)
-    assert outcome(content, encoding="cp1251") == [(2, "Молоко")]
+    assert outcome(content, encoding=encoding)[-1] == (42, key)
+
+
+def test_a_named_encoding_is_checked_too():
+    with pytest.raises(UnreadableFile, match="Line 3 is not cp1252 text"):
+        table("sku\nA\nŤ\n".encode("cp1250"), encoding="cp1252")
+    assert outcome("sku\nŤ\n".encode("utf-8-sig"), encoding="cp1252") == [(2, "Ť")]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_only_a_growing_file_may_end_within_a_character(encoding):
+    content = "sku\nA\nBŤ".encode(encoding)[:-1]
+    assert outcome(content, encoding=encoding, growing=True)[0] == (2, "A")
+    with pytest.raises(UnreadableFile, match="Line 3 is not"):
+        table(content, encoding=encoding)
 
 
 @pytest.mark.parametrize(
@@ -134,7 +155,7 @@ def test_another_script_needs_its_encoding():
         ("a.xlsx", b"PK\x03\x04", "incomplete or damaged"),
         ("a.xls", b"\xd0\xcf\x11\xe0", "Save it as xlsx"),
         ("a.xlsx", workbook(A=[["sku", "name"], ["A", "=1+1"]]), "cell B2 has no stored result"),
-        ("a.db", b"SQLite format 3\0", "not text"),
+        ("a.db", b"SQLite format 3\0", "not UTF-8 text"),
         ("a.json", b'[{"sku": "A"}]', "jq -c"),
         ("a.json", b'{\n  "sku": "A"\n}', "jq -c"),
     ],

@@ -14,6 +14,7 @@ from crdtsync.daemon.settings.parse import checked, from_text
 from crdtsync.daemon.settings.service import EDGE_DEFAULTS, ServiceSettings, check_listeners
 from crdtsync.daemon.settings.table import OTHER_VARIABLES, PREFIX, SERVER, Setting, is_shared, settings
 from crdtsync.errors import ConfigError, CrdtsyncError
+from crdtsync.support import utf8
 from crdtsync.web.settings import WebSettings
 
 DEFAULT = "default"
@@ -128,7 +129,7 @@ def _with_origins(error: ConfigError, origins: Mapping[str, str]) -> ConfigError
 def from_file(path: Path) -> Iterator[Given]:
     """Yield the settings in a TOML file. Raises OSError if it cannot be read."""
     try:
-        text = path.read_text(encoding="utf-8")
+        text = utf8.decode(path.read_bytes())
         content = tomllib.loads(text)
     except (ValueError, RecursionError) as error:  # also covers invalid UTF-8 and numbers with too many digits
         yield Given("", None, str(path), ConfigError(f"{path} is not valid TOML: {error}."))

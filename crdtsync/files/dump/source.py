@@ -109,6 +109,9 @@ class Source:
 
     def check(self, after: Mark | None = None) -> None:
         """Validate what can be validated before anything is written."""
+        if self._seekable:
+            with self._reporting():
+                self.table.check_encoding(after)
 
     def close(self) -> None:
         """Remove temporary files.  The caller closes the file itself."""
@@ -196,6 +199,7 @@ class WideSource(Source):
         """Read every row, so that a table with a mistake is not half imported.  A pipe can be read only once."""
         duplicates = self._options.duplicates
         if not self._seekable or (after and duplicates == "merge"):
+            super().check(after)
             return
         last = 0
         converts = self._options.types or self._options.as_json or self.table.format == "ndjson"

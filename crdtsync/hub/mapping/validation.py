@@ -12,6 +12,7 @@ from typing import Any
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.spec import Entity
+from crdtsync.support import utf8
 
 
 class Violation(Invalid):
@@ -26,7 +27,8 @@ def load_schema(path: Path) -> Any:
         raise ValueError(f"{uri} is outside the schema. Put its definitions under $defs")
 
     try:
-        return jsonschema_rs.validator_for(json.loads(path.read_bytes()), validate_formats=True, retriever=refuse)
+        schema = json.loads(utf8.decode(path.read_bytes()))
+        return jsonschema_rs.validator_for(schema, validate_formats=True, retriever=refuse)
     except OSError as error:
         raise ValueError(f"Cannot read the schema {path}: {error.strerror}.") from None
     except (RecursionError, ValueError, jsonschema_rs.ReferencingError) as error:

@@ -13,6 +13,7 @@ from typing import Any
 
 from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import HubConfig
+from crdtsync.support import utf8
 
 PREFIX = "pii:1:"
 MASK = "***"
@@ -35,7 +36,7 @@ class Cipher:
         if not (text or path):
             return None
         try:
-            text = text or (config.folder / path).read_text()
+            text = text or utf8.decode((config.folder / path).read_bytes())
             key = base64.b64decode(text.strip(), validate=True)
         except OSError as error:
             raise ValueError(f"Cannot read {path}: {error.strerror}.") from None

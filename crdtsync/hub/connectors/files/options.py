@@ -45,8 +45,9 @@ class Options(Table, kw_only=True):
     encoding: Annotated[
         str,
         about(
-            'Inbound: the text encoding, such as `"windows-1251"`. A byte order mark in the file overrides it.',
-            default="detected",
+            'Inbound: the text encoding, such as `"windows-1251"`. A file that begins with the byte order mark of '
+            "UTF-8 is read as UTF-8.",
+            default="UTF-8",
         ),
     ] = ""
     delimiter: Annotated[str, about("Inbound: the character that separates the columns.", default="detected")] = ""

@@ -21,6 +21,7 @@ from typing import Any, BinaryIO, NamedTuple
 from crdtsync import encryption
 from crdtsync.errors import CannotDecrypt
 from crdtsync.files import Row, Table, UnreadableFile, open_table
+from crdtsync.files.text import WrongEncoding
 from crdtsync.hub.connector import IDLE_SECONDS, Event, Page, Problem, Unavailable
 from crdtsync.hub.connectors.files.options import Settings
 from crdtsync.hub.connectors.files.rows import RowRules
@@ -150,6 +151,8 @@ class Source:
         except CannotDecrypt as error:
             advice = "Copy it again, or correct the flow's `identity_file` and run `crdtsync hub backfill`."
             raise UnreadableFile(f"{error.message} {advice}") from None
+        except WrongEncoding as error:  # a poll reads only files that have changed
+            raise UnreadableFile(f"{error.message} After setting it, run `crdtsync hub backfill`.") from None
 
     def _count(self, file: Found) -> int:
         try:

@@ -13,6 +13,7 @@ from crdtsync.hub.connectors.kafka.avro import HEADER
 from crdtsync.hub.connectors.kafka.avro.fitting import Fitter
 from crdtsync.hub.connectors.kafka.avro.schemas import MALFORMED, Schema
 from crdtsync.hub.connectors.kafka.registry import Registry
+from crdtsync.support import utf8
 
 LATEST = "latest"
 
@@ -20,7 +21,7 @@ LATEST = "latest"
 def read_schema(path: Path) -> tuple[str, Schema]:
     """Raises ValueError."""
     try:
-        text = path.read_text(encoding="utf-8")
+        text = utf8.decode(path.read_bytes())
         return text, Schema(text)
     except OSError as error:
         raise ValueError(f'{path} cannot be read ({error.strerror}). Name a schema file, or write "latest".') from None
