@@ -12,12 +12,14 @@ from __future__ import annotations
 import logging
 import threading
 from collections import deque
+from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 from typing import TextIO
 
 from crdtsync.daemon.escape import safe
 from crdtsync.daemon.logs import MESSAGE_MAX, TextFormatter
+from crdtsync.support.portable.files import open_private
 
 log = logging.getLogger("crdtsync.process")
 
@@ -27,9 +29,16 @@ HELD_RECORDS = 1000
 SLOW_START_SECONDS = 10.0
 
 
+class PrivateLog(RotatingFileHandler):
+    """Its files are closed to other users, also in a directory that is not."""
+
+    def _open(self) -> TextIOWrapper:
+        return TextIOWrapper(open_private(self.baseFilename, appends=True), self.encoding)
+
+
 def log_file(directory: Path) -> logging.Handler:
     """Return a handler that writes the log into a data directory. Raises OSError."""
-    file = RotatingFileHandler(directory / FILE_NAME, maxBytes=FILE_BYTES, backupCount=1, encoding="utf-8")
+    file = PrivateLog(directory / FILE_NAME, maxBytes=FILE_BYTES, backupCount=1, encoding="utf-8")
     file.setFormatter(TextFormatter())
     return file
 

@@ -11,7 +11,14 @@ from pathlib import Path
 from crdtsync.errors import ConfigError, ForeignDirectory, StoreDamaged, StoreInUse, StoreUnavailable, UnsupportedFormat
 from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk
 from crdtsync.support.portable import locks, sync_directory, sync_file, sync_name
-from crdtsync.support.portable.files import open_file, read_at, refuse_network_share, write_at
+from crdtsync.support.portable.files import (
+    make_private_folder,
+    open_file,
+    open_private,
+    read_at,
+    refuse_network_share,
+    write_at,
+)
 from crdtsync.support.portable.processes import after_fork_in_child
 
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
@@ -104,7 +111,7 @@ def make_directory(path: Path) -> None:
     missing = [place for place in (path, *path.parents) if not os.path.lexists(place)]
     try:
         with full_disk(str(path)):
-            path.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_private_folder(path)
     except (FileExistsError, NotADirectoryError):
         taken = next(place for place in (path, *path.parents) if os.path.lexists(place))
         raise ForeignDirectory(
@@ -158,8 +165,8 @@ def marker_major(path: Path) -> int:
 def write_marker(path: Path) -> None:
     """Write the marker file atomically, so that a crash leaves the directory either empty or marked."""
     temporary = path / f"{MARKER}.new"
-    with full_disk(MARKER), open(temporary, "w", encoding="ascii", newline="\n") as file:
-        file.write(TEXT.format(MAJOR, MINOR))
+    with full_disk(MARKER), open_private(temporary) as file:
+        file.write(TEXT.format(MAJOR, MINOR).encode())
         file.flush()
         sync_file(file.fileno())
     chown_to_parent(temporary)

@@ -14,8 +14,6 @@ from crdtsync.storage.util.atomic_file import Write, opened, rename_into_place, 
 from crdtsync.storage.wal.mmap_disk import sync_directory
 from crdtsync.support.portable.files import set_mode
 
-MODE = 0o666  # the usual file mode, before the umask
-
 
 def is_stream(target: Path) -> bool:
     """Return whether `target` is a device, pipe or similar, which is written directly instead of being replaced."""
@@ -32,7 +30,7 @@ def write_export(target: Path, force: bool, write: Write) -> None:
 
     Raises FileThere if `target` exists and `force` is not set, DiskFull or OSError.
     """
-    write_atomically(target, force, preserving_mode(target, write), rights=MODE)
+    write_atomically(target, force, preserving_mode(target, write))
 
 
 def resume_export(
@@ -48,7 +46,7 @@ def resume_export(
         raise FileThere(f"{partial} already exists, from a different export.", hint="Remove it, or pass --force.")
     if not position.done:
         save(position)  # save first, so that a partial file always has a position file
-        with opened(partial, target, MODE) as file:
+        with opened(partial, target) as file:
             if file.seek(0, os.SEEK_END) < position.end:
                 raise InvalidValue(
                     f"{partial} is shorter than the position file records.", hint="Remove both files and export again."

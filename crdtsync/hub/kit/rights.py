@@ -68,14 +68,3 @@ class HasRights(Protocol):
 
     def change_rights(self, changes: Sequence[RightsChange]) -> None:
         """Make all of the changes or none.  Raises SchemaRefused."""
-
-
-@runtime_checkable
-class HasFileMode(Protocol):
-    """A `Catalogue` has this if its database is a file."""
-
-    def file_mode(self) -> int:
-        """Return the permission bits.  Raises Unavailable."""
-
-    def create_file(self, mode: int) -> None:
-        """Create the file unless it exists.  Others than its owner get at most these permission bits."""

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from crdtsync.errors import FileThere
 from crdtsync.hub.config.editor import write_file
+from crdtsync.support.portable.files import make_private_folder, open_private
 
 TEXT = """\
 # A crdtsync hub file.  As it is, it keeps the products of two example SQLite databases in step, in both directions.
@@ -104,10 +105,11 @@ def write_starter(path: Path, *, force: bool = False) -> list[Path]:
     Raises FileThere unless `force` is set, and OSError.
     """
     refuse_to_replace(path, force=force)
-    path.parent.mkdir(parents=True, exist_ok=True)
+    make_private_folder(path.parent)
     write_file(path, TEXT)
     missing = [path.with_name(name) for name in DATABASES if not path.with_name(name).exists()]
     for database in missing:
+        open_private(database).close()
         with closing(sqlite3.connect(database)) as db:
             db.executescript("PRAGMA journal_mode = WAL;" + DATABASES[database.name])
     return [path, *missing]

@@ -25,7 +25,7 @@ from crdtsync.storage.table.blocks import PACKED, Correct, block_problem
 from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 from crdtsync.support.portable import boot_id
-from crdtsync.support.portable.files import error_of_lmdb
+from crdtsync.support.portable.files import error_of_lmdb, open_private
 
 log = logging.getLogger("crdtsync.storage")
 STATE_FILE, STATE_FILE_TEMP = "table.state", "table.new"
@@ -154,7 +154,8 @@ def _write(table: Path, marker: ShutdownMarker) -> None:
     target = table.parent / STATE_FILE
     try:
         temporary = target.with_name(STATE_FILE_TEMP)
-        temporary.write_bytes(msgspec.json.encode(marker))
+        with open_private(temporary) as file:
+            file.write(msgspec.json.encode(marker))
         chown_to_parent(temporary)
         os.replace(temporary, target)
     except OSError as error:

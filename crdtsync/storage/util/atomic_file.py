@@ -19,16 +19,16 @@ Write = Callable[[BinaryIO], object]
 
 
 def write_atomically(
-    target: Path, force: bool, write: Write, check: Callable[[Path], None] = lambda partial: None, rights: int = 0o600
+    target: Path, force: bool, write: Write, check: Callable[[Path], None] = lambda partial: None
 ) -> None:
-    """Create `target` atomically and durably, with the content that `write` produces.
+    """Create `target` atomically, durably and closed to other users, with the content that `write` produces.
 
     `check` is called with the complete file under its temporary name, and may reject it by raising. Raises FileThere
     (unless `force` is set), DiskFull, OSError.
     """
     partial = target.with_name(f"{target.name}.{secrets.token_hex(4)}.partial")
     try:
-        with opened(partial, target, rights, os.O_EXCL) as file:
+        with opened(partial, target, flags=os.O_EXCL) as file:
             write(file)
         check(partial)
         rename_into_place(partial, target, force)
@@ -39,7 +39,7 @@ def write_atomically(
 
 
 @contextlib.contextmanager
-def opened(partial: Path, target: Path, rights: int, flags: int = 0) -> Iterator[BinaryIO]:
+def opened(partial: Path, target: Path, rights: int = 0o600, flags: int = 0) -> Iterator[BinaryIO]:
     """Open the temporary file for `target`, and fsync it when the block ends without an error."""
     check_folder(target)
     with full_disk(str(target)):

@@ -11,6 +11,7 @@ import stat
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from typing import BinaryIO
 from urllib.parse import quote
 
 if sys.platform == "win32":
@@ -33,6 +34,24 @@ def open_file(path: AnyPath, flags: int, rights: int = 0o600, *, follows_links: 
     if sys.platform == "win32":
         return windows.open_file(os.fspath(path), flags, follows_links=follows_links)
     return os.open(path, flags if follows_links else flags | os.O_NOFOLLOW, rights)
+
+
+def open_private(path: AnyPath, *, appends: bool = False, readers_of: AnyPath | None = None) -> BinaryIO:
+    """Open a file for writing.  A new one is closed to other users, and one that exists keeps its permissions.
+
+    If `readers_of` exists, those who may read it may read a new file too.  That is how a user shares a folder of files
+    that come and go.
+    """
+    shared = os.stat(readers_of).st_mode & 0o044 if readers_of and os.path.exists(readers_of) else 0
+    flags = os.O_WRONLY | os.O_CREAT | (os.O_APPEND if appends else os.O_TRUNC)
+    return open(open_file(path, flags, 0o600 | shared), "ab" if appends else "wb")
+
+
+def make_private_folder(path: Path) -> None:
+    """Create a folder and its missing parents, all closed to other users.  Those that exist keep their permissions."""
+    if not path.parent.exists() and path.parent != path:  # `parents=True` would leave them to the umask
+        make_private_folder(path.parent)
+    path.mkdir(0o700, exist_ok=True)
 
 
 def read_at(fd: int, size: int, offset: int) -> bytes:

@@ -96,10 +96,10 @@ def test_the_status_names_a_role_that_the_source_does_not_know(guest, pair, conn
     assert target.run(OPEN) == [("news",)]
 
 
-def test_a_private_file_gets_a_private_copy(connect, tmp_path):
+def test_a_copy_in_a_file_is_private_even_if_its_source_is_not(connect, tmp_path):
     source, target = SQLite(tmp_path / "main.db"), SQLite(tmp_path / "copy.db")
     source.run("CREATE TABLE news (id int PRIMARY KEY)")
-    source.path.chmod(0o600)
+    source.path.chmod(0o644)
     connect(source, target)
     has(target, "SELECT * FROM news", [])
-    assert stat.S_IMODE(target.path.stat().st_mode) == 0o600
+    assert {stat.S_IMODE(path.stat().st_mode) for path in tmp_path.glob("copy.db*")} == {0o600}

@@ -101,6 +101,9 @@ class Bucket:
             on_failure.pop_all()
             return file
 
+    def prepare(self, table: str) -> None:
+        """S3 has no folders."""
+
     def put(self, path: str, content: Any) -> None:
         """In one request, so that a kill leaves no parts behind, which an erasure would miss."""
         with self._requests() as client:

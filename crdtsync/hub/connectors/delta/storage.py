@@ -15,6 +15,7 @@ from deltalake.exceptions import DeltaError
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.delta.settings import DeltaSettings
+from crdtsync.support.portable.files import make_private_folder, open_private
 from crdtsync.support.portable.syncs import sync_path
 
 LOG = "_delta_log"
@@ -36,6 +37,9 @@ class Storage(Protocol):
 
     def open(self, path: str) -> Any:
         """A binary file, for reading.  The caller closes it."""
+
+    def prepare(self, table: str) -> None:
+        """Make the folders of a new table, which the library would open to other users."""
 
     def put(self, path: str, content: Any) -> None:
         """Write a new file durably, from a buffer of Arrow."""
@@ -100,9 +104,14 @@ class Folder:
     def open(self, path: str) -> Any:
         return pa.OSFile(str(self._path / path))
 
+    def prepare(self, table: str) -> None:
+        make_private_folder(self._path / table / LOG)
+
     def put(self, path: str, content: Any) -> None:
-        (self._path / path).write_bytes(content)
-        _sync(self._path / path, (self._path / path).parent)
+        folder = (self._path / path).parent
+        with open_private(self._path / path, readers_of=folder / LOG) as file:
+            file.write(content)
+        _sync(self._path / path, folder)
 
     def remove(self, folder: str, names: Sequence[str]) -> None:
         for path in (self._path / folder / name for name in names):

@@ -155,6 +155,7 @@ class Table:
         schema = pa.schema(columns.fields_of(self._with_free_names(kinds) | columns.OWN_BY_MODE[mode]))
         self._moves.make_room(self._name)
         require_current_term()
+        self._storage.prepare(self._name)
         DeltaTable.create(
             self.location, schema, configuration=properties, storage_options=self._storage.options,
             commit_properties=EXCLUSIVE, raise_if_key_not_exists=False,

@@ -26,6 +26,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files import calendars
 from crdtsync.hub.connectors.files.columns import arrow_schema
 from crdtsync.hub.kit.waiting import looks
+from crdtsync.support.portable.files import make_private_folder, open_private
 from crdtsync.support.portable.locks import DirectoryLock
 from crdtsync.support.portable.syncs import sync_path
 
@@ -76,7 +77,7 @@ class Dataset:
         """Make the folder, durably."""
         for folder in reversed([self.folder, *self.folder.parents]):
             if not folder.is_dir():
-                folder.mkdir(exist_ok=True)
+                make_private_folder(folder)
                 sync_path(folder.parent)
 
     def _current(self) -> Manifest:
@@ -105,11 +106,14 @@ class Dataset:
     def _staged(self, name: str) -> Path:
         return self.folder / f".{name}.staged"
 
+    def _new_file(self, path: Path) -> BinaryIO:
+        return open_private(path, readers_of=self.folder / MANIFEST)
+
     def stage(self, name: str, schema: dict[str, str], batches: Iterable[Any]) -> File:
         """Write a file that appears, or replaces its namesake, at `commit`."""
         path, rows = self._staged(name), 0
         with ExitStack() as stack:
-            sink = stack.enter_context(encrypting(stack.enter_context(path.open("wb")), self._to)) if self._to else path
+            sink = stack.enter_context(encrypting(stack.enter_context(self._new_file(path)), self._to))
             writer = stack.enter_context(pq.ParquetWriter(sink, arrow_schema(schema), compression="zstd"))
             writer.add_key_value_metadata(calendars.GREGORIAN)
             for batch in filter(len, batches):
@@ -121,7 +125,8 @@ class Dataset:
     def commit(self, manifest: Manifest) -> None:
         """Publish the staged files, and remove the files that the manifest no longer lists."""
         path = self._staged(MANIFEST)
-        path.write_bytes(msgspec.json.encode(manifest) + b"\n")
+        with self._new_file(path) as file:
+            file.write(msgspec.json.encode(manifest) + b"\n")
         sync_path(path)
         sync_path(self.folder)
         path.replace(self.folder / COMMIT)

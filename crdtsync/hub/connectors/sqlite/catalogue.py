@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import sqlite3
-import stat
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import replace
@@ -37,6 +36,7 @@ from crdtsync.hub.kit.catalogue import (
 from crdtsync.hub.kit.migrations import Identities, TableIdentity
 from crdtsync.hub.kit.rules import Rule
 from crdtsync.hub.spec import Flow
+from crdtsync.support.portable.files import open_private
 
 EXACT_DIGITS = 15  # SQLite turns a decimal into a float, which keeps so many
 # The first pattern that occurs in a declared type gives its kind.
@@ -246,18 +246,12 @@ class SQLiteCatalogue(Catalogue):
         finally:
             self._database.joined = None
 
-    def file_mode(self) -> int:
-        try:
-            return stat.S_IMODE(self._database.path.stat().st_mode)
-        except OSError as error:
-            raise Unavailable(f"SQLite cannot use {self._database.file_name}: {error.strerror}.") from None
-
-    def create_file(self, mode: int = 0o644) -> None:
+    def create_file(self) -> None:
         path = self._database.path
         if self._database.exists() and path.stat().st_size:
             return
         try:
-            path.touch(0o600 | (mode & 0o044))
+            open_private(path, appends=True).close()  # SQLite gives its -wal and -shm the same mode
             with closing(sqlite3.connect(path)) as connection:
                 connection.execute("PRAGMA journal_mode = WAL")
         except (OSError, sqlite3.Error) as error:

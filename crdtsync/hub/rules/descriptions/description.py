@@ -15,7 +15,7 @@ from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.connectors.sql import key_columns
 from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import OBJECT_CLASSES, Catalogue, SchemaObject, TableDefinition, one_look
-from crdtsync.hub.kit.rights import Access, HasFileMode, HasRights
+from crdtsync.hub.kit.rights import Access, HasRights
 from crdtsync.hub.kit.triggers import Trigger
 from crdtsync.hub.rules.descriptions.facts import INDEX, Facts, Index, decode, digest_of, encode, key_of
 from crdtsync.hub.rules.identity.checks import known_connector
@@ -156,12 +156,8 @@ class Description:
         return self._ask("access", list[Access], read, [])
 
     def file_mode(self) -> int:
-        """Return all permission bits for a database that is no file."""
-
-        def read() -> int:
-            return catalogue.file_mode() if isinstance(catalogue := self._catalogue(), HasFileMode) else 0o777
-
-        return self._ask("file-mode", int, read, 0o600)
+        """A node of 0.7.0 waits for this fact before it creates a copy in SQLite."""
+        return self._ask("file-mode", int, lambda: 0o600, 0o600)
 
     def triggers(self) -> TriggerList:
         return self.triggers_if_known() or TriggerList([], "")

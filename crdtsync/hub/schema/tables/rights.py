@@ -21,7 +21,7 @@ import msgspec
 from msgspec import Struct
 
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.kit.rights import Access, Grant, HasFileMode, HasRights, RightsChange
+from crdtsync.hub.kit.rights import Access, Grant, HasRights, RightsChange
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
 from crdtsync.hub.store import state
@@ -44,15 +44,6 @@ class _Pair(NamedTuple):
     model: Access | None  # None if it is in another kind of database
     system: str  # the model's
     is_new: bool  # its table is before the end of its first copy
-
-
-def create_file(look: Look) -> None:
-    """Create a copy that is a file with no more permissions than its models have, if those are files too."""
-    if isinstance(look.catalogue, HasFileMode) and look.absent():
-        mode = 0o777
-        for model in look.models.used.values():
-            mode &= model.file_mode()
-        look.catalogue.create_file(mode)
 
 
 def follow(look: Look) -> None:

@@ -140,7 +140,6 @@ class LookSteps:
         early = {each.flow.name for each in look.absent() if not self.reader.may_be_created(each.flow)}
         look.likenesses = [each for each in look.likenesses if each.flow.name not in early]
         absent = [each.flow for each in look.absent()]
-        rights.create_file(look)
         self.exact.copy(look)
         if look.is_outdated:
             return
