@@ -19,6 +19,7 @@ from crdtsync.client.raw_writes import place_of
 from crdtsync.datatypes.registry import BY_NAME
 from tests.cli.conftest import Run
 from tests.cli.running import Done, Process
+from tests.cli.test_import_export import items
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 SILENT_SUCCESS = Done(0, "", "")
@@ -174,7 +175,7 @@ def test_extension_types_survive_export_and_import(
     for container in (copy, copy.map("map")):
         container.ledger("ledger").post("order,1", -3)
         container.rankedregister("rankedregister").set("stale", rank=(2, NOON))
-    assert list(copy.items()) == list(bucket.items())
+    assert items(copy) == items(bucket)
 
 
 @pytest.mark.parametrize("form", ["ndjson", "csv"])

@@ -28,8 +28,9 @@ from msgspec.structs import replace
 import crdtsync
 from crdtsync.cli.commands.import_ import OPEN_LINES_MAX, lines_of
 from crdtsync.client.objects import Object
-from crdtsync.errors import FileInUse, FileThere, InvalidValue
+from crdtsync.errors import FileInUse, FileThere, InvalidValue, Unavailable
 from crdtsync.files import text as text_module
+from crdtsync.files.dump import receipts
 from crdtsync.files.dump.checkpoint import ExportPosition, ImportPosition, exclusive_use, save
 from crdtsync.files.dump.export_file import partial_of, resume_export, write_export
 from crdtsync.files.dump.formats import Line, from_cell, from_ndjson, to_cell, to_csv, to_ndjson
@@ -77,8 +78,29 @@ def source_of(data: bytes, **options: Any) -> Source:
     return Source(io.BytesIO(data), "f", Options(**options))
 
 
+def items(bucket: Any) -> list[Any]:
+    return [item for item in bucket.items() if not item.key.startswith(receipts.PREFIX)]
+
+
+def keys(run: Run) -> list[str]:
+    return [key for key in run("keys").out.splitlines() if not key.startswith(receipts.PREFIX)]
+
+
 def objects(bucket: Any) -> list[tuple[str, str, str]]:
-    return [(item.key, item.type, repr(item.value)) for item in bucket.items()]
+    return [(item.key, item.type, repr(item.value)) for item in items(bucket)]
+
+
+def lose_second_reply(patch: pytest.MonkeyPatch) -> None:
+    """The node applies an import's second batch, but the import fails."""
+    commit, pieces_written = Importer._commit, []
+
+    def commit_and_fail(self: Importer, piece: list[Line]) -> None:
+        commit(self, piece)
+        pieces_written.append(piece)
+        if len(pieces_written) == 2:
+            raise Unavailable("The reply was lost.")
+
+    patch.setattr(Importer, "_commit", commit_and_fail)
 
 
 @pytest.mark.long
@@ -195,10 +217,15 @@ def test_batches_before_an_invalid_line_are_written(run: Run, tmp_path: Path) ->
     assert len(run("keys").out.splitlines()) == BATCH_OBJECTS
 
 
-def test_invalid_utf8_is_rejected(run: Run, tmp_path: Path) -> None:
-    (tmp_path / "f").write_bytes(b'{"key":"\xff"}\n')
-    done = run("import", str(tmp_path / "f"))
-    assert done.code == 5 and "line 1: Not UTF-8: byte 8" in done.err and "as UTF-8" in done.err
+@pytest.mark.parametrize("options", [(), ("--key-column", "key"), ("--growing",)])
+def test_text_that_is_not_utf8_is_refused_before_the_first_batch(run: Run, tmp_path: Path, options: Any) -> None:
+    file = tmp_path / "f.csv"
+    rows = "".join(f"k{number},lwwregister,x\n" for number in range(BATCH_OBJECTS + 1))
+    file.write_text(f"key,type,value\n{rows}town,lwwregister,Łódź\n", "cp1250")
+    done = run("import", str(file), *options)
+    assert done.code == 5 and f"{file}: Line {BATCH_OBJECTS + 3} is not UTF-8" in done.err and "--encoding" in done.err
+    assert run("keys").out == ""
+    assert run("import", str(file), *options, "--encoding", "cp1250").code == 0 and "Łódź" in run("get", "town").out
 
 
 @pytest.mark.parametrize(
@@ -331,7 +358,7 @@ def test_killed_import_resumes_exactly_where_it_stopped(run: Run, served: Proces
         assert not bucket.pncounter(f"k{FED:06d}").exists
         done = run("import", str(file), "--resume", str(position))
         assert done.code == 0, done.err
-        assert [item.value for item in bucket.items()] == list(range(1, COUNT + 1))
+        assert [item.value for item in items(bucket)] == list(range(1, COUNT + 1))
         again = run("import", str(file), "--resume", str(position))
         assert again.code == 0 and "Imported 0 objects" in again.err
         with file.open("a") as more:
@@ -371,7 +398,7 @@ def test_resume_detects_a_replaced_input_file(run: Run, tmp_path: Path) -> None:
     del kept["start"]  # as older versions wrote it
     position.write_text(json.dumps(kept))
     file.write_text(old + "d,gcounter,1\n")
-    assert run("import", str(file), "--resume", str(position)).code == 0 and run("keys").out == "a\nb\nd\n"
+    assert run("import", str(file), "--resume", str(position)).code == 0 and keys(run) == ["a", "b", "d"]
     assert json.loads(position.read_text())["start"] == zlib.crc32(file.read_bytes())
 
 
@@ -453,12 +480,12 @@ def test_partially_written_row_is_left_for_the_next_run(
             file.write_bytes(complete + half.encode()[:end])
             done = run("import", str(file), *arguments, "--growing")
             assert done.code == 0 and f"line {complete.count(10) + 1}: " in done.err, done.err
-        assert [item.value for item in bucket.items()] == [1]
+        assert [item.value for item in items(bucket)] == [1]
         done = run("import", str(file), *arguments)
         assert done.code == 5 and "--growing" in done.err and ("--finished" in done.err) == (half[-1] != "\n")
         file.write_bytes(complete + (half + rest).encode())
         assert run("import", str(file), *arguments).code == 0
-        assert [item.value for item in bucket.items()] == [1, read]
+        assert [item.value for item in items(bucket)] == [1, read]
 
 
 def test_unclosed_quote_in_a_growing_file_is_reported(run: Run, tmp_path: Path) -> None:
@@ -494,13 +521,13 @@ def test_complete_file_needs_no_trailing_newline(run: Run, tmp_path: Path, form:
     file, position = tmp_path / f"f.{form}", str(tmp_path / "position")
     text = COMPLETE_FILES[form].rstrip("\n")
     file.write_text(text)
-    assert "Imported 1 object " in run("import", str(file), "--bucket", "without").err
+    assert "Imported 1 object " in run("import", str(file), "--bucket", f"without-{form}").err
     done = run("import", str(file), "--resume", position, *(["--finished"] if form == "csv" else []))
     assert done.code == 0 and "Imported 1 object " in done.err  # a JSON object is self-delimiting
     file.write_text(f"{text}\r\n" + text.splitlines()[-1].replace("a", "b", 1) + "\n{")
     done = run("import", str(file), "--resume", position)
     assert done.code == 5 and "Imported 1 object " in done.err and f"line {text.count(chr(10)) + 3}: " in done.err
-    assert run("keys").out == "a\nb\n"
+    assert keys(run) == ["a", "b"]
 
 
 def test_last_line_that_grows_after_import_is_reported(run: Run, tmp_path: Path) -> None:
@@ -688,7 +715,7 @@ def test_import_interrupted_at_any_line_applies_nothing_twice() -> None:
     while interrupted == number:
         number += 1
         with crdtsync.open(None) as node:
-            saved = [ImportPosition(id="i", node=node.name, bucket="default", batch_objects=2, batch_bytes=2**20)]
+            saved = [ImportPosition(node=node.name, bucket="default", batch_objects=2, batch_bytes=2**20)]
 
             def go(node: Any = node, saved: Any = saved) -> None:
                 lines = lines_of(source_of(text), saved[-1])
@@ -713,12 +740,11 @@ def test_lines_appended_after_an_unconfirmed_batch_are_imported() -> None:
     ends = [at + 1 for at, byte in enumerate(text) if byte == 10]
     for first, last in ((ends[2], ends[4]), (ends[2] - 1, ends[4]), (ends[2], ends[11]), (ends[6], ends[11])):
         with crdtsync.open(None) as node:
-            saved = [ImportPosition(id="i", node=node.name, bucket="default", batch_objects=5, batch_bytes=2**20)]
+            saved = [ImportPosition(node=node.name, bucket="default", batch_objects=5, batch_bytes=2**20)]
             for end in (first, last):
                 lines = lines_of(source_of(text[:end]), saved[-1])
                 Importer(node, saved[-1], lambda position: saved.append(replace(position)), lambda *_: None).run(lines)  # noqa: B023
-                if end == first:
-                    saved.pop()  # simulates a kill after the last batch was written but before its position was saved
+                del saved[2:]  # simulates a kill after the batches were written, but before their position was saved
             assert node.gcounter("k").value == int("1" * text[:last].count(b"\n"))
 
 

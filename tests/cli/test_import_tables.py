@@ -18,10 +18,10 @@ import openpyxl
 import pytest
 
 import crdtsync
-from crdtsync.errors import Unavailable
-from crdtsync.files.dump import importer
+from crdtsync.files.dump import importer, receipts
 from tests.cli.conftest import Run
 from tests.cli.running import Done, Process, command
+from tests.cli.test_import_export import lose_second_reply
 from tests.files.samples import SHOPIFY, WOOCOMMERCE, parquet, workbook
 
 pytestmark = pytest.mark.long
@@ -41,7 +41,8 @@ class Store:
         return self.run("import", str(self.folder / name), *options)
 
     def data(self, suffix: str = "") -> dict[str, Any]:
-        return {item.key: item.value for item in self.client.bucket(self.bucket.name + suffix).items()}
+        items = self.client.bucket(self.bucket.name + suffix).items()
+        return {item.key: item.value for item in items if not item.key.startswith(receipts.PREFIX)}
 
 
 @pytest.fixture
@@ -62,9 +63,9 @@ COLUMNS = {
 ROWS = list(zip(*COLUMNS.values(), strict=True))
 SAVED = {
     "clean.csv": CLEAN,
-    "german.csv": GERMAN.encode("cp1252"),
+    "german.csv": GERMAN.encode("utf-8-sig"),
     "american.csv.gz": gzip.compress(AMERICAN.encode()),
-    "unicode.txt": CLEAN.replace(",", "\t").encode("utf-16"),
+    "unicode.txt": CLEAN.replace(",", "\t").encode(),
     "book.xlsx": workbook(Notes=[["See Stock"]], Stock=[["March"], [], list(COLUMNS), *ROWS]),
     "frame.parquet": parquet({**COLUMNS, "__index_level_0__": [4, 9]}),
     "records.ndjson": "".join(json.dumps(dict(zip(COLUMNS, row, strict=True)), default=str) + "\n" for row in ROWS),
@@ -92,7 +93,7 @@ def test_every_way_to_save_a_table_imports_the_same_data(store: Store, name: str
         ("sku;a\nA;1.200\n", ("--type=a=float",), "line 2: The value '1.200'", "--decimal-mark=,", {"a": 1200.0}),
         ("sku,a\nA,1/2/2026\n", ("--type=a=date",), "line 2: The value", "--date-order=dmy", {"a": date(2026, 2, 1)}),
         ("sku,a\nA,1\n,2\n", (), "line 3: The row has no key", "--skip-keyless", {"a": "1"}),
-        ("sku,a\nA,Молоко\n".encode("cp1251"), (), "neither UTF-8", "--encoding=cp1251", {"a": "Молоко"}),
+        ("sku,a\nA,Молоко\n".encode("cp1251"), (), "Line 2 is not UTF-8", "--encoding=cp1251", {"a": "Молоко"}),
         (workbook(X=[["sku", "a"], ["A", 1]], Y=[["sku", "a"], ["A", 2]]), (), "'X', 'Y'", "--sheet=y", {"a": "2"}),
     ],
     ids=range(8),
@@ -202,16 +203,12 @@ def test_an_interrupted_table_resumes_exactly(store: Store, monkeypatch: pytest.
             "t.parquet": parquet({"sku": keys, "n": [1] * count}),
         }[name]  # fmt: skip
 
-    def lose_second_reply(self: Any, piece: Any, request_id: str) -> None:
-        commit(self, piece, request_id)
-        if request_id.endswith("-1-0"):
-            raise Unavailable("The reply was lost.")
-
-    commit, content = importer.Importer._commit, saved(8)
-    options = (*KEY, "--type=n=counter", "--resume", str(store.folder / "position"))
+    content = saved(8)
+    encoding = {"t.csv": ["--encoding=cp1252"], "t.csv.gz": ["--encoding=utf-16"]}.get(name, [])
+    options = (*KEY, "--type=n=counter", "--resume", str(store.folder / "position"), *encoding)
     monkeypatch.setattr(importer, "BATCH_OBJECTS", 3)
     with monkeypatch.context() as patch:
-        patch.setattr(importer.Importer, "_commit", lose_second_reply)
+        lose_second_reply(patch)
         assert store.load(content, *options, name=name).code != 0 and len(store.data()) == 6
     assert store.load(content, *options, "--duplicates=merge", name=name).code == 5
     assert "5 rows read" in store.load(content, *options, name=name).err

@@ -11,7 +11,6 @@ from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
-from uuid import uuid4
 
 import click
 from click.core import ParameterSource
@@ -20,10 +19,11 @@ from crdtsync.cli.key_options import identity_option
 from crdtsync.cli.options import FilePath, Integer, Remote, bucket_option, connection_options
 from crdtsync.cli.output import say
 from crdtsync.encryption import Keys, whole_plaintext
-from crdtsync.errors import CrdtsyncError, ExtraMissing, InvalidValue, Misuse
+from crdtsync.errors import BatchMisuse, CrdtsyncError, ExtraMissing, InvalidValue, Misuse
 from crdtsync.support.extras import install_advice
 
 if TYPE_CHECKING:
+    from crdtsync.client import Client
     from crdtsync.files.dump.checkpoint import ImportPosition
     from crdtsync.files.dump.formats import Line
     from crdtsync.files.dump.source import Options, Source
@@ -80,9 +80,12 @@ def parse_delimiter(ctx: click.Context, param: click.Parameter, text: str) -> st
 @click.option("--duplicates", type=click.Choice(("error", "first", "last", "merge")), default="error",
               help="What to do if rows have the same key: stop with an error, use the first, use the last, or merge "
               "them all in order.")  # fmt: skip
+@click.option("--repeated", type=click.Choice(("error", "skip", "add")), default="error",
+              help="What to do if an earlier import has added the file's amounts to the counters: stop with an error, "
+              "import all but those amounts, or add them again.")  # fmt: skip
 @click.option("--skip-keyless", is_flag=True, help="Skip rows whose --key-column is empty.")
 @click.option("--encoding", default="", metavar="NAME", callback=parse_encoding,
-              help="Text encoding.  [default: UTF-8, UTF-16, UTF-32 or windows-1252, detected]")  # fmt: skip
+              help="Text encoding, such as windows-1252 or utf-16.  [default: UTF-8]")  # fmt: skip
 @click.option("--delimiter", default="", metavar="CHARACTER", callback=parse_delimiter,
               help="What separates the cells of CSV.  [default: detected]")  # fmt: skip
 @click.option(
@@ -114,7 +117,7 @@ def parse_delimiter(ctx: click.Context, param: click.Parameter, text: str) -> st
 @connection_options
 def command(
     remote: Remote, file: Path | str, resume: Path | None, growing: bool | None, line_bytes_max: int | None,
-    dry_run: bool, keys: Keys, bucket: str, **reading: Any,
+    dry_run: bool, keys: Keys, bucket: str, repeated: str, **reading: Any,
 ) -> None:  # fmt: skip
     """Import from Redis or an NDJSON, CSV, xlsx or Parquet file.
 
@@ -122,6 +125,9 @@ def command(
     be gzipped; - reads standard input. Counters are incremented by the values in the file, elements are added to sets,
     registers and flags are set, and ledgers get the movements that they lack. Other data is unchanged.
     docs/guide/import-export.md has examples.
+
+    A file whose amounts have been added to counters is refused the second time, unless you pass --repeated. If that
+    import was interrupted, the second one adds the remaining amounts.
 
     With --resume, rerunning an interrupted import with the same arguments continues exactly where it stopped: no line
     is skipped or applied twice. Every run must use the same node. Lines appended to FILE in the meantime are imported
@@ -132,7 +138,9 @@ def command(
     name. The node must run with --redis. The password may also be in REDISCLI_AUTH.
     """
     if isinstance(file, str):
-        import_from_redis(remote, file, dry_run, {"resume", "growing", "line_bytes_max", "bucket", *reading})
+        import_from_redis(
+            remote, file, dry_run, {"resume", "growing", "line_bytes_max", "bucket", "repeated", *reading}
+        )
         return
     from crdtsync.files.dump.checkpoint import exclusive_use
     from crdtsync.files.dump.importer import check
@@ -162,7 +170,8 @@ def command(
             source.check()
             say(f"{check(lines_of(source)):,} objects are valid; nothing was written.")
         else:
-            run_import(remote, stream, source, resume, bucket, reading_of(stream, source, options) if resume else "")
+            digest = reading_of(stream, source, options) if resume else ""
+            run_import(remote, stream, source, resume, bucket, digest, repeated)
         for line in (
             *source.summary.lines(source.table.unit, "valid" if dry_run else "written"),
             *(f"Warning: {sentence}" for sentence in source.table.warnings()),
@@ -218,7 +227,7 @@ def errors_with_file_name(file: Path) -> Iterator[None]:
 
 
 def run_import(
-    remote: Remote, stream: BinaryIO, source: Source, resume: Path | None, bucket: str, reading: str
+    remote: Remote, stream: BinaryIO, source: Source, resume: Path | None, bucket: str, reading: str, repeated: str
 ) -> None:  # fmt: skip
     """Import `source`, starting at the saved position if there is one."""
     from crdtsync.cli.progress import Progress
@@ -229,6 +238,8 @@ def run_import(
     with remote.one_client() as client:
         position = start_position(resume, client.name, bucket, connection_of(client).batch_bytes_max, reading)
         source.check(position.mark)
+        if position.id:
+            take_over(client, position, resume)
         if resume is not None:
             save(resume, position)
             if position.line:
@@ -236,11 +247,24 @@ def run_import(
         total = stream.seek(0, os.SEEK_END) if stream.seekable() and source.table.plain else None
         with Progress("Importing", "Imported", total, position.end) as progress:
             save_position = (lambda at: save(resume, at)) if resume is not None else (lambda at: None)
-            Importer(client, position, save_position, progress.update).run(lines_of(source, position))
+            Importer(client, position, save_position, progress.update, repeated).run(lines_of(source, position))
+
+
+def take_over(client: Client, position: ImportPosition, resume: Path | None) -> None:
+    """Continue a position of 0.7.0 or earlier. Raises Misuse if its run wrote more than it recorded."""
+    try:
+        with client.bucket(position.bucket).batch(request_id=f"{position.id}-{position.batch}-0"):
+            pass  # the node refuses an id under which it has applied other writes
+    except BatchMisuse:
+        raise Misuse(
+            f"{resume} belongs to an import that an earlier release of crdtsync did not finish.",
+            hint="Finish it with the command of that release, which knows which rows it has written.",
+        ) from None
+    position.id = ""
 
 
 def reading_of(stream: BinaryIO, source: Source, options: Options) -> str:
-    """A digest of what decides which objects a batch holds. A batch that was resent with others would lose them."""
+    """A digest of what decides which objects the rows hold. A position means nothing with other objects."""
     if options.key_column is None and source.appendable:
         return ""
     policy = options.duplicates if options.duplicates in ("last", "merge") else ""
@@ -257,10 +281,10 @@ def start_position(resume: Path | None, node: str, bucket: str, batch_bytes_max:
     from crdtsync.files.dump.checkpoint import ImportPosition, load
     from crdtsync.files.dump.importer import BATCH_BYTES, BATCH_OBJECTS
 
-    position, new_id = load(resume, ImportPosition) if resume is not None else None, f"import-{uuid4().hex}"
+    position = load(resume, ImportPosition) if resume is not None else None
     if position is None:
         batch_bytes = min(BATCH_BYTES, batch_bytes_max // 4)
-        return ImportPosition(new_id, node, bucket, BATCH_OBJECTS, batch_bytes, reading=reading)
+        return ImportPosition(node, bucket, BATCH_OBJECTS, batch_bytes, reading=reading)
     if (position.node, position.bucket) != (node, bucket):
         raise Misuse(
             f"{resume} belongs to an import into bucket {position.bucket} of node {position.node}, "
@@ -268,7 +292,7 @@ def start_position(resume: Path | None, node: str, bucket: str, batch_bytes_max:
             hint="Only the original node knows which batches it has applied. Select it with --node.",
         )
     if reading and not position.reading:  # from release 0.1.0, whose tables had only registers: a repeat is harmless
-        position.id, position.ahead, position.reading = new_id, 0, reading
+        position.id, position.reading = "", reading
     if position.reading != reading:
         raise InvalidValue(
             f"{resume} belongs to an import of another file, or with other options.",

@@ -11,11 +11,12 @@ from typing import TypeVar
 import msgspec
 
 from crdtsync.errors import FileInUse, InvalidValue
+from crdtsync.files.dump.receipts import Tally
 from crdtsync.files.table import Mark
 from crdtsync.storage.util.atomic_file import check_folder
 from crdtsync.support import portable
 from crdtsync.support.portable import locks
-from crdtsync.support.portable.files import open_file
+from crdtsync.support.portable.files import open_private
 
 P = TypeVar("P", bound=msgspec.Struct)
 
@@ -23,19 +24,22 @@ P = TypeVar("P", bound=msgspec.Struct)
 class ImportPosition(msgspec.Struct, forbid_unknown_fields=True):
     """How much of a file has been imported and is durable on the node."""
 
-    id: str  # identifies this import; with a batch number it forms the batch's request id
-    node: str  # the node that remembers those request ids
+    node: str  # another node may not have received all batches yet
     bucket: str
-    batch_objects: int  # the batch limits must be the same in every run
+    batch_objects: int
     batch_bytes: int
-    batch: int = 0  # batches completed
     line: int = 0  # lines completed
     end: int = 0  # bytes completed
     length: int = 0  # size in bytes of the last completed row
     crc: int = 0  # CRC-32 of that row, to recognize the file
     start: int | None = None  # `checksum` of the completed part; None in files from older versions
-    ahead: int = 0  # end offset of a final, short batch that may already have been written
-    reading: str = ""  # a digest of what else decides the batches of a table; see `import_.reading_of`
+    reading: str = ""  # a digest of what else decides the objects of a table; see `import_.reading_of`
+    receipt: str = ""  # the key of its receipt, from the first amount on
+    tally: Tally = msgspec.field(default_factory=Tally)  # the amounts completed
+    # Releases up to 0.7.0 had no receipts, and sent each batch under the request id ID-BATCH-PIECE.
+    id: str = ""
+    batch: int = 0
+    ahead: int = 0
 
     @property
     def mark(self) -> Mark | None:
@@ -64,7 +68,7 @@ def exclusive_use(path: Path) -> Iterator[None]:
     """
     lock_path = path.with_name(f"{path.name}.lock")
     check_folder(lock_path)
-    with open(open_file(lock_path, os.O_WRONLY | os.O_CREAT, 0o666), "wb") as lock:
+    with open_private(lock_path, appends=True) as lock:
         try:
             locks.lock(lock.fileno())
             ours = os.path.samestat(os.fstat(lock.fileno()), lock_path.stat())
@@ -93,7 +97,7 @@ def load(path: Path, kind: type[P]) -> P | None:
 def save(path: Path, position: msgspec.Struct) -> None:
     """Replace the position file atomically: a crash leaves either the old position or the new one."""
     new = path.with_name(path.name + ".new")
-    with new.open("wb") as file:
+    with open_private(new) as file:
         file.write(msgspec.json.encode(position) + b"\n")
         file.flush()
         portable.sync_file(file.fileno())

@@ -1,8 +1,8 @@
 """Imports objects into a node in batches. An interrupted import resumes exactly where it stopped.
 
-Batch boundaries are deterministic and each batch has its own idempotency key (request id). A batch that an earlier run
-wrote but did not record is therefore not applied twice. The node fsyncs before each position is saved, so everything
-that the position covers survives a power failure on the node.
+A run may repeat batches that an earlier one wrote but did not record. `receipts` takes their amounts out, and the other
+objects can be written twice. The node fsyncs before each position is saved, so everything that the position covers
+survives a power failure on the node.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from msgspec.structs import replace
 
 from crdtsync.client import raw_writes
 from crdtsync.client.objects import DEADLINE, Object, handle, has_dump
-from crdtsync.errors import CounterOverflow, CrdtsyncError, InvalidValue, Misuse, NegativeStep
+from crdtsync.errors import CounterOverflow, CrdtsyncError, FileInUse, InvalidValue, Misuse, NegativeStep
 from crdtsync.files.dump.checkpoint import ImportPosition
 from crdtsync.files.dump.formats import DIVISIBLE, Line
+from crdtsync.files.dump.receipts import Receipts, Tally, claim, is_amount
 
 if TYPE_CHECKING:
     from crdtsync.client import Client
@@ -37,29 +38,39 @@ class Importer:
 
     def __init__(
         self, client: Client, position: ImportPosition, save: Callable[[ImportPosition], None],
-        on_progress: Callable[[int, int], None],
+        on_progress: Callable[[int, int], None], repeated: str = "error",
     ) -> None:  # fmt: skip
-        """`save` stores a position. `on_progress` receives the number of objects and file bytes imported so far."""
+        """`save` stores a position. `on_progress` receives the number of objects and file bytes imported so far.
+
+        `repeated` is as for `receipts.claim`.
+        """
         self._client, self._bucket = client, client.bucket(position.bucket)
         self.position, self._save, self._on_progress = position, save, on_progress
-        self.objects = 0
+        self.objects, self._repeated = 0, repeated
+        self._receipts = Receipts(self._bucket, position.receipt, position.tally) if position.receipt else None
         self._saved_at, self._unsaved = time.monotonic(), False
 
     def run(self, lines: Iterable[Line]) -> None:
         """Import all lines. Errors from the node are raised with the affected line numbers."""
         try:
-            here = self.position
-            for batch in batches(lines, here.batch_objects, here.batch_bytes, here.ahead, self._record_last_batch):
+            for batch in batches(lines, self.position.batch_objects, self.position.batch_bytes):
                 self._write(batch)
                 if time.monotonic() - self._saved_at > SAVE_INTERVAL:
                     self.save()
         finally:
             self.save()
+        if self._receipts is not None:
+            self._receipts.check_end()
+            with _reporting_another_run(), self._bucket.batch(sync=True):
+                self._receipts.advance(is_finished=True)
 
-    def _record_last_batch(self, end: int) -> None:
-        """Record where the last batch ends. Otherwise, once the file grows, its request id would cover more lines."""
-        self.position, self._unsaved = replace(self.position, ahead=end), True
-        self.save()
+    def _claim_receipt(self, batch: list[Line]) -> None:
+        """The position gets it before any amount is added, or a resumed run would take it for another import's."""
+        if amounts := [line.object for line in batch if is_amount(line.object)]:
+            key = claim(self._bucket, amounts, self._repeated)
+            self._receipts = Receipts(self._bucket, key, Tally())
+            self.position, self._unsaved = replace(self.position, receipt=key), True
+            self.save()
 
     def save(self) -> None:
         """Make the node fsync, then save the position."""
@@ -68,29 +79,45 @@ class Importer:
             self._save(self.position)
             self._saved_at, self._unsaved = time.monotonic(), False
 
-    def _commit(self, piece: list[Line], request_id: str) -> None:
+    def _commit(self, piece: list[Line]) -> None:
         if len(piece) == 1 and _put_if_large(self._bucket, piece[0].object):  # repeating that is harmless
             return
+        receipts = self._receipts
         try:
-            with self._bucket.batch(request_id=request_id):
-                for line in piece:
+            with _reporting_another_run(), self._bucket.batch():
+                for line in receipts.without_added(piece) if receipts else piece:
                     at_lines([line], lambda: put(self._bucket, line.object))  # noqa: B023 - at once
+                if receipts:
+                    receipts.advance()
         except Misuse as error:
+            if receipts:
+                receipts.withdraw_if_empty()
             raise _with_its_line(error, piece) from None
 
     def _write(self, batch: list[Line]) -> None:
-        here = self.position
-        for number, piece in enumerate(pieces(batch, here.batch_bytes)):
-            at_lines(piece, lambda: self._commit(piece, f"{here.id}-{here.batch}-{number}"))  # noqa: B023 - at once
+        if self._receipts is None:
+            self._claim_receipt(batch)
+        for piece in pieces(batch, self.position.batch_bytes):
+            at_lines(piece, lambda: self._commit(piece))  # noqa: B023 - at once
         self.objects += len(batch)
-        last = batch[-1]
+        last, tally = batch[-1], self._receipts.tally if self._receipts else Tally()
         # A single assignment, so that an interruption leaves either the old position or the new one.
         self.position = replace(
-            here, batch=here.batch + 1, line=last.number, end=last.end, length=last.length, crc=last.crc,
-            start=last.start, ahead=0,
+            self.position, line=last.number, end=last.end, length=last.length, crc=last.crc, start=last.start,
+            tally=tally,
         )  # fmt: skip
         self._unsaved = True
         self._on_progress(self.objects, last.end)
+
+
+@contextlib.contextmanager
+def _reporting_another_run() -> Iterator[None]:
+    """Explain the failure of a batch that `Receipts.advance` has written to."""
+    try:
+        yield
+    except KeyError:
+        hint = "Let that one finish. No amount was added twice."
+        raise FileInUse("Another import of the same file is running.", hint=hint, changed="") from None
 
 
 def at_lines(batch: list[Line], act: Callable[[], Any]) -> None:
@@ -116,28 +143,20 @@ def _with_its_line(error: CrdtsyncError, batch: list[Line]) -> CrdtsyncError:
     return error
 
 
-def batches(
-    lines: Iterable[Line], objects: int, bytes_max: int, ahead: int = 0, at_end: Callable[[int], None] | None = None
-) -> Iterator[list[Line]]:
-    """Group lines into batches. The boundaries are the same whichever batch the input starts at.
-
-    If `ahead` is not 0, the first batch ends at that offset. `at_end` receives the end offset of the last batch before
-    that batch is yielded.
-    """
+def batches(lines: Iterable[Line], objects: int, bytes_max: int) -> Iterator[list[Line]]:
+    """Group lines into batches."""
     batch: list[Line] = []
     size = 0
     before = -1
     for line in lines:
         weight = weight_of(line)
-        full = len(batch) >= objects or size + weight > bytes_max or 0 < ahead <= before
+        full = len(batch) >= objects or size + weight > bytes_max
         if batch and full and line.end != before:  # several objects of one line stay together
             yield batch
-            batch, size, ahead = [], 0, 0
+            batch, size = [], 0
         batch.append(line)
         size, before = size + weight, line.end
     if batch:
-        if at_end is not None:
-            at_end(before)
         yield batch
 
 
