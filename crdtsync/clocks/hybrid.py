@@ -24,6 +24,7 @@ STAMP_FLOOR_LAST = STAMP_LAST - STAMP_ROOM
 # The counter of a lifted stamp has this bit, and the age of the write in the other 15, as a float of milliseconds.
 LIFTED = 0x8000
 AGE_BITS, AGE_MAX = 10, 0x7FFF  # the mantissa, and the greatest encoded age: about 70 years
+NOTICEABLE_MS = 60_000  # a smaller jump of the wall clock cannot be told from a pause between two readings
 
 
 def stamp_of_ms(ms: int) -> int:
@@ -54,18 +55,36 @@ def written_ms(stamp: int) -> int:
 
 
 class HybridClock:
-    """A source of stamps, based on the local wall clock."""
+    """A source of stamps, based on the local wall clock and a correction for its error."""
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
         """`now_ms` returns milliseconds since the Unix epoch."""
-        self._now_ms = now_ms
+        self._wall_ms = now_ms
+        self._now_ms = now_ms  # the compiled kernels call this, unless it is the system's clock
+        self.offset_ms = self._last_wall_ms = 0
+
+    def correct(self, offset_ms: int, wall_ms: int) -> None:
+        """Add an offset to all later times. It was right when the wall clock showed `wall_ms`."""
+        self._last_wall_ms, self.offset_ms = wall_ms, offset_ms
+        self._now_ms = self._corrected_ms if offset_ms else self._wall_ms
+        if offset_ms:
+            self._corrected_ms()
+
+    def _corrected_ms(self) -> int:
+        """Return the time. A wall clock that has moved by about the offset has been set right, and needs none."""
+        offset_ms, last_ms, now_ms = self.offset_ms, self._last_wall_ms, self._wall_ms()
+        if abs(offset_ms) > NOTICEABLE_MS and 0.5 < (now_ms - last_ms) / offset_ms < 1.5:
+            self.correct(0, now_ms)
+            return now_ms
+        self._last_wall_ms = now_ms
+        return now_ms + offset_ms
 
     def now(self) -> int:
         """Return the stamp of the current local time. Stamps up to this one are in the past."""
         return stamp_of_ms(self._now_ms())
 
     def now_us(self) -> int:
-        """Return microseconds since the Unix epoch. An injected clock has only millisecond resolution."""
+        """Return microseconds since the Unix epoch. An injected or corrected clock has only milliseconds."""
         return time.time_ns() // 1000 if self._now_ms is wall_ms else self._now_ms() * 1000
 
     def stamp(self, after: int) -> int:

@@ -53,6 +53,7 @@ Modules
     sync/               pushes, pulls, snapshot transfers, repair of corrupt rows
     edge/               edge nodes: their own engine, and the server's side of their sessions
     gc, lost_events     garbage collection; detection of tokens that can never be satisfied
+    timekeeper          the correction of a wall clock that differs from the cluster's
     retirement          when ended actors leave the version vectors, and their counter cells are folded
     store_protocol      what the engine needs from a store
     effects, driver     the engine's output, and the code that carries it out

@@ -91,7 +91,7 @@ class Announce(Message, frozen=True):
     node: str  # author
     start: int
     actor: int
-    wall_ms: int
+    wall_ms: int  # the author's time, which includes `clock_offset_ms`
     seq: int  # increases within an incarnation; a heartbeat older than one already received is dropped
     answers: int = 0  # acknowledges the receiver's latest heartbeat by its seq; 0 if none, or if relayed
     members: tuple[MemberRecord, ...] = ()  # the author's list; omitted if the receiver reported the same digest
@@ -103,6 +103,8 @@ class Announce(Message, frozen=True):
     reach: bytes = b""  # a bit for each counted node, in name order: whether it is reached through the author
     passed_ms: int = 0  # to a spoke: a time that the clocks of all the other counted nodes have passed
     asks: bool = False  # on a spoke's link: the receiver should not skip its next heartbeat
+    clock_offset_ms: int = 0  # by which the author corrects its wall clock; see timekeeper.py
+    clock_trust: int = 0  # a `Trust` of that module
 
 
 class JoinRequest(Message, frozen=True):
@@ -272,7 +274,7 @@ class EdgeReport(Message, frozen=True):
     buckets: tuple[EdgeBucket, ...] = ()
     members: tuple[MemberRecord, ...] = ()  # from a server: its member list, if that has changed
     grant: EdgeGrant | None = None  # from a server, until it is acknowledged
-    wall_ms: int = 0  # the author's wall clock; 0 from an edge node of version 0.2.0
+    wall_ms: int = 0  # a server's corrected time, or an edge node's wall clock; 0 from an edge node of version 0.2.0
 
 
 class EdgeFetch(Message, frozen=True):

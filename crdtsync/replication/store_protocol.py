@@ -10,6 +10,7 @@ from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Protocol, TypeVar
 
+from crdtsync.clocks.hybrid import HybridClock
 from crdtsync.clocks.vector import Clock
 from crdtsync.membership.records import MemberRecord, Members, Patterns
 from crdtsync.rows.packed import ApplyResult as ApplyResult
@@ -250,6 +251,7 @@ class ReplicaStore(Protocol):
     """A store with all its roles."""
 
     node: str  # the node's name
+    hybrid: HybridClock  # dates writes, and decides what has expired
 
     @property
     def lock(self) -> AbstractContextManager[Any]: ...  # re-entrant; calls made while holding it see one state

@@ -17,6 +17,7 @@ from crdtsync.errors import BadFrame, BadRecord, BadTransfer, PeerFault
 from crdtsync.membership.records import RANK, Ballot, Holding, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication.sync.fragments import is_fragment
+from crdtsync.replication.timekeeper import TIME_MAX_MS
 from crdtsync.rows.packed import PackedRows
 
 SEQ_MAX = 2**63 - 1
@@ -142,6 +143,7 @@ def _announce(message: m.Announce, settings: Config) -> None:
     _range(BadRecord, "an actor", message.actor, 0, ID_MAX)
     _range(BadRecord, "a heartbeat's seq", message.seq, 0, SEQ_MAX)
     _range(BadRecord, "a wall clock", message.wall_ms, 0, SEQ_MAX)
+    _range(BadRecord, "a clock's correction", message.clock_offset_ms, -TIME_MAX_MS, message.wall_ms)
     _members(message.members, settings)
     _range(BadRecord, "the size of a heartbeat's reach", len(message.reach), 0, settings.records_max // 8 + 1)
     if message.founding is not None:

@@ -148,6 +148,7 @@ def put_announce(x: m.Announce) -> pb.Announce:
         members_digest=x.members_digest, features_digest=x.features_digest,
         founding=None if x.founding is None else _put_founding(x.founding), drops=x.drops,
         reach=x.reach, passed_ms=x.passed_ms, asks=x.asks,
+        clock_offset_ms=x.clock_offset_ms, clock_trust=x.clock_trust,
     )  # fmt: skip
 
 
@@ -173,6 +174,8 @@ def read_announce(b: pb.Announce, limits: Limits) -> m.Announce:
         reach=b.reach,
         passed_ms=read_number(b.passed_ms, "announce.passed_ms"),
         asks=b.asks,
+        clock_offset_ms=b.clock_offset_ms,
+        clock_trust=b.clock_trust,
     )
 
 

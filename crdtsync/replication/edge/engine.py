@@ -104,6 +104,7 @@ class EdgeEngine:
             return
         self._beat_at = ctx.now + ctx.settings.heartbeat_interval
         self.batches.reads.expire()
+        self.uplinks.timekeeper.beat()
         for uplink in self.uplinks.open.values():
             if uplink.session.is_silent():
                 ctx.counters["peers_suspected"] += 1

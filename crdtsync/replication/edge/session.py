@@ -150,7 +150,8 @@ class Session:
                 self._send_bucket(bucket)
         if self.reports.wanted and (self.reports.is_urgent or not self.reports.congested):
             self.ctx.counters["edge_reports"] += 1
-            self.ctx.send(self.link, self.reports.take(self.ctx.wall_ms))
+            offset_ms = self.ctx.store.hybrid.offset_ms if self.rules.is_server else 0
+            self.ctx.send(self.link, self.reports.take(self.ctx.wall_ms + offset_ms))
         self.receiver.wanted.update(dirty)
         self.receiver.fetch()
 

@@ -24,6 +24,7 @@ from crdtsync.replication.edge.succession import Succession
 from crdtsync.replication.edge.uplink import Uplink
 from crdtsync.replication.links.handshake import CODES, KINDS, Refusal
 from crdtsync.replication.peers import Link
+from crdtsync.replication.timekeeper import Timekeeper
 
 IDLE_BEATS = 5  # heartbeat intervals between the heartbeats of an idle session
 STABLE_AFTER = 5.0  # seconds that a session must last for its end not to count as a failure
@@ -53,6 +54,7 @@ class Uplinks:
         self.covered = False  # whether the sessions cover every wanted bucket that some server holds
         self.ending: set[str] | None = None  # while ending all leases: the addresses that have been tried
         self.stopped = False
+        self.timekeeper = Timekeeper(ctx)
         self._succession = Succession(ctx, holdings)
         self._unreached: set[str] = set()  # while leaving: the addresses at which a dial or a handshake has failed
         self._dialing = ""
@@ -251,6 +253,7 @@ class Uplinks:
         if not isinstance(message, m.EdgeReport):
             uplink.session.on_transfer(message)
         elif uplink.reports.is_new(message):
+            self.timekeeper.on_report(uplink.link, message, uplink.reports.seq)
             uplink.members = message.members or uplink.members
             self.ctx.replica.merge_members(message.members)
             self._succession.complete_features(message.members)

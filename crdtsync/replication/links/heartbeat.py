@@ -32,6 +32,7 @@ from crdtsync.replication.links.star import Star
 from crdtsync.replication.messages import Announce, BucketClocks, Clock
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.sync.gossip import Gossip
+from crdtsync.replication.timekeeper import Timekeeper
 
 FULL_EVERY = 16  # one in this many heartbeats on a link is complete
 RELAY_EVERY = 4  # heartbeats between relay rounds in a full mesh
@@ -62,6 +63,7 @@ class Heartbeats:
         self.beat_at = ctx.now + ctx.jitter(ctx.settings.heartbeat_interval)
         self.beats = 0
         self.star = Star(ctx)
+        self.timekeeper = Timekeeper(ctx)
 
     # -- sending
     def on_link_ready(self, link: Link) -> None:
@@ -140,9 +142,11 @@ class Heartbeats:
         members = self._list_for(link, roster)
         link.reach_sent, passed_ms = self.star.summary_for(link)
         link.owes_answer = False
+        offset_ms = ctx.store.hybrid.offset_ms
         announce = Announce(
             node=store.node, start=store.identity.start, actor=store.identity.actor(),
-            wall_ms=ctx.wall_ms, seq=ctx.announce_seq,
+            wall_ms=max(ctx.wall_ms + offset_ms, 0), clock_offset_ms=offset_ms, clock_trust=self.timekeeper.trust(),
+            seq=ctx.announce_seq,
             answers=link.peer.announce_seq if link.peer is not None and last else 0,
             members=() if out else members, members_digest=0 if out else roster.digest, buckets=tuple(changes),
             features_digest=0 if out else roster.features_digest, founding=self.founding.state_for(link),
@@ -257,7 +261,8 @@ class Heartbeats:
         peer.latest_heartbeat = max(peer.latest_heartbeat, (announce.start, announce.seq))
         peer.detector.heartbeat(ctx.now)
         link.owes_answer |= announce.asks
-        self._skew(peer, announce.wall_ms)
+        self._skew(peer, announce.wall_ms - announce.clock_offset_ms)
+        self.timekeeper.on_heartbeat(link, announce)
         link.members_digest, link.features_digest = announce.members_digest, announce.features_digest
         self.founding.on_heartbeat(link, announce)
         own = self._author_in(announce)
@@ -481,6 +486,7 @@ class Heartbeats:
             return
         self.beat_at = ctx.now + ctx.settings.heartbeat_interval
         self.beats += 1
+        self.timekeeper.beat()
         self._suspect()
         self.gossip.push_to_spokes()  # first, or they would pull what is about to be pushed
         self.star.begin_round()

@@ -296,7 +296,7 @@ class BucketClocks(_message.Message):
     def __init__(self, bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., whole: bool = ..., leased: _Optional[_Union[Clock, _Mapping]] = ..., stable: _Optional[_Union[Clock, _Mapping]] = ...) -> None: ...
 
 class Announce(_message.Message):
-    __slots__ = ("node", "start", "actor", "wall_ms", "seq", "answers", "members", "buckets", "members_digest", "features_digest", "founding", "reach", "passed_ms", "asks", "drops")
+    __slots__ = ("node", "start", "actor", "wall_ms", "seq", "answers", "members", "buckets", "members_digest", "features_digest", "founding", "reach", "passed_ms", "asks", "drops", "clock_offset_ms", "clock_trust")
     NODE_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     ACTOR_FIELD_NUMBER: _ClassVar[int]
@@ -312,6 +312,8 @@ class Announce(_message.Message):
     PASSED_MS_FIELD_NUMBER: _ClassVar[int]
     ASKS_FIELD_NUMBER: _ClassVar[int]
     DROPS_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_OFFSET_MS_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_TRUST_FIELD_NUMBER: _ClassVar[int]
     node: str
     start: int
     actor: int
@@ -327,7 +329,9 @@ class Announce(_message.Message):
     passed_ms: int
     asks: bool
     drops: int
-    def __init__(self, node: _Optional[str] = ..., start: _Optional[int] = ..., actor: _Optional[int] = ..., wall_ms: _Optional[int] = ..., seq: _Optional[int] = ..., answers: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., buckets: _Optional[_Iterable[_Union[BucketClocks, _Mapping]]] = ..., members_digest: _Optional[int] = ..., features_digest: _Optional[int] = ..., founding: _Optional[_Union[FoundingState, _Mapping]] = ..., reach: _Optional[bytes] = ..., passed_ms: _Optional[int] = ..., asks: bool = ..., drops: _Optional[int] = ...) -> None: ...
+    clock_offset_ms: int
+    clock_trust: int
+    def __init__(self, node: _Optional[str] = ..., start: _Optional[int] = ..., actor: _Optional[int] = ..., wall_ms: _Optional[int] = ..., seq: _Optional[int] = ..., answers: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., buckets: _Optional[_Iterable[_Union[BucketClocks, _Mapping]]] = ..., members_digest: _Optional[int] = ..., features_digest: _Optional[int] = ..., founding: _Optional[_Union[FoundingState, _Mapping]] = ..., reach: _Optional[bytes] = ..., passed_ms: _Optional[int] = ..., asks: bool = ..., drops: _Optional[int] = ..., clock_offset_ms: _Optional[int] = ..., clock_trust: _Optional[int] = ...) -> None: ...
 
 class FoundingState(_message.Message):
     __slots__ = ("expect", "proposal", "candidate", "vote", "withdrawn")

@@ -83,11 +83,11 @@ def test_a_write_arrives_after_the_delay(time, cluster):
     assert value(cluster, "b") == value(cluster, "c") == 1
 
 
-def test_the_clock_that_is_ahead_wins(time):
-    with SimulatedCluster(time, ["a", "b"], skews={"a": 30}) as cluster:
+def test_a_clock_that_is_slightly_ahead_wins(time):
+    with SimulatedCluster(time, ["a", "b"], skews={"a": 0.5}) as cluster:
         cluster.partition(["a"])
         cluster.node("a").lwwregister("k").set("earlier")
-        time.sleep(10)
+        time.sleep(0.1)
         cluster.node("b").lwwregister("k").set("later")
         cluster.heal()
         settle(cluster)
