@@ -12,13 +12,17 @@ A count that is dated in the future would hide every movement until then. So the
 although it is earlier. A movement that is dated in the future would outlast every count until then, so a count on a
 member gives it a new date. An edge node does neither, because its own clock may be the wrong one.
 
+A fold replaces old movements with a count, so it would hide a movement that arrives after it, and forget an id that is
+posted again. It therefore spares the movements of the last `KEEP` seconds, and ends before the time at which a replica
+was last known to be in step.
+
 `Total` keeps the sum of the movements up to date, so that reading does not scan them.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
@@ -49,9 +53,11 @@ COUNT_TAIL, MOVEMENT_TAIL = bytes([VALUES]) + b"c", bytes([VALUES]) + b"m"
 SUM_TAIL = bytes([VALUES]) + b"s"  # never stored: the synthetic row in which `Total` sums up the movements
 NEVER = times.SECONDS_MIN * 1_000_000  # earlier than every valid time
 SKEW_MAX = 60_000_000  # a time that is further ahead of a member's clock comes from a wrong clock
+KEEP = 30 * 86_400  # s of movements that a fold spares by default, for retries and for devices without a lease
 # The encoding of an aware datetime: the extension's header, the wall-clock time and the offset, in microseconds.
 INSTANT, INSTANT_HEAD = struct.Struct(">2sqq"), bytes([0xD8, AWARE])
 INSTANTS = range(NEVER + 1, times.SECONDS_MAX * 1_000_000)
+RowTest = Callable[[bytes], bool]
 
 
 class Count(NamedTuple):
@@ -175,28 +181,42 @@ def _now(txn: Txn, place: Place) -> int:
     return max(txn.now_us(), _count_of(txn.get(place.prefix + COUNT_TAIL)).at + 1)
 
 
-def fold(txn: Txn, place: Place, arguments: list[bytes]) -> str | None:
+def fold(txn: Txn, place: Place, arguments: list[bytes], is_stable: RowTest | None = None) -> str | None:
     """Run one step of replacing the movements up to a given time with a count.
 
     The first step (cursor None) writes the count. Returns the cursor for the next step, or None when done.
+    `is_stable` says whether every replica has a row, and has delivered what it wrote before it got that row. It is
+    None if there is no other replica.
     """
-    before, cursor = arguments_of(arguments, "before", "cursor")
-    until, head = times.instant_us(before, "before"), place.prefix + MOVEMENT_TAIL
-    if until > txn.now_us():
-        raise InvalidValue("A ledger cannot be folded up to a time in the future.", hint="Give a time in the past.")
-    counted = _count_of(txn.get(place.prefix + COUNT_TAIL))
+    with_keep = [*arguments, values.encode(KEEP)] if len(arguments) == 2 else arguments
+    before, cursor, keep = arguments_of(with_keep, "before", "cursor", "keep")
+    until = min(times.instant_us(before, "before"), txn.now_us() - times.duration_us(keep, "keep"))
+    head, counted = place.prefix + MOVEMENT_TAIL, _count_of(txn.get(place.prefix + COUNT_TAIL))
     if cursor is None and counted.at < until:
-        movements = filter(None, (_movement_of(image) for _, image in rows_below(txn, head)))
-        amounts = [movement.amount for movement in movements if counted.at < movement.at <= until]
-        if amounts:
-            counted = Count(until, check_amount(counted.level + sum(amounts), "level"))
-            put_value(txn, place.prefix + COUNT_TAIL, values.encode(list(counted)))
+        counted = _put_folded_count(txn, place, counted, until, is_stable)
     rows = txn.scan(head, b"" if cursor is None else head + check_id(cursor), SLICE)
     for rowkey, image in rows:
         movement = _movement_of(image)
         if movement is not None and movement.at <= min(until, counted.at):
             remove_row(txn, rowkey, image)
     return rows[-1][0][len(head) :].decode() if len(rows) == SLICE else None
+
+
+def _put_folded_count(txn: Txn, place: Place, counted: Count, until: int, is_stable: RowTest | None) -> Count:
+    """Add the movements up to a time to the count, as far as no replica can still have one. Return the new count."""
+    now, older = txn.now_us(), []
+    settled = until if is_stable is None else NEVER  # what a replica has yet to send happened after this
+    for _, image in rows_below(txn, place.prefix + MOVEMENT_TAIL):
+        if (movement := _movement_of(image)) is None:
+            continue
+        if counted.at < movement.at <= until:
+            older.append(movement)
+        if is_stable and settled < until and settled < movement.at <= now and is_stable(image):
+            settled = min(movement.at, until)
+    if amounts := [movement.amount for movement in older if movement.at <= settled]:
+        counted = Count(settled, check_amount(counted.level + sum(amounts), "level"))
+        put_value(txn, place.prefix + COUNT_TAIL, values.encode(list(counted)))
+    return counted
 
 
 def load(txn: Txn, place: Place, payload: bytes) -> None:

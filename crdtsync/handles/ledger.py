@@ -8,7 +8,7 @@ from typing import Any
 from crdtsync.datatypes import ledger
 from crdtsync.handles.base import Handle
 from crdtsync.rows import times
-from crdtsync.rows.times import Instant
+from crdtsync.rows.times import Duration, Instant
 
 
 class Ledger(Handle):
@@ -34,18 +34,20 @@ class Ledger(Handle):
         """Record the level at a time. The latest count supersedes all movements up to its time."""
         self._write(ledger.COUNT, self._place, self._arguments(level, self._instant(at)))
 
-    def fold(self, before: Instant) -> None:
+    def fold(self, before: Instant, *, keep: Duration | None = None) -> None:
         """Replace the movements up to `before` with a count, to free their space. The value stays the same.
 
-        Their ids are forgotten, and a movement that arrives later with such a time has no effect. Choose a time for
-        which all movements have been replicated and none will be retried. Raises BatchMisuse inside a batch.
+        It spares the movements of the last `keep` (default: 30 days), so that a retry is still recognised, and those
+        from the time since a member, or an edge node with a lease, was last in step. The other ids are forgotten, and
+        a movement that is posted later with such a time has no effect. Raises BatchMisuse inside a batch.
         """
-        cursor = self._fold_step(before, None)
+        cursor = self._fold_step(before, None, keep)
         while cursor is not None:
-            cursor = self._fold_step(before, cursor)
+            cursor = self._fold_step(before, cursor, keep)
 
-    def _fold_step(self, before: Instant, cursor: str | None) -> Any:
-        return self._backend.call(ledger.FOLD, self._place, self._arguments(self._instant(before), cursor))
+    def _fold_step(self, before: Instant, cursor: str | None, keep: Duration | None) -> Any:
+        seconds = () if keep is None else (self._checked(lambda it: times.duration_us(it, "keep"), keep) / 1e6,)
+        return self._backend.call(ledger.FOLD, self._place, self._arguments(self._instant(before), cursor, *seconds))
 
     def _instant(self, at: Instant | None) -> datetime | None:
         return None if at is None else times.datetime_of(self._checked(times.instant_us, at))

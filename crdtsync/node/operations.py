@@ -11,7 +11,7 @@ from crdtsync.datatypes.field_guard import FieldGuard
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.batches import Operation
 from crdtsync.handles.records import FAST
-from crdtsync.kernels import BY_FIELDS
+from crdtsync.kernels import BY_FIELDS, row_covered
 from crdtsync.replication.peers import MEMBER
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Txn, Verb
@@ -97,11 +97,27 @@ class OperationRunner:
             expiry.settle(txn, place, verb)
         if place.levels and verb.writes:
             self._guard.check(txn, place)
+        if verb is ledger.FOLD:
+            verb = verb._replace(run=partial(ledger.fold, is_stable=self._stability_test()))
         run = partial(expiry.run, verb) if has_deadline else verb.run
         if place.code != bounded.CODE:
             return run(txn, place, argument)
         with self._escrow.operation(self.name, verb, place, argument):
             return run(txn, place, argument)
+
+    def _stability_test(self) -> ledger.RowTest | None:
+        """Return a test for the rows that every replica is known to have, or None if this one is the only one."""
+        engine, store = self._local.engine, self._store
+        if engine is None:
+            return None
+        if store.config.is_edge:  # it learns of the others only through the GC horizon
+            stable = store.buckets.expand(self.name, store.buckets.floor(self.name))
+        elif (holders := engine.gc.holders_of(self.name)).is_alone:
+            return None
+        else:
+            stable = holders.stable
+        by_index = store.core.actors.to_indexes(stable)
+        return lambda image: row_covered(image, by_index)
 
     def expiring(self) -> Collection[str]:
         """Return the keys that have a deadline."""

@@ -61,7 +61,7 @@ def test_an_id_counts_once_and_a_count_supersedes_earlier_movements(seed: int) -
 
     for replica in network.replicas:  # concurrent folds up to different times, then redelivery of the movements
         replica.now = 10**9
-        replica.call(ledger.FOLD, place, (rng.randrange(20), None))
+        replica.call(ledger.FOLD, place, (rng.randrange(20), None, 0))
     network.converge()
     for argument in movements:
         rng.choice(network.replicas).call(ledger.POST, place, argument)

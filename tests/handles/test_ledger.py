@@ -1,10 +1,13 @@
 """The ledger, embedded and remote."""
 
-from datetime import UTC, datetime
+import time
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from crdtsync.errors import InvalidKey, InvalidValue
+
+DAY = 86_400
 
 
 @pytest.fixture(params=["key", "field"])
@@ -48,6 +51,19 @@ def test_folding_keeps_the_value_and_frees_the_movements(node):
     assert len(node.bucket("default").view(stock._place, "dump")) == 1 + 100 + 1
 
 
+def test_a_fold_spares_the_movements_that_may_be_retried_or_late(stock):
+    now = time.time()
+    stock.count(100, at=now - 90 * DAY)
+    stock.post("old", -10, at=now - 31 * DAY)
+    stock.post("recent", -1)
+    stock.fold(now + DAY)
+    stock.post("recent", -1)
+    stock.post("from a browser", -2, at=now - 29 * DAY)
+    assert (stock.value, [entry.get("id") for entry in stock.entries]) == (87, [None, "from a browser", "recent"])
+    stock.fold(now + DAY, keep=timedelta(days=1))
+    assert (stock.value, [entry.get("id") for entry in stock.entries]) == (87, [None, "recent"])
+
+
 @pytest.mark.long
 def test_a_record_shows_the_ledger_balance(node):
     node.map("m").update({"a": 1, "z": 2})
@@ -65,6 +81,6 @@ def test_bad_arguments_are_refused(stock):
             stock.post("a", amount, at=at)
     with pytest.raises(InvalidKey, match="id"):
         stock.post(7, 1)
-    with pytest.raises(InvalidValue, match="future"):
-        stock.fold(datetime(2200, 1, 1, tzinfo=UTC))
+    with pytest.raises(InvalidValue, match="keep"):
+        stock.fold(1, keep=-1)
     assert not stock.exists

@@ -86,9 +86,9 @@ class AsyncLedger(AsyncHandle):
     count = awaited(Ledger.count)
 
     @documented_as(Ledger.fold)
-    async def fold(self, before: Instant) -> None:
+    async def fold(self, before: Instant, *, keep: Duration | None = None) -> None:
         cursor = None
-        while (cursor := await self._run(Ledger._fold_step, before, cursor)) is not None:
+        while (cursor := await self._run(Ledger._fold_step, before, cursor, keep)) is not None:
             pass
 
     async def value(self) -> int:

@@ -114,7 +114,7 @@ CHOICES = (
     *(Choice(1, form.clear, _both(form.type.name), lambda rng: None) for form in FORMS),
     Choice(10, ledger.POST, LEDGERS, lambda rng: (rng.choice("abcde"), rng.choice((-2, 1, 5)), _time(rng))),
     Choice(3, ledger.COUNT, LEDGERS, lambda rng: (rng.randrange(100), _time(rng))),
-    Choice(2, ledger.FOLD, LEDGERS, lambda rng: (_past(rng), None)),
+    Choice(2, ledger.FOLD, LEDGERS, lambda rng: (_past(rng), None, 0)),
     Choice(2, ledger.LOAD, LEDGERS[:1], _movements),
     Choice(8, bounded.INCREMENT, MOSTLY_AUDITED, lambda rng: rng.randint(2, 9)),
     Choice(16, bounded.DECREMENT, MOSTLY_AUDITED, lambda rng: rng.randint(1, 3)),

@@ -27,7 +27,6 @@ SLICE = 100
 REST = 0.005  # s between slices
 INTERVAL_MIN = 0.2
 IDLE_INTERVAL_MAX = 60  # s between two sweeps of a change log that has not grown
-ABSENCE_MARGIN = 3600  # s before a member went out of reach, from which its movements may be unreplicated
 
 
 class Retainer:
@@ -144,27 +143,26 @@ class Retainer:
             for name, merger in self._pipeline.mergers.items()
             if merger.fields.ledgers
         }
-        cutoff = self._pipeline.clock.time() - max(self._keep.movements, self._longest_absence() if entities else 0)
+        cutoff = folded_until = self._pipeline.clock.time() - self._keep.movements
         for entity, ledgers in entities.items():
             for keys in chunks(record_keys(self._store, entity), SLICE):
                 for key in keys:
-                    self._fold(entity, key, ledgers, cutoff)
+                    folded_until = min(folded_until, self._fold(entity, key, ledgers, cutoff))
                 yield REST
                 if worker.stopping:
                     return
-        yield from self._expire(worker, state.DOCUMENTS, extension_of(self._pipeline.config).posted_at, cutoff)
+        yield from self._expire(worker, state.DOCUMENTS, extension_of(self._pipeline.config).posted_at, folded_until)
 
-    def _longest_absence(self) -> float:
-        """A till that is offline has movements that folding would supersede."""
-        members = self._store.node.status()["members"].values()
-        absences = [m["absent"] for m in members if m["state"] == "member" and m["absent"] is not None]
-        return max(absences) + ABSENCE_MARGIN if absences else 0
-
-    def _fold(self, entity: str, key: str, ledgers: frozenset[str], cutoff: float) -> None:
-        bucket = self._store.bucket
+    def _fold(self, entity: str, key: str, ledgers: frozenset[str], cutoff: float) -> float:
+        """Return the time before which no movement counts any more. The store spares some while a node is away."""
+        bucket, spared = self._store.bucket, [cutoff]
         with self._pipeline.lock:
             merged = read_merged(bucket.lwwregister(state.merged_prefix(entity) + key).value)
             # Folding writes a count, which would pass for the opening count of a ledger that has had none.
             ended = {name for name, level in merged.values.items() if level is None}
             for name in (ledgers & merged.winners.keys()) - ended if merged.exists and cutoff > 0 else ():
-                bucket.map(f"{entity}:{key}").ledger(name).fold(cutoff)
+                ledger = bucket.map(f"{entity}:{key}").ledger(name)
+                ledger.fold(cutoff, keep=0)
+                if (counted := ledger.counted_at) is None or counted.timestamp() < round(cutoff, 6):
+                    spared += [entry["at"].timestamp() for entry in ledger.entries if "id" in entry]
+        return min(spared)
