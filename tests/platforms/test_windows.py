@@ -1,5 +1,6 @@
 """The store, its clients, the command line and a branch work under Wine, together with nodes on Linux."""
 
+import os
 import signal
 import sqlite3
 from contextlib import closing
@@ -10,6 +11,7 @@ import crdtsync
 from tests.hub.helpers import until
 from tests.hub.invitations.office import Office, succeed
 from tests.platforms.wine import PATIENCE, on_windows
+from tests.security.test_other_users import OtherUser
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wine")]
 
@@ -52,6 +54,19 @@ with crdtsync.open(sys.argv[1], listen="127.0.0.1:0", join=[sys.argv[2]]) as nod
         with wine.start(*program(text), tmp_path / "windows", node.address) as other:
             other.wait_for("equal")
             until(lambda: node.get("stock") == 6, PATIENCE)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as two users")
+def test_a_node_refuses_another_user(wine):
+    text = """
+with crdtsync.open(None) as node, crdtsync.serve(node) as server:
+    print("serves", server.address)
+    sys.stdin.readline()
+"""
+    with wine.start(*program(text)) as node:
+        address = node.wait_for("serves").split()[1]
+        with OtherUser(address) as other, pytest.raises(crdtsync.errors.Denied, match="uid 65534"):
+            crdtsync.connect(other.address)
 
 
 @pytest.mark.parametrize("durability", ["group", "each"])

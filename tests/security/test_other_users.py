@@ -78,13 +78,15 @@ def node(enter):
     return opened
 
 
-@pytest.fixture(params=["kernel", "psutil", "psutil as on macOS"])
+@pytest.fixture(params=["kernel", "tables", "psutil", "psutil as on macOS"])
 def each_way_to_ask(request, monkeypatch):
     def refuse(kind):
         raise psutil.AccessDenied
 
     if request.param != "kernel":
         monkeypatch.setattr(socket_owners, "_has_sock_diag", lambda: False)
+    if "psutil" in request.param:
+        monkeypatch.setattr(socket_owners, "_linux_proc", lambda: None)
     if request.param == "psutil as on macOS":
         monkeypatch.setattr(psutil, "net_connections", refuse)
         monkeypatch.setattr(psutil, "process_iter", lambda: [psutil.Process()])

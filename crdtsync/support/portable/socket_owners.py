@@ -1,13 +1,15 @@
 """Tells which user has a TCP socket of this machine.  All functions raise OSError if the system cannot be asked.
 
-Linux answers through sock_diag(7) in microseconds.  Elsewhere, and in sandboxes without that interface, psutil lists
-the sockets of processes.  It may miss those of other users, so only a socket that is found proves anything.
+Linux answers through sock_diag(7) in microseconds.  Its tables in /proc take milliseconds, and serve sandboxes without
+that interface, and Wine, whose own table takes seconds and lacks owners.  On macOS and Windows, psutil lists the
+sockets of processes.  It may miss those of other users, so only a socket that is found proves anything.
 
 A user is named as in a message: "uid 1000", or on Windows by the name of the account.
 """
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import os
 import socket
@@ -16,6 +18,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
+from pathlib import Path
 from typing import Any, NamedTuple
 
 Address = tuple[str, int]  # IP address and port
@@ -56,6 +59,8 @@ def user_of(local: Address, remote: Address) -> str | None:
     local, remote = _plain(local), _plain(remote)
     if _has_sock_diag():
         found = _ask_kernel(socket.AF_INET6 if ":" in local[0] else socket.AF_INET, ONE, local, remote)
+    elif (proc := _linux_proc()) is not None:
+        found = _read_tables(proc, local[1]) or _read_tables(proc, local[1])  # a read can skip a line as others close
     else:
         found = _ask_last_process(local, remote) or _ask_processes(local[1])
     # Without such a connection, the kernel answers with a listener of that port.
@@ -65,7 +70,7 @@ def user_of(local: Address, remote: Address) -> str | None:
 def sockets_at(port: int) -> list[Socket]:
     """Return the sockets that listen at a port, and their connections."""
     if not _has_sock_diag():
-        return _ask_processes(port)
+        return _ask_processes(port) if (proc := _linux_proc()) is None else _read_tables(proc, port)
     found = _ask_kernel(socket.AF_INET, ALL, ("0.0.0.0", port), ("0.0.0.0", 0))
     return found + _ask_kernel(socket.AF_INET6, ALL, ("::", port), ("::", 0))
 
@@ -126,7 +131,32 @@ def _host(family: int, packed: bytes) -> str:
     return socket.inet_ntop(family, packed[:4] if family == socket.AF_INET else packed).removeprefix(MAPPED)
 
 
-# -- the other systems
+@cache
+def _linux_proc() -> Path | None:
+    if sys.platform == "win32":
+        return Path(r"\\?\unix\proc") if hasattr(ctypes.WinDLL("ntdll"), "wine_get_version") else None
+    return Path("/proc") if sys.platform == "linux" else None
+
+
+def _read_tables(proc: Path, port: int) -> list[Socket]:
+    lines, found = (proc / "net/tcp").read_text().splitlines(), []
+    with suppress(FileNotFoundError):  # IPv6 is off
+        lines += (proc / "net/tcp6").read_text().splitlines()
+    wanted = f":{port:04X} "
+    for _, local, remote, _, _, _, _, uid, _, inode, *_ in (line.split() for line in lines if wanted in line):
+        if _from_hex(local)[1] == port and (int(uid) or int(inode)):
+            found.append(Socket(_from_hex(local), _from_hex(remote), f"uid {uid}"))
+    return found
+
+
+def _from_hex(address: str) -> Address:
+    """Each four bytes of the host are written as a number of this machine."""
+    host, _, port = address.partition(":")
+    packed = b"".join(int(host[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(host), 8))
+    return _host(socket.AF_INET if len(packed) == 4 else socket.AF_INET6, packed), int(port, 16)
+
+
+# -- macOS and Windows
 
 
 def _ask_last_process(local: Address, remote: Address) -> list[Socket]:
@@ -180,6 +210,8 @@ def _user_of_process(process: Any) -> str:
 
 @cache
 def _own_account() -> str:
+    if (proc := _linux_proc()) is not None:
+        return "uid " + (proc / "self/status").read_text().partition("Uid:")[2].split()[1]
     import psutil
 
     return _user_of_process(psutil.Process())
