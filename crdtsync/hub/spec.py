@@ -310,6 +310,7 @@ class Flow(Table):
     is_saga: bool = False  # it makes the calls of the saga that is its entity; see `stages/sagas/`
     starts_sagas: bool = False  # it reads the entity of a saga, so a new record has to be told from an old one
     follow_drops: bool = False  # with `table_like`: its table loses what its model drops, and the data is saved
+    takes_column_types: bool = False  # a field without a `type` has that of its column; see `config/implied.py`
 
     def tolerates(self, name: str) -> bool:
         """Return whether the system may have another value in a field than the record."""
@@ -419,7 +420,8 @@ class Entity(Table):
     partitions: Annotated[int, Meta(ge=1, le=64)] = 1  # above 1, so many hubs divide its records by their keys
     # New fields go at the end, since programs may pass the earlier ones by position.
     loose_keys: dict[str, LooseKey] = {}  # the file's `foreign_keys` that are no texts.  An `entity` is in both
-    # With shared keys: two-way rows that differ at the first start wait for a person, except the ids from 1 to this
+    # With shared keys: two-way rows that differ at the first start wait for a person, except the ids from 1 to this.
+    # None is the file's `false`.  This and `key_clash` get their defaults from `config/implied.py`
     ask_above: Annotated[int, Meta(ge=0)] | None = None
     # The field that holds a person's consent, or one for each purpose.  None: that of the records which it refers to
     consent: str | dict[str, str] | bool | None = None

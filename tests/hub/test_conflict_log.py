@@ -41,7 +41,7 @@ def test_a_conflict_is_logged_and_counted_once(driven):
 
 
 def test_different_first_values_are_logged_but_not_counted_as_concurrent(driven):
-    hub = driven()
+    hub = driven("ask_above = false")
     hub.a.backfill(K={"x": "red"})
     hub.b.backfill(K={"x": "blue"})
     assert (hub.closed, hub.rows(COUNTS)) == ([("x", "merged")], [])
@@ -265,7 +265,7 @@ def test_a_reviewed_change_is_not_reviewed_again(driven):
 
 
 def test_first_values_need_no_review(driven):
-    hub = driven(REVIEWED)
+    hub = driven(f"ask_above = false\n{REVIEWED}")
     hub.b.backfill(K={"x": 1})
     hub.a.backfill(K={"x": 50})
     assert (hub.records, hub.questions) == ({"K": {"x": 50}}, [])

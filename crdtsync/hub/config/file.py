@@ -72,6 +72,7 @@ FILLED_IN = (
     "restriction",
     "is_saga",
     "starts_sagas",
+    "takes_column_types",
 )
 DEPTH_MAX = 100  # of tables and lists
 DECLARED_TWICE = "Merge the two sections. If a block was added twice, delete the second copy, with any [[flows]] in it."
@@ -215,6 +216,8 @@ class _Reader:
         _name_flows(config.flows)
         stated = (flow for flow, table in zip(config.flows, tables, strict=True) if "all_columns" in table)
         implied.take_all_columns(config, {flow.name for flow in stated})
+        implied.watch_clashes(config, document["entities"])
+        implied.take_column_types(config)
         for name in config.sagas:
             sagas.add_flows(config, name)
         implied.choose_starts(config)
@@ -322,6 +325,8 @@ class _Reader:
         known = [key for key in Entity.__struct_encode_fields__ if key not in ("loose_keys", "restriction", "saga_of")]
         self.refuse_unknown(table, keys, known)
         references = self.table(table.pop("foreign_keys", {}), (*keys, "foreign_keys"))
+        if table.get("ask_above") is False:
+            del table["ask_above"]
         entity = self.convert({**table, "name": name}, Entity, keys)
         for field, parent in references.items():
             if not isinstance(parent, str):

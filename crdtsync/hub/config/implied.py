@@ -1,20 +1,23 @@
-"""The defaults that depend on the rest of the file: `all_columns` of a flow, and `start` of a counter.
+"""The defaults that depend on the rest of the file.
 
-Both decide what the records hold.  So an entity that has run with the other value keeps it until its file names one.
+Three of them decide what the records hold: `all_columns` of a flow, `start` of a counter, and the `type` that a field
+takes from its column.  So an entity that has run with the other value keeps it until its file names one.
 """
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from msgspec.structs import replace
 
 from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
@@ -48,8 +51,44 @@ def choose_starts(config: HubConfig) -> None:
         config.entities[entity].fields[name].start = "added" if is_total else "shared"
 
 
+def watch_clashes(config: HubConfig, written: Mapping[str, Row]) -> None:
+    """Let a person decide about different rows under one key, in each entity that several databases create rows of.
+
+    `written` has the file's keys of each entity.  Only a connector that marks the hub's writes shows whose row it is.
+    """
+    readers = (flow for flow in config.flows if flow.inbound and not (flow.movements or flow.is_keyless))
+    exact = (flow for flow in readers if connector_class(config.systems[flow.system].type).marks_own_writes)
+    for name, flows in grouped(exact, lambda flow: flow.entity).items():
+        entity, keys = config.entities[name], written.get(name, {})
+        if len({flow.link for flow in flows}) > 1 and entity.ids != "local":
+            entity.key_clash = entity.key_clash if "key_clash" in keys else "conflict"
+            if entity.key_clash == "conflict" and "ask_above" not in keys:
+                entity.ask_above = 0
+
+
+def take_column_types(config: HubConfig) -> None:
+    """A partition's state is out of reach for `as_it_has_run`, so an entity with partitions has to name its types."""
+    for flow in config.flows:
+        flow.takes_column_types = is_database(config, flow.system) and not config.entities[flow.entity].is_partitioned
+
+
 def as_it_has_run(config: HubConfig, store: State) -> HubConfig:
     """Return the file with the values of the last start, where a default would change what the records hold."""
+    return _with_former_types(_with_former_fields(config, store), store)
+
+
+def _with_former_types(config: HubConfig, store: State) -> HubConfig:
+    """A number that arrived in another form than its link has it would count as an edit."""
+    stored = decisions.Stored(store)
+    found = {name: stored.of(name) for name in {flow.entity for flow in config.flows if flow.takes_column_types}}
+    untyped = {name for name, decided in found.items() if decided.holders and not decided.has_column_types}
+    if not untyped:
+        return config
+    flows = [replace(flow, takes_column_types=False) if flow.entity in untyped else flow for flow in config.flows]
+    return dataclasses.replace(config, flows=flows, original=config.without_additions)
+
+
+def _with_former_fields(config: HubConfig, store: State) -> HubConfig:
     if not (config.widened_flows or config.implied_starts):
         return config
     published = store.rows.get(state.CONFIG, {"entities": {}, "flows": []})

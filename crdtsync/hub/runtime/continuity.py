@@ -113,6 +113,7 @@ class _Noting:
         now = copy.deepcopy(before)
         flows = grouped(filter(holds_records, self._config.flows_about(entity)), lambda flow: flow.link)
         becomes_local = is_local(self._config, entity) and not before.has_local_ids
+        now.has_column_types |= not before.holders
         for link in {**now.holders, **flows}:
             present = flows.get(link, [])
             holder = now.holders.get(link) or Holder(present[0].system)

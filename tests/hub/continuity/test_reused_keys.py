@@ -48,7 +48,8 @@ def test_a_row_stays_that_has_taken_the_former_key_of_another_while_its_flow_was
     both.settle(branch, tables=["colour"])
     both.stop()
     branch.run(NEW_RED)
-    text = (both.folder / "hub.toml").read_text().replace('key_clash = "conflict"\n', "")  # which spares logged inserts
+    merging = '[entities.colour]\nkey_clash = "merge"'  # since "conflict" spares logged inserts
+    text = (both.folder / "hub.toml").read_text().replace("[entities.colour]", merging)
     both.run(with_flow_keys(text, 'map = { shade = "shade" }'))
     both.have(both.all, colour=[("blue", 1), ("pink", 1), ("red", 7)])
 

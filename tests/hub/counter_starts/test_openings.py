@@ -269,7 +269,7 @@ def test_with_an_added_start_different_values_add_up(sites):
     east = sites.stocked()
     sell(west := sites.from_dump(east), 1, 10)
     sites.init(east, west)
-    text = sites.text.replace('"sum"', '"sum", start = "added"').replace("ask_above = 0", "ask_above = 3")
+    text = sites.text.replace('"sum"', '"sum", start = "added"')
     (sites.folder / "hub.toml").write_text(text)
     sites.start()
     all_have([east, west], [190, 100, 100])

@@ -10,7 +10,7 @@ from crdtsync.hub.store.links.marks import Basis
 from tests.hub.driven import as_echo
 from tests.hub.helpers import flow
 
-CHOSEN = "key_clash = 'conflict'"
+CHOSEN, MERGED = "key_clash = 'conflict'", "key_clash = 'merge'"
 CLASH = [("creation", "*")]
 LAMP, DESK = {"x": "lamp"}, {"x": "desk"}
 orders = pytest.mark.parametrize("order", ["ab", "ba"])
@@ -51,8 +51,8 @@ def test_different_rows_stay_as_they_are(driven, order, is_generated):
     assert ("generated" in hub.open_conflicts[0]["reason"]) == is_generated
 
 
-def test_without_the_option_a_chosen_key_names_one_record(driven):
-    insert_in_both(driven()).assert_everywhere(K=DESK)
+def test_a_file_can_say_that_a_chosen_key_names_one_record(driven):
+    insert_in_both(driven(MERGED)).assert_everywhere(K=DESK)
 
 
 def test_equal_rows_are_one_and_later_edits_do_not_part_them(driven):
@@ -189,7 +189,9 @@ def test_only_under_a_chosen_key_may_rows_differ_in_sums_and_stamps(driven, key,
 @pytest.mark.parametrize(
     ("entity", "key", "questions"),
     [
-        ("", "7", []),
+        ("", "7", CLASH),
+        ("ask_above = false", "7", []),
+        (MERGED, "7", []),
         ("ask_above = 0", "K", CLASH),
         ("ask_above = 7", "7", []),
         ("ask_above = 7", "8", CLASH),
@@ -228,7 +230,7 @@ def test_equal_children_of_different_parents_are_different(driven, order, questi
 
 @pytest.mark.parametrize(("is_generated", "questions"), [(True, CLASH), (False, [])])
 def test_with_ranges_old_rows_under_one_generated_id_are_two(driven, is_generated, questions):
-    hub = driven()
+    hub = driven("ask_above = false")
     hub.pipeline.mergers["item"].creations._are_ids_apart = True  # the option needs real databases
     for table, row in (hub.a, LAMP), (hub.b, DESK):
         hub.store.rows.put(generated_keys._key(table.flow), is_generated)

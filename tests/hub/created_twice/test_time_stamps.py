@@ -33,7 +33,8 @@ FLOWS = "".join(
 @pytest.fixture(scope="module")
 def ignored(tmp_path_factory):
     config = parse(FILE + FLOWS, tmp_path_factory.mktemp("file") / "hub.toml")
-    return lambda entity, key, row: ignorable_stamps(config, config.flows_about(entity)[0], key, [row])
+    references = {name: entity.foreign_keys for name, entity in config.entities.items()}
+    return lambda entity, key, row: ignorable_stamps(references, config.flows_about(entity)[0], key, [row])
 
 
 def test_only_times_of_creation_and_change_are_stamps(ignored):

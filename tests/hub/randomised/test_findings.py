@@ -144,7 +144,7 @@ def test_a_row_that_only_a_copy_has_is_new_when_that_becomes_two_way(start, name
     commands.edit_with_init(trial, "--to", "copy", "--two-way")
     if not asks_about_clashes:
         document = commands.read_file(trial)
-        del document["entities"]["item"]["key_clash"]
+        document["entities"]["item"]["key_clash"] = "merge"
         commands.write_file(trial, document)
     commands.reload(trial)
     assert rows_of(trial, "SELECT * FROM item") == [[(name, 2)]] * 2

@@ -178,7 +178,7 @@ def test_a_new_row_does_not_overwrite_one_with_its_key_that_the_branch_cannot_se
 def test_a_removed_row_that_somebody_puts_back_does_not_double_its_counter(chain):
     office, leeds, _ = chain.prepare(["sqlite"] * 3, CARDS[0], "INSERT INTO card VALUES ('c', 7, 1)")
     chain.replace("[entities.card]\n", '[entities.card]\nfields.code = { merge = "sum", start = "shared" }\n')
-    chain.replace('key_clash = "conflict"\n', "")
+    chain.replace("[entities.card]\n", '[entities.card]\nkey_clash = "merge"\n')
     chain.start()
     has(leeds, "SELECT code FROM card", [(7,)])
     chain.await_rest()

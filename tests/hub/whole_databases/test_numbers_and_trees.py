@@ -45,9 +45,9 @@ def test_different_rows_under_one_chosen_key_wait_and_equal_ones_do_not(site):
 
 
 @long
-def test_without_the_option_they_merge(site):
+def test_a_file_can_say_that_they_merge(site):
     source, target = site.prepare(SQLITE, TWO_WAY, STAFF)
-    site.edit('\nkey_clash = "conflict"', "")
+    site.edit("[entities.staff]", '[entities.staff]\nkey_clash = "merge"')
     hire_at_both_sites(site)
     until(lambda: source.run("SELECT * FROM staff ORDER BY 1") == target.run("SELECT * FROM staff ORDER BY 1"))
     assert conflicts(site) == []
@@ -91,13 +91,12 @@ def test_init_names_trees_and_counters_and_recommends_immediate_transactions(tmp
     source.run(*(f"CREATE TABLE {name} (id INTEGER PRIMARY KEY, {each})" for name, each in (named | others).items()))
     source.run(STAFF, "CREATE TABLE cache (name text PRIMARY KEY, value text)")
     if was_one_way:
-        assert "key_clash" not in init(tmp_path, source, target).out + (tmp_path / "hub.toml").read_text()
+        assert init(tmp_path, source, target).code == 0
     done = init(tmp_path, source, target, options=TWO_WAY)
     said, text = done.out + done.err, (tmp_path / "hub.toml").read_text()
     assert {name for name in named | others if f"{name} (" in said} == named.keys()
     assert "BEGIN IMMEDIATE" in said
-    assert [
-        name for name, each in parse(text, tmp_path / "hub.toml").entities.items() if each.key_clash != "merge"
-    ] == ["staff"]
+    entities = parse(text, tmp_path / "hub.toml").entities
+    assert (entities["staff"].key_clash, entities["cache"].key_clash) == ("conflict", "merge")
     with pytest.raises(ConfigError, match="`writer` names 'mian'"):
         parse(text.replace("[entities.page]", '[entities.page]\nwriter = "mian"'), tmp_path / "hub.toml")

@@ -1,4 +1,4 @@
-"""What the inbound flows of a table ask of its rows, in PostgreSQL and MySQL."""
+"""What the inbound flows of a table ask of its rows."""
 
 from __future__ import annotations
 
@@ -66,15 +66,36 @@ def columns_read_as_text(flows: Sequence[Flow], resource: str, columns: Iterable
     readers = [flow for flow in flows if flow.resource == resource]  # verification reads a target too
 
     def is_text(flow: Flow, column: str) -> bool:
-        names = (
-            [name for name, path in flow.map.items() if sql.used_by(path, [column])]
-            if flow.map
-            else [flow.first_name(column)]
-        )
-        is_typed = all(name in flow.fields and flow.fields[name].type == "string" for name in names)
+        is_copied_exactly = flow.takes_column_types and flow.keeps_json_text
+        types = {flow.fields[name].type if name in flow.fields else "" for name in _fields_from(flow, column)}
+        is_typed = types <= ({"string", ""} if is_copied_exactly else {"string"})
         return flow.copies_table and is_typed and passes_as_it_is(flow, column)
 
     return [name for name in columns if readers and all(is_text(flow, name) for flow in readers)]
+
+
+def columns_with_own_type(flows: Sequence[Flow], resource: str, columns: Iterable[str]) -> list[str]:
+    """Those of a table's columns that give a field its type.  Keys, and what a `transform` reads, stay as they are."""
+    readers = [flow for flow in flows if flow.resource == resource]
+
+    def gives_type(flow: Flow, column: str) -> bool:
+        if not flow.takes_column_types or flow.transform or flow.movements or column in sql.columns_in(flow.key_paths):
+            return False
+        names = _fields_from(flow, column)
+        is_plain = all(expressions.plain_path(flow.map[name]) == (column,) for name in names if flow.map)
+        return is_plain and not any(name in flow.foreign_keys for name in names)
+
+    def is_untyped(flow: Flow, column: str) -> bool:
+        return any(name not in flow.fields or not flow.fields[name].type for name in _fields_from(flow, column))
+
+    wanted = (name for name in columns if any(is_untyped(flow, name) for flow in readers))
+    return [name for name in wanted if all(gives_type(flow, name) for flow in readers)]
+
+
+def _fields_from(flow: Flow, column: str) -> list[str]:
+    if flow.map:
+        return [name for name, path in flow.map.items() if sql.used_by(path, [column])]
+    return [flow.first_name(column)]
 
 
 def passes_as_it_is(flow: Flow, column: str) -> bool:

@@ -9,6 +9,7 @@ from itertools import groupby
 from typing import Any
 
 from crdtsync.hub.connectors.sql import counter_columns, quote, tables
+from crdtsync.hub.connectors.sql.table_sources import columns_with_own_type
 from crdtsync.hub.connectors.sql.tables import Address, Index, NoTable, Table
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.database import Transaction
@@ -68,6 +69,8 @@ def layout_of(db: Transaction, table: str) -> Layout:
     kinds = {name: kind for name, column in columns.items() if (kind := values.KINDS.get(column.declared.upper()))}
     counters = counter_columns((flow for flow in db.flows if flow.resource == table), columns)
     kinds |= {name: kind for name in counters if (kind := values.counter_kind(columns[name].declared))}
+    decimals = (name for name, column in columns.items() if values.DECIMAL_TYPE.match(column.declared))
+    kinds |= {name: values.DECIMAL + kinds.get(name, "") for name in columns_with_own_type(db.flows, table, decimals)}
     in_sql, locator = quote(table), [ROW_ID]
     try:
         db.execute(f"SELECT {ROW_ID} FROM {in_sql} LIMIT 0")

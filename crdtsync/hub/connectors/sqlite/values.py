@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -23,6 +24,8 @@ TEXT_TYPE = re.compile("CHAR|CLOB|TEXT", re.IGNORECASE)
 PLAIN_INTEGER = re.compile("0|-?[1-9][0-9]{0,14}")  # even a REAL holds it exactly
 NUMBER = re.compile(r"\s*[-+]?[0-9.]+(?:[eE][-+]?[0-9]+)?\s*")  # all that a column may take for one
 SCALED_TYPE = re.compile(r"(?:DECIMAL|NUMERIC)\w*\s*\(\s*\d+\s*,\s*(\d{1,2})\s*\)", re.IGNORECASE)
+DECIMAL_TYPE = re.compile("DECIMAL|NUMERIC|NUMBER|MONEY", re.IGNORECASE)
+DECIMAL = "decimal "  # + perhaps the next: the kind of a column whose numbers are read as decimals
 SCALED = "scale "  # + its digits after the point: the kind of a decimal counter
 ERROR_DIGITS = 2  # a difference that is so many digits below a decimal's last is an error of floating-point arithmetic
 
@@ -38,9 +41,17 @@ def record(columns: Iterable[str], values: Sequence[Any], kinds: dict[str, str])
             data[name] = loads_exactly(value, is_checked=False)
         elif kind == "json" and isinstance(value, bytes) and (document := document_in(value)):
             data[name] = loads_exactly(document, is_checked=False)
-        elif kind.startswith(SCALED) and isinstance(value, float | str):
-            data[name] = _without_float_error(value, int(kind.removeprefix(SCALED)))
+        elif kind.startswith((DECIMAL, SCALED)) and isinstance(value, int | float | str):
+            data[name] = _number(value, kind)
     return data
+
+
+def _number(value: float | str, kind: str) -> float | str | Decimal:
+    """A text or an infinity is no decimal, and stays as it is."""
+    if (scale := kind.partition(SCALED)[2]) and not isinstance(value, int):
+        value = _without_float_error(value, int(scale))
+    is_decimal = kind.startswith(DECIMAL) and not isinstance(value, str) and math.isfinite(value)
+    return Decimal(str(value)) if is_decimal else value
 
 
 def counter_kind(declared: str) -> str:

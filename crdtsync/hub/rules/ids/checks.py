@@ -18,6 +18,7 @@ from crdtsync.hub.config.ids import (
 from crdtsync.hub.connector import Connector, Problem
 from crdtsync.hub.connectors.numbering import NumbersRows, pair_table_name
 from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.rules.ids.enforced import EnforcedKeys, may_need_keys
 from crdtsync.hub.rules.ids.undeclared import Undeclared, is_suspect, undeclared_references
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 
@@ -47,6 +48,9 @@ def problems(config: HubConfig, connector: Connector) -> Iterator[Problem]:
     if not isinstance(connector, NumbersRows):
         return
     yield from _counters_without_range(config, connector)
+    if may_need_keys(config):
+        enforced = EnforcedKeys(config, connector.system.name, lambda flow: connector.catalogue().table(flow.resource))
+        yield from (Problem(advice, flow, "entity") for flow, _, advice in enforced.needed())
     tables = id_columns(config, connector.system.name)
     for table in tables.values():
         definition = connector.catalogue().table(table.flow.resource) if table.id else None

@@ -22,6 +22,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.kit.migrations import Migrating
 from crdtsync.hub.recovery.open_gaps import note_gap
+from crdtsync.hub.rules.ids.enforced import EnforcedKeys, may_need_keys
 from crdtsync.hub.rules.migrations import outcomes, questions, recopies
 from crdtsync.hub.rules.migrations.changes import (
     Change,
@@ -317,6 +318,7 @@ class Tracker:
             now, flows, mark = Reading(self._config, self._system, catalogue, before).models(holds.mark)
             look = _Look(before, now, flows, holds, list(namings))
             self._compare(look)
+            self._hold_for_references(look)
             self._changing = frozenset(each.entity for each in look.namings if each not in namings)
             if not waits_for_swap or self._is_settled(look):
                 self._store_result(look, mark, has_new_names=look.namings != namings)
@@ -356,6 +358,18 @@ class Tracker:
         else:
             kept = {*look.flows, *(tables.names[name] for name in look.flows if name in tables.names)}
             look.now = {name: model for name, model in look.now.items() if name in kept}
+
+    def _hold_for_references(self, look: _Look) -> None:
+        """A column that a migration adds is left to `new_tables`, which lists it and reads its values again."""
+        if not may_need_keys(self._config):
+            return
+        models = {flow.name: look.now[name] for name, flows in look.flows.items() if name in look.now for flow in flows}
+        tables = {name: model.table for name, model in models.items() if not model.is_missing}
+        follows = any(group.new_tables for group in self._config.followed.values())
+        for flow, column, advice in EnforcedKeys(self._config, self._system, lambda e: tables.get(e.name)).needed():
+            if not (follows and flow.all_columns and column in models[flow.name].added_at):
+                hold = Hold(conditions.REFERENCE.name, flow.resource, f"{advice} Then run: crdtsync hub reload")
+                look.held.setdefault(flow.entity, hold)
 
     def _note_origins(self, look: _Look) -> None:
         """A table that was left out stays out if it was renamed to make room for another."""

@@ -135,13 +135,11 @@ def flow_keys(placement: Placement) -> Document:
 
 
 def with_target(addition: Addition, system: str, placement: Placement) -> Addition:
-    """Return an addition with a target that it has awaited.  Rows that differ under one key there are a question."""
+    """Return an addition with a target that it has awaited."""
     own = addition.flows.get(system, {}) | flow_keys(placement)
     own |= {"resource": placement.resource} if placement.resource != addition.table else {}
-    has_shared_rows = placement.exists and addition.keys.get("ids") != "local"
     return replace(
         addition,
-        keys=({"ask_above": 0} if has_shared_rows else {}) | addition.keys,
         flows=addition.flows | ({system: own} if own else {}),
         without=[name for name in addition.without if name != system],
         awaited=[name for name in addition.awaited if name != system],

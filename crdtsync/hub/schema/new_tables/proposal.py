@@ -189,10 +189,7 @@ class LaterTables:
         subjects = entities.subjects([*old, *new], two_way=self._is_two_way, ids=ids)
         taken = (*config.entities, *config.without_additions.entities, *self._earlier, *self._former_entities())
         names = Names(NAME_LENGTH_MAX, taken)
-        # A file of an earlier release keeps its meaning, and a node of that release may have to read the additions.
-        reports_clashes = any(each.key_clash == "conflict" for each in config.entities.values())
         for subject in subjects:
-            subject.reports_clashes = reports_clashes and self._is_two_way
             if flow := self.flows.get(subject.table.name):
                 subject.name, subject.ids = flow.entity, config.entities[flow.entity].ids
                 subject.key = tuple(sql.key_columns(flow))
@@ -259,6 +256,8 @@ class LaterTables:
         ]
         for note in choose_ids(self._system, [*old, *new], unseen, load, self._reaches):
             log.info("%s", note)
+        for subject in new:
+            subject.ask_above = subject.ask_above or 0  # nobody has agreed that the source wins under every key
 
     def _completions(self, subjects: list[Subject]) -> Iterator[Addition]:
         """Yield the additions for the entities that lack a reference to local ids, or the type of a column.

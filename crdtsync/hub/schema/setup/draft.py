@@ -85,8 +85,6 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     placed = {each.subject.name for target in targets for each in target.placements}
     subjects = [subject for subject in subjects if subject.name in placed or not (subject.is_one_way and targets)]
     entities.link(subjects)
-    for subject in subjects:
-        subject.reports_clashes = request.two_way
     written = everything if request.two_way else [each for each in everything[1:] if not each.is_lake]
     ranged = [] if is_interleaved else entities.ranged_systems(everything, earlier, two_way=request.two_way)
     systems = systems_text(

@@ -21,9 +21,8 @@ class Subject:
     ids: Ids = "shared"  # call `link` after a change
     foreign_keys: dict[str, str] = field(default_factory=dict)  # column -> entity
     loose_keys: dict[str, LooseKey] = field(default_factory=dict)  # by column; see `references`
-    ask_above: int | None = None
+    ask_above: int | None = 0  # None: the source wins wherever rows differ at the first start
     is_one_way: bool = False  # also with --two-way
-    reports_clashes: bool = False  # it gets `key_clash` if its keys can clash
 
     @property
     def has_local_ids(self) -> bool:

@@ -138,9 +138,7 @@ def _compare(config: HubConfig, source: str, targets: Sequence[Target]) -> tuple
 
 def _ask_above(subject: Subject, tallies: list[Tally], *, is_numbered: bool) -> int | None:
     """A person has been told of the rows that differ now.  About any others, the hub is to ask."""
-    if subject.has_local_ids:
-        return None
-    if not any(tally.differing or tally.counted for tally in tallies):
+    if subject.has_local_ids or not any(tally.differing or tally.counted for tally in tallies):
         return 0
     return max(min(tally.last_common_id or 0 for tally in tallies), 0) if is_numbered else None
 

@@ -19,7 +19,7 @@ from crdtsync.hub.schema.setup.later_subjects import LaterSubjects
 from crdtsync.hub.schema.setup.layout import Layout
 from crdtsync.hub.schema.setup.lookup import address_of
 from crdtsync.hub.schema.setup.selection import Selection
-from crdtsync.hub.schema.setup.structures import can_clash
+from crdtsync.hub.schema.setup.structures import may_merge
 from crdtsync.hub.schema.setup.targets import Placement, Target
 from crdtsync.hub.spec import COPIES, Flow
 
@@ -189,13 +189,11 @@ class Revision:
         changed = {each.name for each in subjects.all if each.ids != subjects.ids_before[each.name]}
         further = [*subjects.followed, *subjects.new]
         parents = changed | {subject.name for subject in further}
-        for subject in further:
-            subject.reports_clashes = self.is_two_way
         for subject in subjects.old:
-            if self.gaining and can_clash(subject) and "key_clash" not in written[subject.name]:
-                toml.set(("entities", subject.name, "key_clash"), "conflict")
-            if subject.ask_above is not None and "ask_above" not in written[subject.name]:
-                toml.set(("entities", subject.name, "ask_above"), subject.ask_above)
+            if self.gaining and may_merge(subject) and "key_clash" not in written[subject.name]:
+                toml.set(("entities", subject.name, "key_clash"), "merge")
+            if subject.ask_above != 0 and "ask_above" not in written[subject.name]:
+                toml.set(("entities", subject.name, "ask_above"), subject.ask_above or False)
             self._write_references(toml, subject, written[subject.name].get("foreign_keys", {}), parents)
         if further:
             toml.add_tables("\n\n".join(map(text.entity_text, further)), after=("entities",))

@@ -38,13 +38,8 @@ def tree_in(table: TableDefinition) -> str:
     return ""
 
 
-def can_clash(subject: Subject) -> bool:
-    """Return whether the application may give one key to two different things.
-
-    The hub always watches generated keys.  A UUID is never chosen twice by chance.
-    """
+def may_merge(subject: Subject) -> bool:
+    """Return whether two rows under one of its keys may become one.  The hub always watches generated keys."""
     columns = [column for name in subject.key if (column := subject.table.column(name))]
-    has_values = len(columns) < len(subject.table.columns)
-    if subject.is_one_way or not has_values or DISPOSABLE.search(words(subject.table.name)):
-        return False
-    return not any(column.generated for column in columns) and any(column.kind != "uuid" for column in columns)
+    is_chosen = bool(columns) and not any(column.generated for column in columns)
+    return is_chosen and bool(DISPOSABLE.search(words(subject.table.name)))

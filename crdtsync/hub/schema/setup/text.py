@@ -15,7 +15,7 @@ from crdtsync.hub.config.flow_groups import DEFAULT_SCHEMA, matches
 from crdtsync.hub.schema.setup.addresses import Address
 from crdtsync.hub.schema.setup.entities import Subject
 from crdtsync.hub.schema.setup.selection import Selection
-from crdtsync.hub.schema.setup.structures import can_clash
+from crdtsync.hub.schema.setup.structures import may_merge
 from crdtsync.hub.schema.setup.targets import Placement, Target
 from crdtsync.hub.spec import NO_KEY
 
@@ -58,9 +58,9 @@ TWO_WAY = """\
 # With ids = "ranges", a row has the same id everywhere, and each database takes new ids from a range of its own.
 # With ids = "interleaved", it is the same too. One database makes the ids 1, 11, 21, and another 2, 12, 22.
 # With ids = "local", each database numbers its new rows itself, and the hub translates the foreign keys.
-# With key_clash = "conflict", two different new rows that the application has given one key wait for a person.
+# Two different rows under one key wait for a person.  With key_clash = "merge" they become one, as suits a cache.
 # With writer = "SYSTEM", the hub reports a write in any other system. Use it for trees and tables of counters.
-# With ask_above = N, a person decides about rows that differ at the first start, except those with the ids 1 to N."""
+# With ask_above = N, the source wins if rows with the ids 1 to N differ at the first start.  false stands for all."""
 
 
 def systems_text(
@@ -164,10 +164,10 @@ def entity_text(subject: Subject) -> str:
         "resource": subject.table.name,
         "key": _one_or_list([path_of(name) for name in subject.key]) or NO_KEY,
         "ids": "" if subject.ids == "shared" else subject.ids,
-        "key_clash": "conflict" if subject.reports_clashes and can_clash(subject) else "",
+        "key_clash": "merge" if may_merge(subject) else "",
     }
     lines = [_table(f"[entities.{subject.name}]", keys), *_foreign_keys(subject)]
-    lines += [] if subject.ask_above is None else [f"ask_above = {subject.ask_above}"]
+    lines += [] if subject.ask_above == 0 else [f"ask_above = {_value(subject.ask_above or False)}"]
     for column in subject.table.columns:
         is_loose = column.kind == "other" and column.dialect == "sqlite"  # it takes values of any type
         if column.kind in FIELD_TYPES and not (is_loose or column.name in (*subject.key, *subject.foreign_keys)):

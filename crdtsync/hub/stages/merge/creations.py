@@ -1,6 +1,6 @@
 """Two databases have each given a generated key to a new row, before either had the other's.
 
-With `key_clash = "conflict"`, a key that the application has chosen counts too.  Rows under such a key are one row if
+A key that the application has chosen counts too, unless `key_clash = "merge"`.  Rows under such a key are one row if
 they differ only in counters, which add up, and in the fields of `time_stamps.py`.
 
 If the rows differ, that is a conflict of the kind `creation` about the whole record.  The record keeps the values that
@@ -11,13 +11,14 @@ Two new rows that refer to such a record are different even if their values are 
 `outbound/ordered/disputed_parents.py` holds back the other rows that refer to it.
 
 A row that the hub has inserted is a copy, even if only its echo says so, as after a restore of the hub or a failover.
-Rows that a backfill has found in both databases are one record, unless they differ and the entity has `ask_above`.
-Ranges and interleaving imply it: rows that got one id while nothing kept the ids apart are two rows.
+Rows that a backfill has found in both databases are two rows if they differ, as far as `ask_above` says.  With
+ranges and interleaving they always are, since such rows got their id while nothing kept the ids apart.
 Other sources, such as a payment's webhook, use a key to name a record that exists, so their rows only edit it.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Sequence
 from itertools import combinations
 from typing import Any, NamedTuple
@@ -33,9 +34,10 @@ from crdtsync.hub.records.merged import WHOLE_RECORD, ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.ids.enforced import EnforcedKeys
 from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.rules.privacy.joins import key_fields, row_of, texts
-from crdtsync.hub.spec import Field, HubConfig
+from crdtsync.hub.spec import Field, Flow, HubConfig
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.stages.merge.time_stamps import ignorable_stamps
@@ -55,6 +57,7 @@ from crdtsync.hub.store.pii import masked
 
 KIND = "creation"
 URGENT = Field(merge="manual", deadline=Seconds(0))  # it is overdue at once, since rows that refer to it are in doubt
+KEYS_SECONDS = 1.0  # for which the foreign keys of all tables are not read again
 SHOWN_MAX = 500  # characters of a row
 REASON = (
     "Two databases have generated this key for different rows. To keep both, give one of them another id, or insert it "
@@ -100,6 +103,7 @@ class Creations:
         """`routes` are those that read its records.  `creations_of` finds this object for another entity."""
         self._config, self._routes, self._conflicts = config, routes, conflicts
         self._creations_of = creations_of
+        self._enforced: dict[str, tuple[float, dict[str, dict[str, str]]]] = {}  # by system, with the time of reading
         # With local ids, the rows under one of the hub's keys are always one record.
         shared = [route for route in routes if route.mapper.fields.entity.ids != "local"]
         self._ask_above = next((route.mapper.fields.entity.ask_above for route in shared), None)
@@ -204,10 +208,10 @@ class Creations:
     def _disputed_parent(self, work: Work, record: Record, rows: list[Creator], children: Collection[str] = ()) -> str:
         """Return the name of a disputed record to which all of these new rows refer, or ""."""
         flow, children = rows[0].route.flow, {*children, record.name}
-        if _are_old(rows) or not flow.foreign_keys:
+        if _are_old(rows) or not (foreign_keys := self._foreign_keys(work, flow)[flow.entity]):
             return ""
         both = [row_of(key_fields([flow]), record.key, _values(each)) for each in rows]
-        for field, entity in (each for each in flow.foreign_keys.items() if each[1] in self._config.entities):
+        for field, entity in (each for each in foreign_keys.items() if each[1] in self._config.entities):
             (first, *others), creations = {texts(row, [field]) for row in both}, self._creations_of(entity)
             if first and not others and creations.are_watched and f"{entity}:{first[0]}" not in children:
                 # The unit of work is being merged, so it must not get further records.
@@ -216,6 +220,14 @@ class Creations:
                 if creations.is_disputed(reader, parent := reader.record(entity, first[0]), children):
                     return parent.name
         return ""
+
+    def _foreign_keys(self, work: Work, flow: Flow) -> dict[str, dict[str, str]]:
+        """Return them by entity, with those that only the flow's database has."""
+        read_at, found = self._enforced.get(flow.system, (-math.inf, {}))
+        if (now := work.state.clock.monotonic()) > read_at + KEYS_SECONDS:
+            found = EnforcedKeys.as_last_seen(self._config, work.state, flow.system).by_entity()
+            self._enforced[flow.system] = now, found
+        return found
 
     def _have_become_equal(self, work: Work, record: Record, rows: list[Creator]) -> bool:
         """Return whether one row can stand for all.  Two counters may be equal by chance, so then the stamps count."""
@@ -226,7 +238,8 @@ class Creations:
         """Return the time stamps in which the rows may differ.  Under a generated key there are none."""
         if _is_generated(work, rows) or _are_old(rows):
             return set()
-        return ignorable_stamps(self._config, rows[0].route.flow, record.key, [_values(each) for each in rows])
+        flow = rows[0].route.flow
+        return ignorable_stamps(self._foreign_keys(work, flow), flow, record.key, [_values(each) for each in rows])
 
     def _differed_at_start(self, work: Work, record: Record, rows: list[Creator]) -> bool:
         """Return whether two-way tables had different rows before the hub, of which nobody has been told."""
@@ -237,13 +250,15 @@ class Creations:
             return False
         for one, other in combinations([each for each in rows if each.route.two_way], 2):
             ours, theirs = _values(one), _values(other)
-            names = (ours.keys() & theirs.keys()).difference(shared_counters(one.route.flow))
-            differing = [name for name in names if not same(ours[name], theirs[name])]
+            names = [
+                name for name in ours.keys() & theirs.keys() if _must_agree(one, name) and _must_agree(other, name)
+            ]
+            differing = {name for name in names if not same(ours[name], theirs[name])}
             if any(_is_as_found(one, name) and _is_as_found(other, name) for name in differing):
                 return True
             # An update can bring a row before the backfill does, but changes few of its fields.
             is_met_now = EXISTS in (record.edited or ()) and not (one.link.written or other.link.written)
-            if is_met_now and len(differing) > max(1, len(names) / 2):
+            if is_met_now and differing and len(differing - self._stamps(work, record, rows)) > max(1, len(names) / 2):
                 return True
         return False
 
@@ -315,6 +330,13 @@ def _may_be_copies(rows: list[Creator]) -> bool:
     logged = [each.edit.time for each in rows if each.basis is not Basis.FOUND]
     found = [max(mark.time for mark in each.link.marks.values()) for each in rows if each.basis is Basis.FOUND]
     return len(logged) < 2 and all(inserted <= seen for inserted in logged for seen in found)
+
+
+def _must_agree(creator: Creator, name: str) -> bool:
+    """Return whether the file leaves it open what becomes of two first values of a field."""
+    flow = creator.route.flow
+    is_exempt = name in flow.read_only or name in flow.write_only or flow.tolerates(name)
+    return not is_exempt and (name not in flow.fields or flow.fields[name].merge in ("lww", "fww", "manual"))
 
 
 def _is_as_found(creator: Creator, name: str) -> bool:

@@ -16,7 +16,7 @@ from typing import Any
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.mapping.sameness import seconds_of
 from crdtsync.hub.rules.privacy.joins import key_fields, row_of
-from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.spec import Flow
 
 _EVENT = "(creat(ed?|ion)|insert(ed)?|add(ed)?|updated?|modif(y|ied|ication)|changed?|edit(ed)?|write|touched)"
 _TIME = "(at|on|date|time|datetime|timestamp|ts|dt|utc|gmt)"
@@ -24,10 +24,13 @@ _STAMP = re.compile(f"({_TIME}|last)*{_EVENT}{_TIME}*")  # matches a name in low
 _EVENT_ALONE = re.compile(f"(last)?{_EVENT}")  # a number with such a name, as in `change`, need not be a time
 
 
-def ignorable_stamps(config: HubConfig, flow: Flow, key: str, rows: Sequence[Mapping[str, Any]]) -> set[str]:
-    """Return the fields of these rows that only say when a row was created or changed."""
+def ignorable_stamps(
+    foreign_keys: Mapping[str, Mapping[str, str]], flow: Flow, key: str, rows: Sequence[Mapping[str, Any]]
+) -> set[str]:
+    """Return the fields that only say when a row was created or changed.  `foreign_keys` are by entity."""
     stamps = {name for row in rows for name, value in row.items() if is_stamp(name, value)}
-    return stamps if stamps and (not _may_be_serial(flow, key) or _keeps_totals(config, flow)) else set()
+    is_serial = bool(stamps) and _may_be_serial(flow, key, foreign_keys[flow.entity])
+    return set() if is_serial and not _keeps_totals(foreign_keys, flow) else stamps
 
 
 def is_stamp(name: str, value: Any) -> bool:
@@ -45,15 +48,15 @@ def _names_stamp(name: str, *, holds_times: bool) -> bool:
     return bool(_STAMP.fullmatch(letters)) and (holds_times or not _EVENT_ALONE.fullmatch(letters))
 
 
-def _may_be_serial(flow: Flow, key: str) -> bool:
+def _may_be_serial(flow: Flow, key: str, references: Mapping[str, str]) -> bool:
     """Return whether a part of the key has a digit, and is neither a date nor a reference."""
     names = key_fields([flow])
     row = row_of(names, key, {})
-    parts = [row.get(name, key) for name in names if name not in flow.foreign_keys] if names else [key]
+    parts = [row.get(name, key) for name in names if name not in references] if names else [key]
     return any(re.search(r"\d", part) and seconds_of(part) is None for part in parts)
 
 
-def _keeps_totals(config: HubConfig, flow: Flow) -> bool:
+def _keeps_totals(foreign_keys: Mapping[str, Mapping[str, str]], flow: Flow) -> bool:
     """Return whether the entity has a counter, and no children as a document would."""
-    has_children = any(flow.entity in each.foreign_keys.values() for each in config.entities.values())
+    has_children = any(flow.entity in each.values() for each in foreign_keys.values())
     return not has_children and any(field.merge == "sum" for field in flow.fields.values())

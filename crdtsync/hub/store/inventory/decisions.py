@@ -65,6 +65,7 @@ class Decisions(Struct):
     references: dict[str, str] = {}  # the fields that the file has declared to hold local ids, with their entities
     declared: list[str] | None = None  # the fields in `foreign_keys`.  None if no entity has had local ids
     key_references: list[str] | None = None  # of a table without a key: the fields that its records' keys begin with
+    has_column_types: bool = False  # it has begun with `Flow.takes_column_types`
 
     def may_be_untranslated(self, field: str) -> bool:
         """Whether the field was copied as a number while any entity had local ids."""

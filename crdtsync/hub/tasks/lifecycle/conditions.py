@@ -280,6 +280,13 @@ NEW_COPY = _define("new copy", "The table {subject} is about to be copied again.
 KEY = _define(
     "key", "The flow's key is no longer unique among the rows of {subject}.", Awaited.PERSON, None, Phase.NEEDS_PERSON
 )
+REFERENCE = _define(
+    "reference",
+    "The hub file does not list a foreign key of the table {subject}.",
+    Awaited.PERSON,
+    None,
+    Phase.NEEDS_PERSON,
+)
 LOST_COLUMN = _define(
     "lost column",
     "The copy of {subject} has no key, and has lost a column that its source keeps.",
