@@ -14,6 +14,7 @@ in docs/design/testing.md.
 | `incidents`    | what goes wrong, and when.  `migrations` has the statements of those     |
 | `sites`        | one database, and its rows in a form that can be compared                |
 | `hubs`         | the hub file, the nodes, and the means to hold a log back                |
+| `by_hand`      | the shortest hub file for a setting, which has to give the same results  |
 | `servers`      | runs a setting on PostgreSQL or MariaDB, with `server_sites`             |
 | `threaded_*`   | the hubs and the nodes of such a run, which has the machine's clock      |
 | `run`          | the order of events                                                      |

@@ -31,8 +31,8 @@ class Waits(NamedTuple):
     patience: float  # Databases that differ are given up after so long a calm.  A dead letter is tried every 10 s.
 
 
-def hub_file(setting, folder, sites):
-    """Return the text that `hub init` writes, with the keys that choose the setting's ids and layout."""
+def file_of_init(setting, folder, sites):
+    """Return the document that `hub init` writes, with the setting's ids."""
     path, (office, *others) = folder / "hub.toml", sites
     targets = [part for site in others for part in ("--to", site.url)]
     counters = ["--counters", "items.quantity"] * (setting.extra == "counter")
@@ -44,6 +44,12 @@ def hub_file(setting, folder, sites):
         file["entities"][name]["ids"] = setting.key
     if setting.key in ("ranges", "interleaved"):
         assert f'ids = "{setting.key}"' in path.read_text(), f"`hub init` has chosen other ids: {done}"
+    return file
+
+
+def hub_file(setting, folder, sites, draft=file_of_init):
+    """Return the text of a `draft`, with the keys that choose the setting's layout."""
+    file = draft(setting, folder, sites)
     for name, system in file["systems"].items():
         if len(nodes_of(setting)) > 1:
             system["nodes"] = runners_of(setting, name)
@@ -73,9 +79,9 @@ class Hubs:
     A subclass has a clock: its `WAITS`, `now()`, and `work(seconds)`, which lets the hubs work for so long.
     """
 
-    def __init__(self, setting, folder, sites, on_delivery):
+    def __init__(self, setting, folder, sites, on_delivery, draft=file_of_init):
         self._setting, self._path, self._on_delivery = setting, folder / "hub.toml", on_delivery
-        self._text, self._names = hub_file(setting, folder, sites), nodes_of(setting)
+        self._text, self._names = hub_file(setting, folder, sites, draft), nodes_of(setting)
         self._hubs, self._held, self._cleanup = {}, Counter(), ExitStack()
 
     def change_file(self, change):

@@ -16,7 +16,7 @@ from crdtsync.hub.store.first_copies import COPIED
 from tests.hub.cases import laws, operations, tables
 from tests.hub.cases.dimensions import RECOVERIES
 from tests.hub.cases.expectations import Expectations
-from tests.hub.cases.hubs import VirtualHubs
+from tests.hub.cases.hubs import VirtualHubs, file_of_init
 from tests.hub.cases.incidents import INCIDENTS
 from tests.hub.cases.operator import Operator
 from tests.hub.cases.sites import Site
@@ -31,14 +31,14 @@ LAST_PASS = "Records that differ"  # begins what the status repeats until the ne
 MEMORY = Path("/dev/shm")
 
 
-def run_on_sqlite(setting, pairs, trace=None):
-    """Return the `Run`, once it has ended."""
+def run_on_sqlite(setting, pairs, trace=None, draft=file_of_init):
+    """Return the `Run`, once it has ended.  `draft` makes the document of the hub file."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None)))
         stack.enter_context(clock.made_virtual(seed=0))
         sites = [stack.enter_context(closing(Site(name, setting, folder / f"{name}.db"))) for name in setting.sites]
         run = Run(setting, pairs, sites, trace)
-        run.perform(lambda: VirtualHubs(setting, folder, sites, run.on_delivery))
+        run.perform(lambda: VirtualHubs(setting, folder, sites, run.on_delivery, draft))
         return run
 
 
