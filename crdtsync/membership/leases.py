@@ -7,7 +7,7 @@ import msgspec
 from crdtsync.membership.records import EVERYTHING
 
 FILE = "leases"
-LEASE_DEFAULT = 86_400.0  # seconds
+LEASE_DEFAULT = 30 * 86_400.0  # seconds
 RESTORED = "~restored"  # in place of a name: the edge nodes that a cluster had before it was restored from a backup
 
 

@@ -108,7 +108,7 @@ def test_a_linked_device_that_takes_nothing_delays_collection_only_for_its_lease
 @pytest.mark.parametrize(
     ("server", "device", "seconds"),
     [
-        ({}, {}, 86_400),
+        ({}, {}, 30 * 86_400),
         ({"cluster": ClusterSettings(evict_after=600)}, {}, 600),
         ({"cluster": ClusterSettings(evict_after=600)}, {"lease": 5.0}, 5),
         ({"edge_lease_max": 100.0}, {"lease": 500.0}, 100),
