@@ -5,13 +5,15 @@ The fold reads the event log of each newly retired actor, the latest first. Wher
 *target*, it resets the counter's other retired cells and adds their amounts to the target's carry.
 docs/design/retirement.md explains why that is exact, and when it may start.
 
+RULE: a counter keeps each run's own total up to `cells_kept`, because only those totals decide a late change.
+RULE: the actors of a marker that was sealed but not finished are never folded again. Its fold may still arrive.
 RULE: only stable events are listed, and a cell with a later event is not folded. A later reset has thus seen them all.
 RULE: only the authoring incarnation folds, and it stops when it sees another marker, so two folds never overlap.
 RULE: a fold is on disk before it is sent.
 RULE: the target is the cell that was retired last, so no row's context grows with each retirement.
 RULE: a deletion in steps ends no step within a counter that fits into one, because a reset must cover all cells.
 
-If a fold never finishes, the next one visits its actors too, and those of markers that did not know of each other.
+A fold also visits the actors of superseded markers that were never sealed, or that did not know of each other.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from itertools import islice
 from crdtsync.clocks.vector import Clock
 from crdtsync.kernels import CELL, LOG_KEY, cell_carry, cell_reset, row_cell, row_cell_value
 from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import rows_below
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
@@ -80,12 +83,20 @@ class Fold:
     def __init__(self, core: Core, retirements: Retirements, bucket: Bucket, marker: int, retired: Clock) -> None:
         """`retired` has the entries that the marker implies, by actor id."""
         self._core, self._retirements, self._bucket, self._retired = core, retirements, bucket, retired
+        self._contested: set[int] = set()  # actors whose cells another marker may have folded
         self.marker, self.removed = marker, 0
         self.work = self._run()
 
     def _run(self) -> Work:
+        rows, name = self._bucket.retired.rows, self._bucket.name
+        unfinished = []
+        for marker in [marker for marker in rows if marker != self.marker]:
+            if self._retirements.sealed(name, marker) == SEALED:
+                unfinished.append(marker)
+            yield CELL_WORK
+        self._contested = {actor for marker in walk(unfinished, rows) for actor in rows[marker]}
         # RULE: the latest retired cell is the target. An earlier target is then reset and collected, so no row's
-        # context grows by a marker per retirement. It also cancels a superseded marker's fold that arrives late.
+        # context grows by a marker per retirement.
         for actor in dict.fromkeys(reversed(self._unfolded())):
             index = self._core.actors.index[actor]
             tail = index.to_bytes(ACTOR_BYTES, "big")
@@ -132,7 +143,14 @@ class Fold:
         if image[0] != CELL:
             return False
         owner, _, seq, _, _, base_seq, _, _ = row_cell(image)
-        return base_seq < seq <= self._retired.get(self._core.actors.ids[owner], 0)
+        actor = self._core.actors.ids[owner]
+        return base_seq < seq <= self._retired.get(actor, 0) and actor not in self._contested
+
+    def _is_crowded(self, key: bytes) -> bool:
+        """Return whether the counter of a cell has more foldable cells than it may keep."""
+        rows = rows_below(self._bucket, key[:-ACTOR_BYTES])
+        cells = (other for other, image in rows if len(other) == len(key) and self._is_foldable(image))
+        return any(islice(cells, self._core.config.cells_kept, None))
 
     def _fold_into(self, key: bytes) -> Work:
         """Fold a counter into the cell `key`. Each page of cells is atomic, and leaves the counter's value as it is."""
@@ -142,6 +160,9 @@ class Fold:
             target = self._bucket.get(key)
             if target is None or not self._is_foldable(target):
                 yield CELL_WORK
+                return
+            if not start and not self._is_crowded(key):
+                yield SEEK_WORK + self._core.config.cells_kept
                 return
             rows, start = self._bucket.scan_page(prefix, start, limit)
             cells = [row for row in rows if len(row[0]) == len(key) and row[0] != key and self._is_foldable(row[1])]

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from crdtsync import kernels
 from crdtsync.replication import messages as m
 from crdtsync.replication import retirement
 from crdtsync.rows.txn import remove_below
+from tests.replication import test_gossip
 from tests.replication.cluster import BUCKET, SPARSE, Cluster, Node
 from tests.replication.test_features import join_old, upgrade
-from tests.replication.test_gossip import mesh, sent
+from tests.replication.test_gossip import sent
 
 COUNTER = b"hits\0p"
+mesh = partial(test_gossip.mesh, cells_kept=1)
 
 
 def count(node: Node, times: int = 1, ending: bool = True) -> None:
@@ -115,7 +119,7 @@ def test_an_absent_member_delays_it_without_causing_traffic() -> None:
 
 def test_another_holder_steps_in_and_a_node_that_never_proposes_follows() -> None:
     cluster = Cluster()
-    a, b = cluster.node("a", retire_after=0), cluster.node("b", retire_after=4)
+    a, b = cluster.node("a", retire_after=0), cluster.node("b", retire_after=4, cells_kept=1)
     a.start()
     b.start(join=(a.address,))
     cluster.until(lambda: b.engine.state == "member")

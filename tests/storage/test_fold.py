@@ -12,6 +12,8 @@ from crdtsync.errors import DiskFull
 from crdtsync.kernels import CELL, row_context, row_dead
 from crdtsync.storage import fold
 from crdtsync.storage.sync.validate import check_part
+from tests.storage.edges import Machine, Time, gossip
+from tests.storage.helpers import bucket_of, increment
 
 BUCKET = "default"
 COUNT_MAX = 2**63 - 1
@@ -19,7 +21,7 @@ COUNT_MAX = 2**63 - 1
 
 @pytest.fixture
 def node(tmp_path):
-    with crdtsync.open(tmp_path / "node", retire_after=0) as opened:
+    with crdtsync.open(tmp_path / "node", retire_after=0, cells_kept=1) as opened:
         opened._net().found()
         yield opened
 
@@ -155,9 +157,43 @@ def test_a_counter_that_would_overflow_is_left_alone(node):
 def test_a_superseded_marker_stops_and_its_successor_takes_over(node):
     for _ in each_as_a_new_actor(node, range(3)):
         node.gcounter("hits").increment()
-    first, second = seal(node), seal(node)
-    assert node.local.store.folds.step(BUCKET, first) == 0
+    store = node.local.store
+    first, second = store.retirements.propose(BUCKET, store.buckets.clock(BUCKET)), seal(node)
+    assert store.folds.step(BUCKET, first) == 0
     assert (sum(steps(node, second)), node.gcounter("hits").value) == (2, 3)
+
+
+def test_a_counter_keeps_the_total_of_each_run_until_it_has_too_many(tmp_path):
+    with crdtsync.open(tmp_path / "default", retire_after=0) as node:
+        node._net().found()
+        sizes = []
+        for _ in each_as_a_new_actor(node, range(40)):
+            node.gcounter("hits").increment()
+            retire(node)
+            sizes.append(len(cells(node)))
+        assert (sizes, node.get("hits")) == ([*range(1, 33), *range(1, 9)], 40)
+
+
+@pytest.mark.parametrize("seed", range(6))  # the actors' ids decide which cell is the target
+def test_a_fold_that_left_with_a_clone_does_not_overlap_a_later_one(seed):
+    time = Time()
+    author, device = Machine("author", time, seed), Machine("device", time, seed)
+    device.write(increment, "c", 1)
+    gossip(device, author)
+    for amount in (10, 100):
+        author.write(increment, "c", amount)
+        author.store.identity.new_actor()
+    marker = author.retire()
+    clone = author.clone()
+    author.fold(marker)
+    device.write(increment, "c", 1000)  # its run has been retired, but had not ended
+    gossip(device, clone)
+    clone.fold()
+    gossip(author, clone)
+    assert clone.count("c") == 1111
+    clone.fold()
+    clone.collect()
+    assert clone.count("c") == 1111 and len(bucket_of(clone.store).scan(b"c\0p")) == 1
 
 
 def test_a_fold_starts_again_after_a_full_disk(node, monkeypatch):

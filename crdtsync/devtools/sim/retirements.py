@@ -11,6 +11,7 @@ from crdtsync.devtools.sim.disk import SimCrash
 from crdtsync.devtools.sim.history import counter_of
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.rows.packed import Row
+from crdtsync.storage.retirements import SEALED
 
 
 def record_marker_events(node: SimReplica, checkers: Checkers) -> None:
@@ -41,12 +42,15 @@ def not_shrunk(node: SimReplica, bucket: str, checkers: Checkers, running: set[i
         return f"{len(ended)} ended actors in the version vector of {bucket} at {node.name}"
     if len(listed & markers) > 1:
         return f"{len(listed & markers)} markers in the version vector of {bucket} at {node.name}"
+    retirements = node.store.retirements
+    unfinished = (marker for marker in markers if retirements.sealed(bucket, marker) == SEALED)
+    kept = listed | {actor for marker in unfinished for actor in retirements.retired(bucket, marker)}
     retired = Counter(
         counter_of(row_name(key, image, node.actor_id))
         for key, image in node.rows(bucket)
-        if kernels.row_kind(image) == kernels.CELL and node.actor_id(kernels.row_cell(image)[0]) not in listed
+        if kernels.row_kind(image) == kernels.CELL and node.actor_id(kernels.row_cell(image)[0]) not in kept
     )
     for counter, cells in retired.items():
-        if cells > 1:
+        if cells > node.store.config.cells_kept:
             return f"{cells} cells of retired actors in {counter!r} of {bucket} at {node.name}"
     return ""

@@ -17,6 +17,7 @@ BASE = Config(
     listen="127.0.0.1:0",
     cluster=CLUSTER,
     retire_after=0,
+    cells_kept=1,  # so that the few restarts of a run lead to folds
     edge_roles={
         "shop": EdgeRole(read=("default",), write=("shop-*",)),
         "till": EdgeRole(read=("catalog",), write=("store-{name}",)),
