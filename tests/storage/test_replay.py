@@ -21,7 +21,7 @@ from crdtsync.storage.integrity.check import check
 from crdtsync.storage.sync import replay
 from crdtsync.storage.table.encoding import ROWS, physical
 from tests.lengths import fault_points
-from tests.storage.edges import BUCKET, Machine, Time, agree, decoded, gossip, read, refetch, send, sync
+from tests.storage.edges import BUCKET, NEVER, Machine, Time, agree, decoded, gossip, read, refetch, send, sync
 from tests.storage.helpers import (
     NO_BOUND,
     PART,
@@ -360,6 +360,62 @@ def test_a_register_is_lifted_just_above_a_tombstone_that_another_server_still_h
     assert written_ms(stamp) < ms_of_stamp(floor) == ms_of_stamp(stamp) - 1
 
 
+@pytest.mark.parametrize("first_writer", ["server", "this run", "an earlier run"])
+def test_a_register_that_the_cluster_has_deleted_is_held_and_new_ones_arrive(first_writer: str) -> None:
+    edge, server = pair()
+    other = Machine("other", edge.time)
+    (server if first_writer == "server" else edge).write(set_register, "price", 1)
+    edge.write(set_register, "sold", 1)
+    sync(edge, server)
+    if first_writer == "an earlier run":
+        edge.restart()
+    edge.write(lambda txn: [set_register(txn, name, 2) for name in ("price", "new", "lost on the way")])
+    lost = read(edge, server.clock)
+    edge.store.replay.note_sent(BUCKET, lost.parts, server.clock, lost.target)
+    edge.write(set_register, "lost on the way", 3)
+    edge.restart()
+    server.write(lambda txn: [set_register(txn, name, None, delete=True) for name in ("price", "sold")])
+    gossip(server, other)
+    server.collect()
+    sync(edge, server)
+    gossip(server, other)
+    assert server.contents() == {register("new"): values.encode(2), register("lost on the way"): values.encode(3)}
+    assert agree(edge, server, other) and edge.rescued() == {b"price"}
+
+
+@pytest.mark.parametrize("cause", ["corrupt notes", "sent by a clone"])
+def test_a_register_is_held_if_the_notes_cannot_show_that_it_was_never_sent(cause: str) -> None:
+    edge, server = pair()
+    edge.write(set_register, "price", 1)
+    sync(edge if cause == "corrupt notes" else edge.clone(), server)
+    edge.write(add, "s", 1)
+    sync(edge, server)
+    if cause == "corrupt notes":
+        corrupt(edge, notes_of(edge), list(notes_of(edge).all_rows())[-1][0])
+    edge.write(set_register, "price", 2)
+    server.write(set_register, "price", None, delete=True)
+    server.collect()
+    sync(edge, server)
+    assert register("price") not in server.contents() and edge.rescued() == {b"price"}
+
+
+@pytest.mark.parametrize("deletes", [False, True])
+@pytest.mark.parametrize("order", list(itertools.permutations(range(3))))
+def test_the_latest_write_wins_in_whichever_order_the_edges_return(order: tuple[int, ...], deletes: bool) -> None:
+    time = Time()
+    server, edges = Machine("server", time), [Machine(f"edge{number}", time) for number in range(3)]
+    for number, edge in enumerate(edges):
+        edge.write(set_register, "r", number)
+    if deletes:
+        edges[-1].write(set_register, "r", None, delete=True)
+    for number in order:
+        server.write(set_register, "temporary", 1)
+        server.write(set_register, "temporary", None, delete=True)
+        server.store.gc.collect(BUCKET, {server.store.identity.actor(): 2**40}, NEVER)
+        sync(edges[number], server)
+    assert server.contents() == ({} if deletes else {register("r"): values.encode(2)})
+
+
 def test_a_register_that_the_cluster_holds_is_decided_by_the_original_timestamps() -> None:
     edge, server = pair()
     server.write(set_register, "older there", "theirs")
@@ -482,6 +538,22 @@ def test_increments_are_exact_whether_their_cell_was_folded_away_or_took_the_car
             assert server.collect() == 1
         sync(edge, server)
         assert server.count("c") == 13 + 100 * folds and agree(edge, server) and not edge.rescued()
+
+
+def test_a_late_reset_is_exact_while_the_counter_keeps_each_runs_total() -> None:
+    time = Time()
+    edge, server, pod = (Machine(name, time, cells_kept=32) for name in ("edge", "server", "pod"))
+    server.write(increment, "c", 5)
+    sync(edge, server)
+    edge.write(reset, "c")
+    for _ in range(3):
+        pod.write(increment, "c", 1)
+        pod.restart()
+    sync(pod, server)
+    server.fold()
+    server.collect()
+    sync(edge, server)
+    assert server.count("c") == 3 and agree(edge, server) and not edge.rescued()
 
 
 def test_a_reset_that_has_seen_all_folded_amounts_is_exact() -> None:

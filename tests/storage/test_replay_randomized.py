@@ -14,6 +14,7 @@ from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes import bounded, cursor, expiry, ledger, ranked, removal
 from crdtsync.devtools.sim.disk import SimCrash
 from crdtsync.errors import Insufficient, InvalidValue, ReservationElsewhere, ReservationEnded, RightsElsewhere
+from crdtsync.kernels import row_dead
 from crdtsync.rows import values
 from crdtsync.rows.keys import top
 from crdtsync.storage.txn import Txn
@@ -23,8 +24,10 @@ from tests.storage.helpers import (
     add,
     check_invariants,
     increment,
+    register,
     remove,
     reset,
+    rows_of,
     run_scenarios,
     set_register,
     set_values,
@@ -105,11 +108,27 @@ class Twins:
         self.twin[at].restart()
 
     def sync(self, at: int) -> None:
+        deleted = {key for key, image in rows_of(self.twin[0].store).items() if row_dead(image)}
         if is_behind(self.real[at], self.real[0]):
             self.refetch(at)
         for server, *edges in (self.real, self.twin):
             sync(edges[at - 1], server)
         self.real[at].store.gc.collect(BUCKET, self.real[at].store.buckets.floor(BUCKET), 2**62)
+        self.accept_held(at, deleted)
+
+    def accept_held(self, at: int, deleted: set[bytes]) -> None:
+        """Write the held registers again, as an operator would. Only one that the server had deleted may be held."""
+        edge, written = self.real[at], self.twin[at].contents()
+        held = {name.decode() for name in edge.rescued()}
+        if not held or not all(name.startswith(edge.name) for name in held):
+            return
+        for name in sorted(held):
+            assert register(name) in deleted
+            if register(name) in written:
+                edge.write(set_register, name, values.load(written[register(name)]))
+        for file in [file for file in edge.disk.list() if file.startswith("rescue-")]:
+            edge.disk.remove(file)
+        sync(edge, self.real[0])
 
     def step(self) -> None:
         rng, at, server = self.rng, self.rng.choice([1, 2]), self.real[0]

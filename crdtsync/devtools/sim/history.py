@@ -134,6 +134,11 @@ class History:
         resets = (event for event in self.by_row.get(cell, ()) if event.seen)
         return any(beyond.get(event.actor, 0) < event.seq <= within.get(event.actor, 0) for event in resets)
 
+    def has_deletion(self, row: bytes, clock: Clock) -> bool:
+        """Return whether a row is a register with a deletion that `clock` covers."""
+        events = (event for event in self.by_row.get(row, ()) if event.seq <= clock.get(event.actor, 0))
+        return any(event.kind == LATEST and event.payload[1] is None for event in events)
+
     def cells(self, counter: bytes) -> list[bytes]:
         """Return the names of all cells that a counter has ever had."""
         return [row for row in self.by_row if counter_of(row) == counter and self.is_cell(row)]

@@ -85,14 +85,14 @@ class ReplayRecorder:
             raise Violation(f"replay: {node.name} changed the value of {key!r} in {bucket}")
 
     def write_rescue_file(self, name: str, fresh: Bucket, rows: list[Row], covered: Clock) -> None:
-        """Accept any value for the counters in a rescue file, if there is a documented cause."""
+        """Check that each row in a rescue file has a documented cause, and accept any value for its counters."""
         node, checkers, bucket = self._node, self._checkers, fresh.name
         history = checkers.history(bucket)
         if not node.disk.flipped and is_replaying(node.store.buckets.get(bucket)):
             for key, image in rows:
-                cell = row_name(key, image, node.actor_id)
-                late = history.retirements and history.has_reset(cell, node.clock(bucket), node.actor_ids(covered))
-                if not (history.is_cell(cell) and (late or checkers.stock.lost_state)):
+                row, known = row_name(key, image, node.actor_id), node.actor_ids(covered)
+                late = history.retirements and history.has_reset(row, node.clock(bucket), known)
+                if not (late or checkers.stock.lost_state or history.has_deletion(row, known)):
                     raise Violation(f"replay: {node.name} gave up on {key!r} in {bucket} without cause")
         self._write_rescue_file(name, fresh, rows, covered)
         checkers.world.count("replay inexact")

@@ -3,6 +3,7 @@
 `begin` marks the bucket, and `SnapshotInstaller.replace` joins the unsent rows into the fresh copy (`replay_merge`).
 This module keeps what that needs to know: the counts of the node's own counter cells as it sent them. The cluster may
 reset or fold such a cell and collect it, and only the increments after the last state that it saw may then count.
+It also keeps which registers the node has sent, because the cluster may delete and collect those too.
 
 docs/design/replay.md gives the rules.
 
@@ -20,7 +21,7 @@ from crdtsync.datatypes import retirement
 from crdtsync.errors import InvariantViolated
 from crdtsync.kernels import CELL, LATEST, part_rows, row_cell, row_latest
 from crdtsync.rows.keys import AFTER_SYSTEM
-from crdtsync.rows.packed import PackedRows
+from crdtsync.rows.packed import PackedRows, Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
@@ -28,7 +29,7 @@ from crdtsync.storage.identity import Identity
 from crdtsync.storage.retired import add_entries
 from crdtsync.storage.sync.hand_backs import HandBacks
 from crdtsync.storage.sync.replay_folds import is_late_reset
-from crdtsync.storage.sync.replay_notes import DELTAS, Entry, ReplayNotes
+from crdtsync.storage.sync.replay_notes import DELTAS, Entry, ReplayNotes, hash_of
 from crdtsync.storage.sync.rescue_file import rescue_name
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.sync.validate import ValidatedChunk
@@ -64,25 +65,31 @@ class Replay:
                 self._staging.put_state(held, mark | {"hand_back": hand_back})
 
     def note_sent(self, bucket: str, parts: Sequence[PackedRows], base: Clock, target: Clock) -> None:
-        """Record this node's cells in a delta from `base` to `target`, which must not leave before this returns.
+        """Record the cells and registers in a delta from `base` to `target`. It must not leave before this returns.
 
         `parts` are complete chunks, not fragments. A snapshot is noted chunk by chunk, with its own vector as `target`.
         """
         core = self._core
         core.wal.check_usable()
-        sent = {at: entry for part in parts for at, entry in self._own_cells(part)}
+        rows = [row for part in parts for row in self._rows_of(part)]
+        cells = ((key, row_cell(image)) for key, image in rows if image[0] == CELL)
+        sent = {(cell[0], key): cell[2:5] for key, cell in cells if self.is_own(cell[0])}
+        registers = {hash_of(key) for key, image in rows if image[0] == LATEST}
         with core.lock, core.errors:
             held, notes = core.named.get(bucket), self.notes(bucket)
-            ids = {actor: core.actors.ids[actor] for actor in {*notes.actors(), *(actor for actor, _ in sent)}}
+            writing = () if core.own_actor is None else (core.own_actor,)
+            ids = {actor: core.actors.ids[actor] for actor in {*writing, *notes.actors(), *(at[0] for at in sent)}}
             if held is None or not ids:
                 return
             base, target = (self._catalog.expand(bucket, vector, ids.values()) for vector in (base, target))
             for actor, id in ids.items():
                 deltas = notes.get(actor, DELTAS)
-                last, gap, _ = max(deltas, default=(0, 0, 0))
+                last, gap, full = max(deltas, default=(0, 0, 1))
+                if target.get(id, 0) > base.get(id, 0):
+                    self._entries[actor] += notes.add_registers(actor, base.get(id, 0), registers)
                 if id in target and all(entry[0] != target[id] for entry in deltas):
                     # RULE: a base beyond the last target shows that a copy of this directory sent the events between
-                    sent[actor, DELTAS] = target[id], base[id] if base.get(id, 0) > last else gap, 0
+                    sent[actor, DELTAS] = target[id], base[id] if base.get(id, 0) > last else gap, full
             self._add_entries(notes, sent)
             overtaken = any(held.clock.get(actor, 0) > target.get(id, 0) for actor, id in ids.items())
             record = core.wal.last_record
@@ -91,13 +98,11 @@ class Replay:
         if overtaken:
             core.wal.wait_durable(record)
 
-    def _own_cells(self, part: PackedRows) -> Iterator[tuple[tuple[int, bytes], Entry]]:
+    def _rows_of(self, part: PackedRows) -> Iterator[Row]:
         if bool(part.count) != bool(part.images):
             raise InvariantViolated("A chunk must be noted before it is split into fragments.")
         indexes = [self._core.actors.index[actor] for actor in part.actors]
-        for key, image in zip(*part_rows(part.count, part.keys, part.images, indexes), strict=True):
-            if image[0] == CELL and self.is_own((cell := row_cell(image))[0]):
-                yield (cell[0], key), cell[2:5]
+        return zip(*part_rows(part.count, part.keys, part.images, indexes), strict=True)
 
     def _add_entries(self, notes: ReplayNotes, sent: dict[tuple[int, bytes], Entry]) -> None:
         """Add each entry to its note. Of the acknowledged entries only the last one stays."""

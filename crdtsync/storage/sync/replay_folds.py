@@ -29,8 +29,8 @@ class Verdict(NamedTuple):
 class LateResets:
     """Compares an edge node's old bucket with the fresh copy. The caller holds the store's lock."""
 
-    def __init__(self, actors: Actors, old: Bucket, fresh: Bucket) -> None:
-        self._actors, self._old, self._fresh = actors, old, fresh
+    def __init__(self, actors: Actors, old: Bucket, fresh: Bucket, cells_kept: int) -> None:
+        self._actors, self._old, self._fresh, self._cells_kept = actors, old, fresh, cells_kept
         rows = fresh.retired.rows
         self._markers = {actors.index[marker] for marker in rows if marker in actors.index}
         self.retired = self._listed_by(rows)
@@ -50,7 +50,8 @@ class LateResets:
                 unknown = (key for key, markers in folds.items() if not markers <= self._old.clock.keys())
                 return Verdict(False, frozenset(unknown))
         joined = (row_repair(mine.get(key), image, self._actors.ids) for key, image in live.items())
-        return Verdict(len(live) < 2 or all(map(self._is_cleared, joined)))  # or a fold may be on its way
+        may_fold = len(live) > self._cells_kept  # before the reset reaches the server
+        return Verdict(not may_fold or all(map(self._is_cleared, joined)))
 
     def _retired_cells(self, bucket: Bucket, counter: bytes) -> dict[bytes, bytes]:
         cells = (row for row in rows_below(bucket, counter) if len(row[0]) == len(counter) + OWNER_BYTES)

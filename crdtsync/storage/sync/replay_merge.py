@@ -6,9 +6,9 @@ ordinary join is enough except where the cluster has collected a tombstone or fo
 RULE: a dot has one effect everywhere, because another server may already have it. Whatever must differ is a new event.
 New events are ordinary writes to the old bucket, made before its row is joined.
 
-- A register write that has already lost is left out. One at or below the stamp floor, whose row is absent or an older
-  tombstone, is *restamped* just above the floor. The stamp's counter holds the write's age, so the feed reports its
-  original time. A restamp whose original has arrived and was deleted is deleted too.
+- A register write that has already lost is left out. A late one (`late_registers`) is held if the cluster has had an
+  earlier write that this one replaced, and is otherwise lifted, or *restamped*. A restamp whose original has arrived
+  and was deleted is deleted too.
 - A collected cell of another node, or an own one that a server has acknowledged, is joined only if this node certainly
   has its reset. Otherwise it is reported.
 - A reset that is kept gets a second dot, because a copy of the directory may leave the first one out after a fold.
@@ -20,16 +20,13 @@ New events are ordinary writes to the old bucket, made before its row is joined.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import reduce
+from functools import partial, reduce
 
-from crdtsync.clocks.hybrid import lifted
 from crdtsync.clocks.vector import covers, join
-from crdtsync.datatypes.expiry import restamped
 from crdtsync.kernels import (
     CELL,
     LATEST,
     cell_reset,
-    latest_set,
     row_cell,
     row_context,
     row_covered,
@@ -42,8 +39,10 @@ from crdtsync.storage.bucket import Bucket, is_beyond
 from crdtsync.storage.core import Core
 from crdtsync.storage.sync import hand_backs
 from crdtsync.storage.sync.delta_apply import DeltaApplier
+from crdtsync.storage.sync.late_registers import as_held, is_late, is_overtaken, lift, withdraw
 from crdtsync.storage.sync.replay import Replay
 from crdtsync.storage.sync.replay_folds import OWNER_BYTES, LateResets, Verdict, is_late_reset
+from crdtsync.storage.sync.replay_notes import hash_of
 from crdtsync.storage.sync.rescue_cells import NO_BASE, with_base
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.txn import Txn
@@ -68,11 +67,13 @@ class ReplayMerge:
         self._core, self._replay, self._writes, self._applier, self._staging = core, replay, writes, applier, staging
         self._old, self._fresh, self._notes = core.named[fresh.name], fresh, replay.notes(fresh.name)
         self._read_only = bool(self._old.staged and self._old.staged.get("read_only"))
-        self._resets = LateResets(core.actors, self._old, fresh)
+        self._resets = LateResets(core.actors, self._old, fresh, core.config.cells_kept)
         self._verdicts: dict[bytes, Verdict] = {}  # the counters with inexact resets
         self._exact: set[bytes] = set()  # the others, valid until writers can run again
         self._renewed: set[bytes] = set()
         self._unknown: set[bytes] = set()  # own cells of which the cluster has seen an unknown part
+        self._held: dict[bytes, bytes] = {}  # registers that the cluster may have deleted
+        self._sent: dict[int, set[int] | None] = {}  # cached `sent_registers`, by actor
         self.known = dict(fresh.clock)
         announced = (core.actors.to_indexes(one.event) for one in replay.hand_backs.stored(fresh))  # they reset nothing
         self._has_all_collected = covers(reduce(join, announced, self._old.clock), fresh.floor)
@@ -104,7 +105,10 @@ class ReplayMerge:
             self.changed += filter(self._changes_silently, keys)
 
     def reset_unknown(self) -> None:
-        """Reset the cells that would count increments twice. Call once `inexact` is on disk, then merge them."""
+        """Delete the cells and registers that are in doubt. Call once `inexact` is on disk, then merge them."""
+        while self._held:
+            key, image = self._held.popitem()
+            self._write(key, withdraw, image)
         while self._unknown:
             self._write(self._unknown.pop(), cell_reset)
 
@@ -139,33 +143,45 @@ class ReplayMerge:
     # -- registers
 
     def _restamp(self, key: bytes, image: bytes) -> None:
-        """Lift an unsent write above the collected tombstones, which other servers may still hold."""
-        stamp, actor, seq, value, _ = row_latest(image)
+        """Decide an unsent write that its timestamp alone would decide wrongly, or differently on other servers."""
+        _, actor, seq, _, _ = row_latest(image)
         theirs, floor = self._fresh.get(key), self._fresh.stamp_floor
-        if value is None or not self._answers_for(actor):
-            return
-        if theirs is not None and not row_dead(theirs):  # that value has beaten them all, so its timestamp decides
+        if not self._answers_for(actor):
             return
         origin = next((entry[1:] for entry in self._notes.get(actor, key) if entry[0] == seq), (actor, seq))
         if origin[1] <= self.known.get(origin[0], 0):
             # RULE: a restamp does not outlive its original, which reached the cluster another way and was deleted
-            self._write(key, lambda row, *dot: latest_set(row, dot[0], dot[1], stamp + 1, None), image)
-        elif stamp <= floor and (theirs is None or self._wins(image, theirs)):
-            above, expiry = lifted(stamp, floor), restamped(image)
-            dot = self._write(key, lambda row, *dot: latest_set(row, dot[0], dot[1], above, value, expiry), image)
+            if not row_dead(image) and (theirs is None or row_dead(theirs)):
+                self._write(key, withdraw, image)
+        elif is_late(image, theirs, floor) and self._was_shared(key, image):
+            self._held[key], self.inexact[key] = image, as_held(image)
+        elif is_late(image, theirs, floor) or is_overtaken(image, theirs):
+            dot = self._write(key, partial(lift, theirs, floor), image)
             if dot is not None:
                 self._notes.put({(dot[0], key): [(dot[1], *origin)]})
 
-    def _wins(self, mine: bytes, theirs: bytes) -> bool:
-        (stamp, actor, *_), (other_stamp, other, *_) = row_latest(mine), row_latest(theirs)
-        return (stamp, self._core.actors.ids[actor]) > (other_stamp, self._core.actors.ids[other])
+    def _was_shared(self, key: bytes, image: bytes) -> bool:
+        """Return whether the cluster may have had an earlier write to a register.
+
+        A row names only the last write of each actor, so the notes must answer for that actor's earlier ones.
+        """
+        for actor, seq in row_context(image):
+            if not (seen := self.known.get(actor, 0)):
+                continue
+            if seq <= seen:
+                return True
+            if actor not in self._sent:
+                self._sent[actor] = self._notes.sent_registers(actor, seen)
+            if (sent := self._sent[actor]) is None or hash_of(key) in sent:
+                return True
+        return False
 
     # -- counter cells
 
     def _as_replayed(self, key: bytes, image: bytes) -> bytes | None:
         """Return the row to join, or None if it must wait for `reset_unknown`."""
         if row_kind(image) != CELL:
-            return image
+            return None if self._held.get(key) == image else image
         if self._late_resetters(image):  # RULE: a read-only node too withholds what the node that returns it will
             verdict = self._verdict(key)
             if not verdict.exact:

@@ -6,7 +6,11 @@ is a list of entries of three u64, the first of which is a seq of that actor:
 
     a counter cell        (seq, p, n) of each state that was sent
     a restamped register  (seq of the restamp, actor index and seq of the original write)
-    DELTAS                (target, gap, 0) of each delta: the notes have every state sent after `gap` up to `target`
+    DELTAS                (target, gap, 1) of each delta: the notes have every state sent after `gap` up to `target`;
+                          0 in place of the 1 if the notes are from 0.7.0, which lack the registers
+
+A note of sent registers has REGISTERS and a number in place of the hash. Its value is the actor's last event that the
+server had before the delta, followed by the hashes of the row keys.
 
 The hidden bucket's GC horizon holds the acknowledged events of the actors that have had notes. Its dots mean nothing.
 The store's lock guards all state.
@@ -15,7 +19,7 @@ The store's lock guards all state.
 from __future__ import annotations
 
 import struct
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 import xxhash
 
@@ -23,6 +27,7 @@ from crdtsync.clocks.vector import Clock, join, missing
 from crdtsync.errors import RowDamaged
 from crdtsync.kernels import row_payloads, values_set
 from crdtsync.rows import values
+from crdtsync.rows.txn import rows_below
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
@@ -34,8 +39,10 @@ PREFIX = "~crdtsync-sent:"  # of the hidden bucket's name; the real bucket's nam
 ENTRY = struct.Struct(">QQQ")
 ACTOR_DIGITS = 8
 DELTAS = b""  # in place of a row key
+REGISTERS = b"r"  # sorts after the hashes, so DELTAS is removed first and a partial removal shows
 REMOVED_MAX = 5000  # notes removed at once; writers wait meanwhile
 Entry = tuple[int, int, int]
+hash_of = xxhash.xxh3_64_intdigest  # of a register's row key
 
 
 class ReplayNotes:
@@ -46,6 +53,7 @@ class ReplayNotes:
         hidden = (held for held in core.numbered.values() if held.state == HIDDEN and held.name == self._name)
         self._held: Bucket | None = next(hidden, None)
         self.acknowledged: Clock = {} if self._held is None else dict(self._held.floor)  # saved with the next change
+        self._noted: dict[int, set[int]] = {}  # the writing actor -> its registers that have a note
 
     def get(self, actor: int, rowkey: bytes) -> list[Entry]:
         """Return the entries about a row, in ascending order. Corrupt notes are discarded: a replay reports the gap."""
@@ -58,14 +66,43 @@ class ReplayNotes:
 
     def put(self, notes: dict[tuple[int, bytes], list[Entry]]) -> None:
         """Replace the entries of each (actor, row key), in one WAL record. The caller has read them with `get`."""
+        self._put((at[0], _key(*at), b"".join(ENTRY.pack(*one) for one in entries)) for at, entries in notes.items())
+
+    def add_registers(self, actor: int, base: int, hashes: set[int]) -> int:
+        """Note the registers in a delta for a server that has the actor's events up to `base`. Count the new ones."""
+        noted = self._noted.get(actor, set())
+        if new := hashes - noted:
+            key = _head(actor) + REGISTERS + b"%x\0v" % self._last_seq(actor)
+            self._put([(actor, key, struct.pack(f">{len(new) + 1}Q", base, *sorted(new)))])
+        if actor == self._core.own_actor:
+            noted |= new
+            self._noted = {actor: noted}
+        return len(new)
+
+    def sent_registers(self, actor: int, seen: int) -> set[int] | None:
+        """Return the hashes of the registers that an actor's first `seen` events may have written; None if unknown."""
+        is_complete = any(target >= seen and not gap and full for target, gap, full in self.get(actor, DELTAS))
+        if self._held is None or not is_complete:
+            return None
+        try:
+            notes = [values.load(row_payloads(row[1])[0]) for row in rows_below(self._held, _head(actor) + REGISTERS)]
+        except RowDamaged:
+            self.clear()
+            return None
+        lists = (struct.unpack(f">{len(note) // 8}Q", note) for note in notes)
+        return {one for base, *hashes in lists if base < seen for one in hashes}
+
+    def _put(self, notes: Iterable[tuple[int, bytes, bytes]]) -> None:
         rows: dict[bytes, bytes | None] = {}
         clock: Clock = {}
-        for (actor, rowkey), entries in notes.items():
-            clock[actor] = clock.get(actor, 0 if self._held is None else self._held.clock.get(actor, 0)) + 1
-            packed = b"".join(ENTRY.pack(*entry) for entry in entries)
-            rows[_key(actor, rowkey)] = values_set(None, actor, clock[actor], values.encode(packed))
+        for actor, key, packed in notes:
+            clock[actor] = clock.get(actor, self._last_seq(actor)) + 1
+            rows[key] = values_set(None, actor, clock[actor], values.encode(packed))
         if rows:
             self._write(rows, clock)
+
+    def _last_seq(self, actor: int) -> int:
+        return 0 if self._held is None else self._held.clock.get(actor, 0)
 
     def last_seen(self, actor: int, rowkey: bytes, seen: int) -> Entry | None:
         """Return a cell's last state up to the actor's event `seen`, or None if the notes may lack it."""
@@ -92,7 +129,7 @@ class ReplayNotes:
         """Remove all notes."""
         if (held := self._held) is not None:
             self._core.wal.record(payload(record_types.STAGED, held.number, None, []), lambda: self._catalog.drop(held))
-            self._held = None
+            self._held, self._noted = None, {}
 
     def _write(self, rows: dict[bytes, bytes | None], clock: Clock) -> None:
         core, keys, images = self._core, list(rows), list(rows.values())
