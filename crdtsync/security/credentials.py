@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 import time
 from typing import Any
-from urllib.parse import unquote
 
 import grpc
 
@@ -85,8 +84,8 @@ def caller(context: Any, *, edges: bool = False) -> Identity:
 
 def peer_address(context: Any) -> tuple[str, int]:
     """Return the IP address and port from which a call over TCP comes."""
-    host, _, port = unquote(context.peer()).partition(":")[2].rpartition(":")
-    return host.strip("[]"), int(port)
+    host, _, port = context.peer().partition(":")[2].rpartition(":")
+    return host.removeprefix("%5B").removesuffix("%5D"), int(port)
 
 
 def node_certificate(context: Any) -> NodeCertificate | None:

@@ -15,9 +15,10 @@ import os
 import socket
 import struct
 import sys
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -26,18 +27,21 @@ Address = tuple[str, int]  # IP address and port
 ROOT = "uid 0"
 ANOTHER_USER = "another user"  # whom the system does not name
 MAPPED = "::ffff:"  # begins an IPv4 address in a socket of IPv6
-NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY = 4, 20
+NETLINK, NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY = 16, 4, 20
 ONE, ALL = 0x1, 0x301  # NLM_F_REQUEST, and with NLM_F_DUMP
 ERROR, DONE = 2, 3
-EVERY_STATE = 0xFFFFFFFF
+NO_FAILURE = (0, errno.ENOENT)
+LISTENING, EVERY_STATE = 10, 0xFFFFFFFF
 NO_COOKIE = b"\xff" * 8
 HEADER = struct.Struct("=IHH8x")  # nlmsghdr: length, type, flags
 REQUEST = struct.Struct("=BB2xI36s4x8s")  # inet_diag_req_v2: family, protocol, states, ends, cookie
 ENDS = struct.Struct(">HH16s16s")  # of inet_diag_sockid: both ports, then both addresses
-ANSWER = struct.Struct("=B3x36s24xII")  # inet_diag_msg: family, ends, uid, inode
+ANSWER = struct.Struct("=BB2x36s24xII")  # inet_diag_msg: family, state, ends, uid, inode
 ANSWER_BYTES_MAX = 32 * 1024
 PROCESSES_KNOWN = 1024
 
+# Opening a netlink socket costs more than a question.  They are kept by process id, since a fork must not share one.
+_idle_channels: defaultdict[int, list[int]] = defaultdict(list)
 _process_at: dict[Address, Any] = {}  # where psutil has last found a connected socket
 
 
@@ -58,12 +62,14 @@ def user_of(local: Address, remote: Address) -> str | None:
     """Return who has the socket at `local` that is connected to `remote`, or None if none is found."""
     local, remote = _plain(local), _plain(remote)
     if _has_sock_diag():
-        found = _ask_kernel(socket.AF_INET6 if ":" in local[0] else socket.AF_INET, ONE, local, remote)
-    elif (proc := _linux_proc()) is not None:
+        for _, state, _, uid, _ in _ask_kernel(ONE, local, remote):
+            if state != LISTENING:  # without such a connection, the kernel answers with a listener of that port
+                return f"uid {uid}"
+        return None
+    if (proc := _linux_proc()) is not None:
         found = _read_tables(proc, local[1]) or _read_tables(proc, local[1])  # a read can skip a line as others close
     else:
         found = _ask_last_process(local, remote) or _ask_processes(local[1])
-    # Without such a connection, the kernel answers with a listener of that port.
     return next((each.user for each in found if each.local == local and each.remote == remote), None)
 
 
@@ -71,8 +77,8 @@ def sockets_at(port: int) -> list[Socket]:
     """Return the sockets that listen at a port, and their connections."""
     if not _has_sock_diag():
         return _ask_processes(port) if (proc := _linux_proc()) is None else _read_tables(proc, port)
-    found = _ask_kernel(socket.AF_INET, ALL, ("0.0.0.0", port), ("0.0.0.0", 0))
-    return found + _ask_kernel(socket.AF_INET6, ALL, ("::", port), ("::", 0))
+    answers = _ask_kernel(ALL, ("0.0.0.0", port), ("0.0.0.0", 0)) + _ask_kernel(ALL, ("::", port), ("::", 0))
+    return [_socket_of(family, ends, uid) for family, _, ends, uid, _ in answers]
 
 
 def _plain(address: Address) -> Address:
@@ -89,42 +95,57 @@ def _has_sock_diag() -> bool:
         return False
     with socket.create_server(("127.0.0.1", 0)) as probe:
         try:
-            return bool(_ask_kernel(socket.AF_INET, ONE, probe.getsockname(), ("0.0.0.0", 0)))
+            return bool(_ask_kernel(ONE, probe.getsockname(), ("0.0.0.0", 0)))
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS):
                 raise
             return False
 
 
-def _ask_kernel(family: int, flags: int, local: Address, remote: Address) -> list[Socket]:
-    assert sys.platform == "linux"
+@lru_cache(maxsize=1024)
+def _request(flags: int, local: Address, remote: Address) -> bytes:
+    family = socket.AF_INET6 if ":" in local[0] else socket.AF_INET
     ends = ENDS.pack(local[1], remote[1], socket.inet_pton(family, local[0]), socket.inet_pton(family, remote[0]))
     request = REQUEST.pack(family, socket.IPPROTO_TCP, EVERY_STATE, ends, NO_COOKIE)
-    found = []
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG) as kernel:
-        kernel.send(HEADER.pack(HEADER.size + REQUEST.size, SOCK_DIAG_BY_FAMILY, flags) + request)
-        for answer in _answers(kernel):
-            its_family, ends, uid, inode = ANSWER.unpack_from(answer)
-            if uid or inode:  # both are 0 for a socket that no process has, whoever had it
-                port, remote_port, host, remote_host = ENDS.unpack(ends)
-                both = (_host(its_family, host), port), (_host(its_family, remote_host), remote_port)
-                found.append(Socket(*both, f"uid {uid}"))
-            if flags == ONE:
-                break
-    return found
+    return HEADER.pack(HEADER.size + REQUEST.size, SOCK_DIAG_BY_FAMILY, flags) + request
 
 
-def _answers(kernel: socket.socket) -> Iterator[bytes]:
+def _ask_kernel(flags: int, local: Address, remote: Address) -> list[tuple[int, int, bytes, int, int]]:
+    """Return the ANSWER for each socket.  Uid and inode are both 0 for one that no process has, whoever had it."""
+    idle = _idle_channels[os.getpid()]
+    try:
+        channel = idle.pop()
+    except IndexError:
+        channel = socket.socket(NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG).detach()
+    try:
+        os.write(channel, _request(flags, local, remote))
+        answers = _read_answers(channel, flags)
+    except BaseException:
+        os.close(channel)  # or the next question would get the rest of this answer
+        raise
+    idle.append(channel)
+    return [answer for answer in answers if answer[-2:] != (0, 0)]
+
+
+def _read_answers(channel: int, flags: int) -> list[tuple[int, int, bytes, int, int]]:
+    answers: list[tuple[int, int, bytes, int, int]] = []
     while True:
-        data, at = kernel.recv(ANSWER_BYTES_MAX), 0
+        data, at = os.read(channel, ANSWER_BYTES_MAX), 0
         while at < len(data):
             length, kind, _ = HEADER.unpack_from(data, at)
-            body, at = data[at + HEADER.size : at + length], at + length
+            body, at = at + HEADER.size, at + length
             if kind in (ERROR, DONE):
-                if (code := -int.from_bytes(body[:4], sys.byteorder, signed=True)) not in (0, errno.ENOENT):
+                if (code := -int.from_bytes(data[body : body + 4], sys.byteorder, signed=True)) not in NO_FAILURE:
                     raise OSError(code, os.strerror(code))
-                return
-            yield body
+                return answers
+            answers.append(ANSWER.unpack_from(data, body))
+        if flags == ONE:
+            return answers
+
+
+def _socket_of(family: int, ends: bytes, uid: int) -> Socket:
+    port, remote_port, host, remote_host = ENDS.unpack(ends)
+    return Socket((_host(family, host), port), (_host(family, remote_host), remote_port), f"uid {uid}")
 
 
 def _host(family: int, packed: bytes) -> str:
