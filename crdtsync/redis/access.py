@@ -15,7 +15,7 @@ from crdtsync.redis.commands.spec import Command
 from crdtsync.redis.database import Database
 from crdtsync.redis.limits import NAME_BYTES_MAX
 from crdtsync.redis.parser import Request
-from crdtsync.security.loopback import ENABLE_ACCESS
+from crdtsync.security.loopback import way_in
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
@@ -41,6 +41,7 @@ class Access:
 
     def __init__(self, node: Node, needs_login: bool) -> None:
         self.guard, self._needs_login = guard_of(node), needs_login
+        self._way_in = way_in(node.config, "which is the client's password")
 
     @property
     def is_open(self) -> bool:
@@ -69,7 +70,7 @@ class Access:
     def check_own_user(self, session: Caller) -> None:
         """Raise Denied for another user of the machine, while no login would keep that user out."""
         if session.distrust and not self.guard.enabled:
-            raise Denied(session.distrust, hint=f"{ENABLE_ACCESS}, which is the client's password.", changed="")
+            raise Denied(session.distrust, hint=self._way_in, changed="")
 
     def check_user(self, session: Caller) -> None:
         """Raise Denied unless the session may use the commands that name no key."""

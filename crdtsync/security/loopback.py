@@ -8,13 +8,20 @@ An answer holds for one connection.  It is never kept by address, since another 
 
 from __future__ import annotations
 
-from crdtsync.config import is_loopback, split_address
+from crdtsync.config import Config, is_loopback, split_address
 from crdtsync.support.portable import socket_owners
 from crdtsync.support.portable.socket_owners import ROOT, Address, own_user
 
 EVERY_INTERFACE = ("0.0.0.0", "::")
-ENABLE_ACCESS = "Run it as the node's user. Or have that user run `crdtsync access enable` and give you a token"
 TRUST_PORT = "If that is the right node, use TLS on both sides, or trust the port with insecure=True or --insecure."
+
+
+def way_in(config: Config, use_of_token: str) -> str:
+    """Return the advice for a client that a node with these settings has refused."""
+    if config.is_edge:
+        return "Run it as the node's user. An edge node has no access control, so it takes no tokens."
+    with_token = f"have that user run `crdtsync access enable` and give you a token, {use_of_token}"
+    return f"Run it as the node's user. Or {with_token}."
 
 
 def loopback_address(address: str) -> Address | None:

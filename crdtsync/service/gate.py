@@ -29,7 +29,7 @@ from crdtsync.access import (
 from crdtsync.access.policy import EVERYTHING
 from crdtsync.errors import Denied, StartingOver
 from crdtsync.security.credentials import caller, node_certificate, peer_address
-from crdtsync.security.loopback import ENABLE_ACCESS, distrust_caller
+from crdtsync.security.loopback import distrust_caller, way_in
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
@@ -104,6 +104,7 @@ class Gate:
     def __init__(self, node: Node) -> None:
         self.guard = guard_of(node)
         self._registry = self.guard.registry
+        self._way_in = way_in(node.config, "for --token-file or connect(token=...)")
         self._revocations = None if node.tls is None else node.tls.revocations
 
     def admit(self, method: str, context: Any) -> bool:
@@ -126,7 +127,7 @@ class Gate:
             return self.identify(context)
         if (listener := _UNPROVEN_AT.get()) is not None:
             if reason := distrust_caller(peer_address(context), listener):
-                raise Denied(reason, hint=f"{ENABLE_ACCESS}, for --token-file or connect(token=...).")
+                raise Denied(reason, hint=self._way_in)
             _UNPROVEN_AT.set(None)
         return None
 

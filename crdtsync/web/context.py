@@ -15,7 +15,7 @@ from crdtsync.listener.asgi import CONNECTION_NOTES, PEER_CERTIFICATE, App, Mess
 from crdtsync.node.health import Health
 from crdtsync.node.node import Node
 from crdtsync.security.identity import EDGE, client_in
-from crdtsync.security.loopback import ENABLE_ACCESS, distrust_caller
+from crdtsync.security.loopback import distrust_caller, way_in
 from crdtsync.security.revocations import NodeCertificate
 from crdtsync.support.threads import ThreadPool
 from crdtsync.web.limits import UserLimits
@@ -93,7 +93,8 @@ class Context:
             return
         certificate = scope["state"].get(PEER_CERTIFICATE)
         if (reason := distrust(scope)) and (certificate is None or client_in(certificate).role == EDGE):
-            raise Denied(reason, hint=f"{ENABLE_ACCESS}, for the console or the header `Authorization: Bearer TOKEN`.")
+            use = "for the console or the header `Authorization: Bearer TOKEN`"
+            raise Denied(reason, hint=way_in(self.serving()[0].config, use))
 
     def check_enforced(self) -> None:
         """Raise Unavailable if end users could log in and access control is off, which would let everyone in."""

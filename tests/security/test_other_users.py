@@ -140,6 +140,19 @@ def test_a_port_that_has_changed_hands_proves_nothing(enter):
     assert "uid 65534" in loopback.distrust_caller(caller, listener)
 
 
+def test_a_forked_child_asks_the_kernel_through_a_socket_of_its_own(enter, monkeypatch):
+    server = enter(socket.create_server(("127.0.0.1", 0)))
+    ends = enter(socket.create_connection(server.getsockname())).getsockname(), server.getsockname()
+    assert not loopback.distrust_caller(*ends)
+    inherited = list(socket_owners._idle_channels[os.getpid()])
+    with monkeypatch.context() as child:
+        child.setattr(os, "getpid", lambda: -1)
+        assert not loopback.distrust_caller(*ends)
+    (own,) = socket_owners._idle_channels.pop(-1)
+    os.close(own)
+    assert own not in inherited
+
+
 def test_root_is_trusted_by_every_user(enter, monkeypatch):
     server = enter(socket.create_server(("127.0.0.1", 0)))
     client = enter(socket.create_connection(server.getsockname()))
@@ -326,6 +339,12 @@ def test_redis_runs_no_command_of_another_user_without_access_control(node, ente
     guard.registry.set_enabled(False)
     assert own("PUBLISH c secret") == 0
     assert refused(other("PING"), "uid 65534")
+
+
+def test_an_edge_node_does_not_advise_the_tokens_that_it_cannot_take(node, enter):
+    edge = enter(crdtsync.open(None, role="edge", join=node.address, **QUICK))
+    other = enter(Wire(enter(OtherUser(enter(serve_redis(edge, ANY_PORT)).address)).address))
+    assert refused(other("GET salary"), "Run it as the node's user. An edge node has no access control")
 
 
 # -- TLS
