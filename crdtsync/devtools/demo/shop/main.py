@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import logging
 import os
+import secrets
 import shutil
 import tempfile
 import time
@@ -101,6 +102,9 @@ def _set_up(stack: ExitStack, groceries: Groceries, erp: Erp, folder: Path, cons
     ending = scale.household_ending
     topics = 1 if scale.is_long else 2
     shopify = stack.enter_context(ShopifyStandIn(topics=("orders/create", "products/update")[:topics]))
+    # The machine's other users know the default secrets, and could write to the hub with them.
+    shopify.access_token, shopify.client_secret = secrets.token_hex(16), secrets.token_hex(16)
+    shopify.webhook_secret = shopify.client_secret
     woo = stack.enter_context(WooCommerceStandIn(topics=("order.created", "product.updated")[:topics]))
     if scale.is_long:
         narrator.say("In a run this long, only orders come by webhook. Products are polled.")
