@@ -38,7 +38,7 @@ from crdtsync.node.machine import Machine
 from crdtsync.node.refusals import Refusals
 from crdtsync.node.rounds import EdgeRounds, MemberRounds
 from crdtsync.node.sessions import Sessions
-from crdtsync.node.warnings import NodeWarning, node_warnings
+from crdtsync.node.warnings import NodeWarning, node_warnings, of_dropped_ends
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster import compatibility
 from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT
@@ -384,7 +384,8 @@ class Network:
     def warnings(self) -> list[NodeWarning]:
         """Return what keeps the node from replicating, or soon will. Never blocks."""
         members = self._store.identity.members()
-        return node_warnings(self._store.node, self.state, members, self._refused_peers, self.tls)
+        lost = of_dropped_ends(self._store.node, self._store.dropped_ends())
+        return node_warnings(self._store.node, self.state, members, self._refused_peers, self.tls) + lost
 
     def ended(self) -> bool:
         """Return whether the engine thread has ended unexpectedly."""
