@@ -22,7 +22,7 @@ from crdtsync.security.validity import BACKDATED
 from crdtsync.storage.util.atomic_file import check_free, opened
 from crdtsync.storage.wal.mmap_disk import sync_directory
 from crdtsync.support.portable import locks
-from crdtsync.support.portable.files import open_file
+from crdtsync.support.portable.files import make_private_folder, open_file
 
 if TYPE_CHECKING:
     from crdtsync.security.issue import Pair
@@ -263,7 +263,7 @@ def _save_pair(
 
     `check` gets the two temporary files, and may raise before they replace anything.
     """
-    cert.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_private_folder(cert.parent)
     with _locked(cert.parent):
         for path in (cert, key):
             check_free(path, force)

@@ -16,6 +16,7 @@ from crdtsync.hub.config.file import load, parse
 from crdtsync.hub.config.toml_text import TomlText, table_text
 from crdtsync.hub.spec import Addition, HubConfig, Keys
 from crdtsync.support.portable import sync_directory, sync_file
+from crdtsync.support.portable.files import open_private
 
 BYTE_ORDER_MARK = "\ufeff"
 OF_MODEL = ("table_like", "schema", "follow_renames", "follow_drops")  # a flow's keys that need its model's system
@@ -197,7 +198,8 @@ def write_file(path: Path, text: str) -> None:
     """
     data = text.encode()
     if not path.is_file():
-        path.write_bytes(data)
+        with open_private(path) as new:  # it may get passwords
+            new.write(data)
         return
     with path.open("r+b") as file, _spare_copy(path.resolve(), data):
         missing = len(data) - file.seek(0, os.SEEK_END)

@@ -46,6 +46,7 @@ from crdtsync.hub.spec import (
     Table,
     Written,
 )
+from crdtsync.support import utf8
 
 T = TypeVar("T", bound=Table)
 
@@ -110,11 +111,11 @@ def _load(file: Path, path: Path, environment: Mapping[str, str] | None, if_unre
 def read_text(file: Path, path: Path, if_unreadable: str) -> str:
     """Raises ConfigError, whose message names the `file` as `path`."""
     try:
-        return file.read_text(encoding="utf-8-sig")
+        return utf8.decode(file.read_bytes())
     except OSError as error:
         raise _error(f"Cannot read {path}: {error.strerror}. {if_unreadable}") from None
-    except UnicodeDecodeError:
-        raise _error(f"{path} is not UTF-8. Save it in that encoding.") from None
+    except ValueError as error:
+        raise _error(f"{path}: {error}.") from None
 
 
 def parse(text: str, path: Path = Path("hub.toml"), environment: Mapping[str, str] | None = None) -> HubConfig:

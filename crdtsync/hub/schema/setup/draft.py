@@ -37,6 +37,7 @@ from crdtsync.hub.schema.setup.selection import select
 from crdtsync.hub.schema.setup.targets import target_of
 from crdtsync.hub.schema.setup.text import hub_text, systems_text
 from crdtsync.hub.spec import HubConfig
+from crdtsync.support.portable.files import make_private_folder
 
 
 def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outcome:
@@ -53,7 +54,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
         raise Rejected("Delta Lake is only written. Leave the lake out, and then add it with `hub init --to`.")
     if source.file is not None and not source.file.is_file():
         raise NotFound(f"The database {source.file} does not exist. Correct --from.")
-    path.parent.mkdir(parents=True, exist_ok=True)
+    make_private_folder(path.parent)
     with connected_to(source, path, insecure=request.insecure) as connector:
         catalogue = connector.catalogue()
         selection = select(catalogue, request.tables)
@@ -158,7 +159,7 @@ def _keep_ids(
 def _write_shop_file(path: Path, shop: shops.ShopAddress, request: Request) -> Outcome:
     system = shops.system_text(path, shop, request)
     database = shop_database(request.targets[0], shop.name, path.parent)
-    path.parent.mkdir(parents=True, exist_ok=True)
+    make_private_folder(path.parent)
     with connected_to(database, path, insecure=request.insecure) as connector:
         tables = shops.choose_tables(connector.catalogue())
     systems = [system, systems_text([database], insecure=request.insecure, replica_identity=False)]
