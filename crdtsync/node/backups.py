@@ -136,7 +136,7 @@ class Backups:
             raise self._local.refused(error) from None
         self._local.wait_durable()
         self._store.counters["backups_merged"] += 1
-        text = "%s: backup merged: %d rows changed, %d conflicts, %d registers rewritten, %d cells deleted again"
+        text = "%s: backup merged: %d rows changed, %d conflicts, %d registers rewritten, %d rows held in rescue files"
         log.info(text, self._store.node, done.rows, done.conflicts, done.rewritten, done.deleted)
         return done
 

@@ -96,7 +96,7 @@ class Store:
 
         self.backups = BackupSource(core, checkpointer)
         self.loader = BackupLoader(core, catalog, applier, checkpointer)
-        self.merger = BackupMerger(core, catalog, identity, applier)
+        self.merger = BackupMerger(core, catalog, identity, applier, self.resync)
         self._begin_incarnation(ending, recovery.position.segment)
 
     @classmethod

@@ -20,6 +20,7 @@ from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_col
 from tests.backup.test_cluster import agree, listening
 from tests.backup.test_incremental import random_write
 from tests.lengths import long_share
+from tests.storage.test_fold import each_as_a_new_actor, retire
 from tests.system.integration.waiting import until
 
 
@@ -45,6 +46,11 @@ def lost_write(tmp_path: Path, **settings: object) -> Iterator[Node]:
         node.backup(tmp_path / "b")
     with opened(tmp_path / "copy", **settings) as node:
         yield node
+
+
+def held(node: Node) -> dict[str, Any]:
+    objects = [one for file in node.rescue.show() for one in file["objects"]]
+    return {"/".join([one["key"], *one["path"]]): one["value"] for one in objects}
 
 
 def test_merging_data_that_the_node_already_has_changes_nothing(tmp_path: Path) -> None:
@@ -95,6 +101,7 @@ def test_rows_deleted_and_collected_since_the_backup_stay_deleted(tmp_path: Path
         assert "to go" not in node.orset("tags") and not node.lwwregister("old").exists
         assert len(node.orset("long")) == 0 and node.map("product").fields() == ["sizes"]
         assert node.pncounter("cell").value == 0 and done.deleted == 1  # the deleted 7 cannot be split from the 10
+        assert held(node) == {"cell": 10}
         assert node.pncounter("lost").value == 5 and "lost" in node.orset("tags")
         assert node.lwwregister("price").value == "lost"
         digest = node.digest()
@@ -132,6 +139,68 @@ def test_a_register_below_the_stamp_floor_is_written_again(tmp_path: Path) -> No
         agree(node, other)
         assert other.lwwregister("lost").value == "value"
         assert other.restore(tmp_path / "b").rows == 0
+
+
+@pytest.mark.parametrize("log_reaches", [True, False])
+def test_a_register_that_was_deleted_after_the_backups_write_is_held(tmp_path: Path, log_reaches: bool) -> None:
+    with opened(tmp_path / "a", collect_interval=3600) as node:
+        node.backup(tmp_path / "first")
+        node.lwwregister("price").set(1)
+        node.map("product")["name"] = "Fig"
+    shutil.copytree(tmp_path / "a", tmp_path / "copy")
+    with opened(tmp_path / "a", collect_interval=3600) as node:
+        node.lwwregister("price").set(2)
+        node.map("product")["name"] = "Dried fig"
+        node.lwwregister("new").set(3)
+        node.backup(tmp_path / "b")
+    with opened(tmp_path / "copy") as node:
+        node.delete("price")
+        node.delete("product")
+        until(tombstones_collected(node), SECONDS)
+        if not log_reaches:
+            with node._store.lock:
+                node._store.core.deletions.clear("default")
+        assert node.restore(tmp_path / "b").deleted == 2
+        assert list(node.keys()) == ["new"] and held(node) == {"price": 2, "product/name": "Dried fig"}
+        node.rescue.replay(*node.rescue.names())
+        assert (node.get("price"), node.get("product")) == (2, {"name": "Dried fig"})
+
+
+@pytest.mark.parametrize("order", ["xy", "yx"])
+def test_the_later_write_wins_in_whichever_order_two_backups_are_merged(tmp_path: Path, order: str) -> None:
+    for name in "xy":
+        with opened(None) as source:
+            source.lwwregister("price").set(name)
+            source.backup(tmp_path / name)
+    with opened(None) as node:
+        node.backup(tmp_path / "own")
+        node.lwwregister("other").set(1)
+        node.delete("other")
+        until(tombstones_collected(node), SECONDS)
+        for name in order:
+            node.restore(tmp_path / name)
+        assert node.get("price") == "y" and not held(node)
+
+
+@pytest.mark.parametrize("resets", [False, True], ids=["increment", "reset"])
+@pytest.mark.parametrize("is_folded", [False, True])
+def test_a_backups_change_of_a_retired_cell_is_exact_or_held(tmp_path: Path, is_folded: bool, resets: bool) -> None:
+    with opened(tmp_path / "a", collect_interval=3600) as node:
+        node.backup(tmp_path / "first")
+        node.pncounter("c").increment(5)
+        node.backup(tmp_path / "before")
+        node.pncounter("c").reset() if resets else node.pncounter("c").increment(100)
+        node.backup(tmp_path / "b")
+    restore(tmp_path / "before", tmp_path / "copy", new_cluster=True)
+    with opened(tmp_path / "copy", retire_after=0, **({"cells_kept": 1} if is_folded else {})) as node:
+        for _ in each_as_a_new_actor(node, range(3)):
+            retire(node)
+            node.pncounter("c").increment(1)
+        retire(node)
+        until(tombstones_collected(node), SECONDS)
+        node.restore(tmp_path / "b")
+        expected = (8, ["c"]) if is_folded else (3 if resets else 108, [])
+        assert (node.get("c"), list(held(node))) == expected
 
 
 def test_merge_on_any_member_reaches_the_cluster(tmp_path: Path) -> None:

@@ -331,8 +331,9 @@ def merge(remote: Remote, files: tuple[Path, ...], keys: Keys) -> None:
         for chain in chains_to_merge(files, operator, keys):
             done.update(_merge_chain(operator, chain, keys))
     lines = [f"{done['rows']:,} rows changed, {done['conflicts']:,} conflicts."]
-    if done["rewritten"] or done["deleted"]:
-        lines.append(f"{done['rewritten']:,} registers rewritten, {done['deleted']:,} counter cells deleted again.")
+    if done["deleted"]:
+        held = f"{done['deleted']:,} rows were not merged, because they may have been deleted or counted already."
+        lines.append(f"{held} Review them with `crdtsync rescue show --contents --output json`.")
     remote.printer.one(dict(done), lines)
 
 

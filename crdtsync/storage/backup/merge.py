@@ -5,10 +5,10 @@ replica, a backup cannot do a full resync, so the two cases that would force one
 
 - The backup's source collected tombstones that we never saw (its GC horizon is beyond our version vector). We could not
   pass those deletions on, so the merge is refused, unless this node is alone in its cluster and the bucket is empty.
-- We collected tombstones that the backup has not seen. A row that is absent here and has an unseen event is then
-  ambiguous in two cases, which a new event of ours settles for all members. A counter cell that we saw in part and
-  deleted is deleted again, because the size of that part is unknown. A register at or below the stamp floor is
-  rewritten above it, because otherwise one member could accept it and another not.
+- We collected tombstones or folded counters, and the backup has not seen that. What cannot be decided then is *held*:
+  it is left out of the merge, and saved in a rescue file for a person to decide. That is a register which may have
+  been deleted (`late_registers`), a cell that we saw in part and have collected, because the size of that part is
+  unknown, and the reset of a counter whose amounts have moved between its cells.
 """
 
 from __future__ import annotations
@@ -16,17 +16,21 @@ from __future__ import annotations
 import msgspec
 
 from crdtsync.clocks.vector import Clock, covers
-from crdtsync.datatypes.expiry import restamped
 from crdtsync.datatypes.features import first_need
 from crdtsync.errors import BackupMismatch
-from crdtsync.kernels import CELL, LATEST, cell_reset, latest_set, row_cell, row_dead, row_kind, row_latest
+from crdtsync.kernels import CELL, LATEST, cell_reset, row_kind
 from crdtsync.membership.records import counted
 from crdtsync.rows.packed import Row
-from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.backup.doubts import BackupDoubts
+from crdtsync.storage.bucket import Bucket, is_beyond
 from crdtsync.storage.catalog import Catalog, refuse_damaged
 from crdtsync.storage.core import Core
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.delta_apply import DeltaApplier
+from crdtsync.storage.sync.late_registers import as_held, is_late, is_overtaken, lift, withdraw
+from crdtsync.storage.sync.rescue_cells import NO_BASE, with_base
+from crdtsync.storage.sync.rescue_file import rescue_name
+from crdtsync.storage.sync.resync import Resync
 from crdtsync.storage.sync.validate import ValidatedChunk
 
 
@@ -36,7 +40,7 @@ class Merged(msgspec.Struct):
     rows: int = 0  # rows that changed
     conflicts: int = 0  # LWW registers where neither side had seen the other's write
     rewritten: int = 0  # registers rewritten above the stamp floor
-    deleted: int = 0  # counter cells that had been deleted here and were deleted again
+    deleted: int = 0  # rows that were held in a rescue file, because they may have been deleted or counted already
 
     def add(self, other: Merged) -> None:
         """Add the outcome of another bucket."""
@@ -47,8 +51,9 @@ class Merged(msgspec.Struct):
 class BackupMerger:
     """Merges backups into a store that is in use."""
 
-    def __init__(self, core: Core, catalog: Catalog, identity: Identity, applier: DeltaApplier) -> None:
+    def __init__(self, core: Core, catalog: Catalog, identity: Identity, applier: DeltaApplier, resync: Resync) -> None:
         self._core, self._catalog, self._identity, self._applier = core, catalog, identity, applier
+        self._resync = resync
 
     def merge(self, name: str, staged: list[ValidatedChunk], clock: Clock, floor: Clock, stamp_floor: int) -> Merged:
         """Atomically join the part of a backup's bucket that lies beyond our version vector.
@@ -75,8 +80,7 @@ class BackupMerger:
                 refuse_damaged(bucket)
                 target = core.actors.to_indexes(clock)
                 merged = Merged()
-                if not covers(clock, self._catalog.floor(name)):
-                    rows = self._settle_ambiguous(bucket, rows, target, merged)
+                rows = self._settle(bucket, rows, target, merged, not covers(clock, self._catalog.floor(name)))
                 horizon = core.actors.to_indexes(floor) if inherited else {}
                 applied = self._applier.join(bucket, rows, target, horizon, stamp_floor if inherited else 0, True)
             merged.rows, merged.conflicts = applied.rows, applied.conflicts
@@ -98,34 +102,42 @@ class BackupMerger:
             )
         return True
 
-    def _settle_ambiguous(self, bucket: Bucket, rows: list[Row], target: Clock, merged: Merged) -> list[Row]:
-        """Return the rows, with an event of our own added to each ambiguous one and to the version vector `target`."""
-        settled = []
-        for key, image in rows:
-            if not self._is_ambiguous(bucket, key, image):
-                settled.append((key, image))
-                continue
-            actor = self._event_actor()
-            seq = target[actor] = max(target.get(actor, 0), bucket.clock.get(actor, 0)) + 1
-            if row_kind(image) == CELL:
-                merged.deleted += 1
-                settled.append((key, cell_reset(image, actor, seq)))
-            else:
-                merged.rewritten += 1
-                stamp, _, _, value, _ = row_latest(image)
-                stamp = self._core.hybrid.stamp(max(stamp, bucket.stamp_floor))
-                settled.append((key, latest_set(image, actor, seq, stamp, value, restamped(image))))
-        return settled
+    def _settle(self, bucket: Bucket, rows: list[Row], target: Clock, merged: Merged, is_behind: bool) -> list[Row]:
+        """Return the rows to join, and save those that are held. Our new events on them are added to `target`."""
+        backup = BackupDoubts(self._core, bucket, dict(target))
+        settled, held = [], []
 
-    def _is_ambiguous(self, bucket: Bucket, key: bytes, image: bytes) -> bool:
-        kind = row_kind(image)
-        if kind not in (CELL, LATEST) or row_dead(image) or bucket.get(key) is not None:
-            return False
-        if kind == CELL:
-            owner, start, seq, *_ = row_cell(image)
-            return start <= bucket.clock.get(owner, 0) < seq
-        stamp, actor, seq, _, _ = row_latest(image)
-        return seq > bucket.clock.get(actor, 0) and stamp <= bucket.stamp_floor
+        def event() -> tuple[int, int]:
+            actor = self._event_actor()
+            target[actor] = max(target.get(actor, 0), bucket.clock.get(actor, 0)) + 1
+            return actor, target[actor]
+
+        for key, image in rows:
+            if row_kind(image) == CELL:
+                ours = bucket.get(key)
+                if is_behind and ours is None and backup.is_seen_in_part(image):
+                    held.append((key, image))
+                    image = cell_reset(image, *event())
+                elif backup.meets_fold(key, image):
+                    held.append((key, image))
+                    image = image if ours is None else with_base(image, NO_BASE)
+            elif row_kind(image) == LATEST and is_beyond(image, bucket.clock):
+                ours, floor = bucket.get(key), bucket.stamp_floor
+                late = is_behind and is_late(image, ours, floor)
+                if late and backup.may_be_deleted(key, image):
+                    held.append((key, as_held(image)))
+                    image = withdraw(image, *event())
+                elif late or is_overtaken(image, ours):
+                    merged.rewritten += 1
+                    image = lift(ours, floor, image, *event())
+            settled.append((key, image))
+        if held:
+            merged.deleted = len(held)
+            # The bucket's events grow with each merge, so only a merge that failed has its file replaced.
+            name = f"{rescue_name(self._core.start, bucket.number)}-{sum(bucket.clock.values()):x}-replay"
+            self._resync.write_rescue_file(name, bucket, sorted(held), bucket.clock)
+            self._core.counters["rows_rescued"] += len(held)
+        return settled
 
     def _event_actor(self) -> int:
         """Return the index of this incarnation's actor, creating it if necessary."""
