@@ -80,7 +80,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     join: tuple[str, ...] = ()  # addresses of members through which this node joins the cluster
     bootstrap_expect: int = 0  # number of empty nodes that start a new cluster together; they find each other through
     # the addresses in `join`; with 0, a node with such addresses can only join an existing cluster
-    insecure: bool = False  # allow plaintext on non-loopback addresses
+    insecure: bool = False  # allow plaintext on non-loopback addresses, and to loopback ports of other users
     tls_ca: str = ""  # PEM file of trusted certificate authorities; with tls_cert and tls_key it turns TLS on
     tls_cert: str = ""  # PEM file of this node's certificate, followed by any intermediate certificates
     tls_key: str = ""  # PEM file of the certificate's private key, not encrypted
@@ -400,7 +400,7 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     shuffle: bool = False  # start with a random address instead of the first, to spread clients over nodes
 
     # -- security
-    insecure: bool = False  # allow plaintext on non-loopback addresses
+    insecure: bool = False  # allow plaintext on non-loopback addresses, and to loopback ports of other users
     tls_ca: str = ""  # PEM file of trusted certificate authorities; with tls_cert and tls_key it turns TLS on
     tls_cert: str = ""  # PEM file of this client's certificate
     tls_key: str = ""  # PEM file of the certificate's private key, not encrypted
