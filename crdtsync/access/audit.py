@@ -1,14 +1,20 @@
-"""The audit log of one node: queues entries, appends them to the node's chains, and reads those of the cluster."""
+"""The audit log of one node: queues entries, appends them to the node's chains, and reads those of the cluster.
+
+An action's entry has its outcome, so it is written after the action. A note that the action has begun goes into the
+write-ahead log before it. If a crash comes in between, that note becomes the entry.
+"""
 
 from __future__ import annotations
 
 import heapq
 import logging
+import secrets
 import threading
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import UTC, datetime
-from itertools import islice
+from itertools import count, islice
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -19,10 +25,13 @@ from crdtsync.access.actions import AUDIT_BUCKET
 from crdtsync.access.chain import ACTIONS, TRAFFIC, Entry, Head
 from crdtsync.access.policy import LOCAL, Principal
 from crdtsync.access.registry import TOKEN, WEB_TOKEN
+from crdtsync.datatypes import lwwregister
 from crdtsync.errors import CrdtsyncError
+from crdtsync.rows import keys, values
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
+    from crdtsync.rows.txn import Verb
 
 log = logging.getLogger("crdtsync.audit")
 RETENTION = {ACTIONS: 400 * 86_400, TRAFFIC: 30 * 86_400}  # seconds
@@ -35,9 +44,10 @@ WINDOW = 60.0  # seconds over which repeated events are counted
 END_USER_WINDOW = 3600.0  # likewise for end users, who are many
 BURST = {"denied": 10, "ok": 1}  # repeated events per window that get their own entry, by outcome
 KINDS_MAX = 1000  # kinds of repeated events that are counted separately
-INTERVAL = 0.2  # seconds between background writes
+INTERVAL = 0.2  # seconds between two looks at the windows
 RETRY_INTERVAL = 2.0  # likewise, while the store rejects writes
 TAIL_MAX = 10_000
+UNKNOWN = "The node stopped before it had recorded the outcome."
 Kind = tuple[str, ...]
 
 
@@ -72,11 +82,37 @@ class AuditLog:
         self._heads: dict[str, Head] = {}
         self._thread: threading.Thread | None = None
         self._failing = False
+        self._queued = threading.Event()
+        self._begun = f"{chain.BEGUN}{chain.chain_id(node.name, ACTIONS)}/"
+        self._own_notes, self._numbers = f"{self._begun}{secrets.token_hex(8)}/", count()
+        self._ended: dict[int, str] = {}  # by the identity of a queued entry, the note that it replaces
+        self._has_recovered = False
 
     # -- recording
 
-    def record(self, who: Principal, action: str, target: str = "", outcome: str = "ok", detail: str = "") -> None:
-        """Queue an entry. No argument may contain a stored value or a secret.
+    def begin(self, who: Principal, action: str, target: str = "") -> str:
+        """Note an action before it runs. Return the note's key, for `record` or `cancel`."""
+        if who.login is not None:
+            return ""
+        key, entry = f"{self._own_notes}{next(self._numbers)}", self._entry(who, action, target, "requested", UNKNOWN)
+        self._write_note(lwwregister.SET, key, values.encode(msgspec.json.encode(entry).decode()))
+        return key
+
+    def cancel(self, begun: str) -> None:
+        """Remove the note of an action that has not run after all."""
+        if begun:
+            self._write_note(lwwregister.CLEAR, begun, None)
+
+    def _write_note(self, verb: Verb, key: str, payload: bytes | None) -> None:
+        """It does not wait for the disk: whatever makes the action's write durable covers the note too."""
+        write = verb, keys.top(key, lwwregister.CODE), payload
+        with suppress(CrdtsyncError):  # an operator must be able to repair a node whose disk is full
+            self._node.local.apply_batch(AUDIT_BUCKET, [write], wait=False)
+
+    def record(
+        self, who: Principal, action: str, target: str = "", outcome: str = "ok", detail: str = "", begun: str = ""
+    ) -> None:
+        """Queue an entry. No argument may contain a stored value or a secret. `begun` is from `begin`.
 
         What an end user does is counted instead, so that they cannot push administrative entries out of retention.
         """
@@ -84,7 +120,7 @@ class AuditLog:
             self.count(who, action, target, outcome, detail=detail)
             return
         with self._lock:
-            self._queue(self._entry(who, action, target, outcome, detail))
+            self._queue(self._entry(who, action, target, outcome, detail), begun)
 
     def count(self, who: Principal, action: str, target: str, outcome: str, group: str = "", detail: str = "") -> None:
         """Record a frequent event.
@@ -113,9 +149,12 @@ class AuditLog:
             detail=_text(detail),
         )  # fmt: skip
 
-    def _queue(self, entry: Entry) -> None:
+    def _queue(self, entry: Entry, begun: str = "") -> None:
         if len(self._queues[entry.chain]) < QUEUE_MAX:
             self._queues[entry.chain].append(entry)
+            if begun:
+                self._ended[id(entry)] = begun
+            self._queued.set()
         else:
             self._dropped += entry.count
         if self._thread is None:
@@ -132,7 +171,11 @@ class AuditLog:
 
     def _run(self) -> None:
         while True:
-            time.sleep(RETRY_INTERVAL if self._failing else INTERVAL)
+            if self._failing:
+                time.sleep(RETRY_INTERVAL)
+            else:
+                self._queued.wait(INTERVAL)
+            self._queued.clear()
             self.flush()
             with self._lock:
                 if self._node.closed or not (
@@ -140,6 +183,11 @@ class AuditLog:
                 ):
                     self._thread = None
                     return
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether a response has to wait for `flush`."""
+        return not self._failing and any(self._queues.values())
 
     def flush(self, counts: bool = False) -> None:
         """Write the queued entries to disk; with `counts`, also the counts of the open windows, as before closing.
@@ -156,6 +204,7 @@ class AuditLog:
                     self._queue(replace(lost, count=self._dropped))
                     self._dropped = 0
             try:
+                self._recover()
                 for kind, queue in self._queues.items():
                     for _ in range(0, len(queue), BATCH):
                         entries = queue[:BATCH]
@@ -165,6 +214,17 @@ class AuditLog:
                 self._failing = False
             except CrdtsyncError as error:
                 self._failed(error)
+
+    def _recover(self) -> None:
+        """Queue the notes that an earlier start of the node has left."""
+        if self._has_recovered:
+            return
+        notes = list(self._node.bucket(AUDIT_BUCKET).items(self._begun))
+        with self._lock:
+            for item in notes:
+                if not item.key.startswith(self._own_notes) and (entry := chain.decode(item.value, Entry)):
+                    self._queue(entry, item.key)
+        self._has_recovered = True
 
     def _failed(self, error: CrdtsyncError) -> None:
         if self._node.closed or self._node.state in ("leaving", "left"):
@@ -189,8 +249,12 @@ class AuditLog:
                 head = Head(name, kind, entry.seq, entry.hash)
                 lines.append(msgspec.json.encode(entry).decode())
                 bucket.lwwregister(chain.key_of(entry)).set(lines[-1])
+                if begun := self._ended.get(id(queued)):
+                    bucket.lwwregister(begun).clear()
             bucket.lwwregister(chain.HEADS + own).set(msgspec.json.encode(head).decode())
         self._heads[kind] = head
+        for queued in entries:
+            self._ended.pop(id(queued), None)
         for line in lines:
             log.info("%s", line)
 

@@ -7,6 +7,7 @@ audit bucket has these keys, where CHAIN is a digest of the node's name and the 
     entries/CHAIN/POSITION/HASH   register: an entry as JSON; POSITION descends, so the newest entry is first
     heads/CHAIN                   register: the chain's Head
     trimmed/CHAIN                 OR-Set: its greatest element is the last position removed by retention
+    begun/CHAIN/RUN/NUMBER        register: the entry of an action that is under way; RUN is random for each start
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from crdtsync.node.bucket import Bucket
 
 ACTIONS, TRAFFIC = "actions", "traffic"
-ENTRIES, HEADS, TRIMMED = "entries/", "heads/", "trimmed/"
+ENTRIES, HEADS, TRIMMED, BEGUN = "entries/", "heads/", "trimmed/", "begun/"
 SEQ_MAX = 16**12 - 1
 PROBLEMS_MAX = 20  # reported for one chain
 T = TypeVar("T")

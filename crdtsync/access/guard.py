@@ -14,8 +14,8 @@ import shlex
 import threading
 import time
 import weakref
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.access.actions import (
@@ -53,6 +53,8 @@ if TYPE_CHECKING:
     from crdtsync.access.provider import Provider
     from crdtsync.handles.batches import Operation
     from crdtsync.node.node import Node
+
+Run = Callable[..., Awaitable[Any]]
 
 ASK = "An administrator can change this with `crdtsync access`."
 NEW_TOKEN = "Ask an administrator for a token: `crdtsync access token create USER`."
@@ -292,36 +294,62 @@ class Guard:
 
     # -- recording; nothing is recorded while access control is off
 
-    def record(self, who: Principal, action: str, target: str = "", outcome: str = "ok", detail: str = "") -> None:
+    def begin(self, who: Principal, action: str, target: str = "") -> str:
+        """Note an action before it runs, so that no crash can hide it. Pass the result to `record`. It may block."""
+        return self.audit.begin(who, action, target) if self.enabled else ""
+
+    def record(
+        self, who: Principal, action: str, target: str = "", outcome: str = "ok", detail: str = "", begun: str = ""
+    ) -> None:
         """Add an entry to the audit log. No argument may contain a stored value or a secret."""
-        if self.enabled:
-            self.audit.record(who, action, target, outcome, detail)
+        if self.enabled or begun:
+            self.audit.record(who, action, target, outcome, detail, begun)
 
     @contextmanager
-    def recording(self, who: Principal, action: str, target: str = "") -> Iterator[None]:
+    def recording(self, who: Principal, action: str, target: str, begun: str) -> Iterator[None]:
         """Record the outcome of the block. Of an error only the class is kept, since its message may hold a value."""
         try:
             yield
         except Exception as error:
-            self.record(who, action, target, "failed", type(error).__name__)
+            self.record(who, action, target, "failed", type(error).__name__, begun)
             raise
         except BaseException:  # cancelled; the work may continue on its thread
-            self.record(who, action, target, "requested")
+            self.record(who, action, target, "requested", begun=begun)
             raise
-        self.record(who, action, target)
+        self.record(who, action, target, begun=begun)
+
+    @asynccontextmanager
+    async def auditing(self, run: Run, who: Principal, action: str, target: str = "") -> AsyncIterator[None]:
+        """Like `begin` and `recording`, and wait until the entry is on disk. `run` calls a function on a thread."""
+        begun = await run(self.begin, who, action, target) if self.enabled else ""
+        with self.recording(who, action, target, begun):
+            yield
+        if self.audit.is_behind:
+            await run(self.audit.flush)
 
     def wrote(self, who: Principal, bucket: str, key: str) -> None:
         """Record a data write. A principal's further writes to the bucket in the same minute are only counted."""
         if self.enabled:
             self.audit.count(who, WRITE, f"{bucket}/{key}", "ok", bucket)
 
-    def wrote_batch(self, who: Principal, bucket: str, operations: Sequence[Operation]) -> None:
-        """Record an applied batch: its requests to the hub, and otherwise a write of its first key."""
-        requests = hub_requests(bucket, operations)
-        for action, target in requests:
-            self.record(who, action, target)
-        if operations and not requests:
+    def apply_batch(
+        self, who: Principal, bucket: str, operations: Sequence[Operation], apply: Callable[[], Any]
+    ) -> Any:
+        """Return what `apply` does with a batch. Record its requests to the hub, or else a write of its first key."""
+        requests = [(*each, self.begin(who, *each)) for each in hub_requests(bucket, operations)]
+        is_applied = False
+        try:
+            answer = apply()
+            is_applied = not answer.repeated
+        finally:
+            for action, target, begun in requests:
+                if is_applied:
+                    self.record(who, action, target, begun=begun)
+                else:
+                    self.audit.cancel(begun)
+        if is_applied and operations and not requests:
             self.wrote(who, bucket, operations[0][1].name)
+        return answer
 
 
 def _prefix_in(payload: bytes) -> str:

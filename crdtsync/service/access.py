@@ -62,7 +62,7 @@ class AccessAdmin:
 
     def _change(self, who: Principal, request: pb.ChangeAccessRequest) -> pb.ChangeAccessResponse:
         action, target, detail, apply = _plan(self._registry, request)
-        response = pb.ChangeAccessResponse()
+        response, begun = pb.ChangeAccessResponse(), self._audit.begin(who, action, target)
         try:
             if action == "access.enable":
                 self._check_keeps_access(who)
@@ -70,9 +70,9 @@ class AccessAdmin:
                 response.token, response.token_id = created[0], created[1].id
                 detail = f"{response.token_id}, expires {_time(created[1].expires) or 'never'}"
         except CrdtsyncError as error:
-            self._audit.record(who, action, target, "failed", type(error).__name__)
+            self._audit.record(who, action, target, "failed", type(error).__name__, begun)
             raise
-        self._audit.record(who, action, target, "ok", detail)
+        self._audit.record(who, action, target, "ok", detail, begun)
         self._audit.flush()
         return response
 

@@ -11,6 +11,7 @@ import json
 import os
 import threading
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -87,6 +88,9 @@ class Admin:
         bounds = (self._config.wait_max, left, requested_ms / 1000 if requested_ms else None)
         return min(bound for bound in bounds if bound is not None)
 
+    def _auditing(self, context: Any, action: str, target: str = "") -> AbstractAsyncContextManager[None]:
+        return self._gate.guard.auditing(self._workers.run, self._gate.caller(context) or ANONYMOUS, action, target)
+
     async def _record_request(self, context: Any, action: str) -> None:
         """Record an action beforehand, because the node cannot write once it has succeeded."""
         if (who := self._gate.caller(context)) is not None:
@@ -118,7 +122,7 @@ class Admin:
         request = read(pb.JoinClusterRequest, data)
         timeout = self._timeout(context, request.timeout_ms or int(self._node.config.join_timeout * 1000))
         joining = self._workers.run_waiting(self._node.join, list(request.addresses), timeout)
-        with self._gate.recording(context, "cluster.join", " ".join(request.addresses)):
+        async with self._auditing(context, "cluster.join", " ".join(request.addresses)):
             state = await self._calls.run_detached("Admin.Join", joining)
         return pb.JoinClusterResponse(state=state).SerializeToString()
 
@@ -143,7 +147,7 @@ class Admin:
             raise BadRequest("node is not set.")
         evict = self._node.revoke if request.revoke else partial(self._node.evict, force=request.force)
         evicting = self._workers.run_admin(evict, request.node)
-        with self._gate.recording(context, "cluster.evict", request.node):
+        async with self._auditing(context, "cluster.evict", request.node):
             await self._calls.run_detached("Admin.Evict", evicting)
         return pb.EvictResponse(revoked=request.revoke and self._node.tls is not None).SerializeToString()
 
@@ -153,7 +157,7 @@ class Admin:
         add, drop = list(request.add), list(request.drop)
         target = " ".join([*(f"-{each}" for each in drop), *(f"+{each}" for each in add)])
         changing = self._workers.run_admin(self._buckets.start, add, drop, request.force)
-        with self._gate.recording(context, "cluster.buckets", f"force {target}" if request.force else target):
+        async with self._auditing(context, "cluster.buckets", f"force {target}" if request.force else target):
             patterns = await self._calls.run_detached("Admin.ChangeBuckets", changing)
         return pb.ChangeBucketsResponse(patterns=patterns).SerializeToString()
 
@@ -164,7 +168,7 @@ class Admin:
             hint = "Start the node with `crdtsync start --hub FILE`, and give an entity `partitions` in that file."
             raise NotOffered(f"{self._node.name} runs no hub with partitions, so it has no workers.", hint=hint)
         changing = self._workers.run_admin(self._node.workers.set_count, request.count)
-        with self._gate.recording(context, "cluster.workers", str(request.count)):
+        async with self._auditing(context, "cluster.workers", str(request.count)):
             await self._calls.run_detached("Admin.SetWorkers", changing)
         return pb.SetWorkersResponse().SerializeToString()
 
@@ -187,7 +191,7 @@ class Admin:
         """Apply a rescue file, at most once."""
         request = read(pb.ReplayRescueRequest, data)
         replaying = self._workers.run_admin(self._node.rescue.replay, request.name)
-        with self._gate.recording(context, "rescue.replay", request.name):
+        async with self._auditing(context, "rescue.replay", request.name):
             done = await self._calls.run_detached("Admin.ReplayRescue", replaying)
         return pb.ReplayRescueResponse(**done).SerializeToString()
 
@@ -195,7 +199,7 @@ class Admin:
         """Delete a rescue file."""
         request = read(pb.DropRescueRequest, data)
         dropping = self._workers.run_admin(self._node.rescue.drop, request.name)
-        with self._gate.recording(context, "rescue.drop", request.name):
+        async with self._auditing(context, "rescue.drop", request.name):
             await self._calls.run_detached("Admin.DropRescue", dropping)
         return pb.DropRescueResponse().SerializeToString()
 
@@ -208,7 +212,7 @@ class Admin:
         if workers and not request.without_workers:
             text = f"A backup of {self._node.name} alone would lack the partitions that its workers hold."
             raise BadRequest(text, hint="Run `crdtsync backup create DIR FILE` on its machine, which includes them.")
-        with self._gate.recording(context, "backup.create"):
+        async with self._auditing(context, "backup.create"):
             await self._send_backup(request, context)
 
     async def _send_backup(self, request: pb.BackupRequest, context: Any) -> None:
@@ -240,7 +244,7 @@ class Admin:
                 target=upload_dir.cleanup, name="crdtsync-restore"
             ).start()  # a thread may be writing there
             raise
-        with self._gate.recording(context, "backup.restore"):
+        async with self._auditing(context, "backup.restore"):
             merged = await self._calls.run_detached("Admin.Restore", self._merge_on_thread(paths, upload_dir))
         return pb.RestoreResponse(json=merged).SerializeToString()
 
@@ -297,7 +301,7 @@ class Admin:
         """Shrink the row table's file."""
         read(pb.CompactRequest, data)
         compacting = self._workers.run_waiting(self._node.compact)
-        with self._gate.recording(context, "cluster.compact", self._node.name):
+        async with self._auditing(context, "cluster.compact", self._node.name):
             done = await self._calls.run_detached("Admin.Compact", compacting)
         return pb.CompactResponse(**done._asdict()).SerializeToString()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.access import ANONYMOUS, RESERVED_BUCKETS, Principal
@@ -10,6 +11,7 @@ from crdtsync.handles.batches import DEFAULT_BUCKET, Operation, check_request_id
 from crdtsync.rows import txn, values
 from crdtsync.service.errors import Absent
 from crdtsync.service.interceptor import Interceptor
+from crdtsync.service.local.connection import Connection
 from crdtsync.service.values import make_value
 from crdtsync.transport.pb import data_pb2 as pb
 
@@ -33,7 +35,7 @@ class Applier:
         self._node, self._calls, self._workers = node, calls, workers
         self._operations, self._tokens = operations, tokens
         self._gate, self._guard = gate, gate.guard
-        self._always_sync = node.config.durability == "each"  # every response waits for a sync
+        self._durability = node.config.durability
 
     async def apply(self, data: bytes, context: Any) -> tuple[pb.ApplyResponse, bool]:
         """Apply a request. Return the response, and whether it must wait for `durable` before it is sent."""
@@ -53,7 +55,11 @@ class Applier:
         response = pb.ApplyResponse(token=token, repeated=repeated)
         if result is not None:
             response.result.CopyFrom(make_value(result))
-        return response, request.sync or self._always_sync or any(verb.durable for verb, _, _ in operations)
+        if who is not None and self._guard.audit.is_behind:
+            await self._workers.run(self._guard.audit.flush)
+        # A caller on the directory's socket fails together with this machine, as an embedded one does.
+        waits = self._durability == "each" or (self._durability == "group" and not isinstance(context, Connection))
+        return response, waits or request.sync or any(verb.durable for verb, _, _ in operations)
 
     async def durable(self) -> None:
         """Wait until all applied writes are on disk. Raises NotDurable or Closed."""
@@ -84,12 +90,11 @@ class Applier:
         local, bucket = self._node.local, request.bucket or DEFAULT_BUCKET
         if who is not None or bucket in RESERVED_BUCKETS:
             self._guard.check_batch(who or ANONYMOUS, bucket, operations)
+        apply = partial(local.apply_batch, bucket, operations, request.request_id or None, wait=False)
         try:
-            answer = local.apply_batch(bucket, operations, request.request_id or None, wait=False)
+            answer = apply() if who is None else self._guard.apply_batch(who, bucket, operations, apply)
         except KeyError as missing:
             raise Absent(values.encode(missing.args[0])) from None
-        if who is not None and not answer.repeated:
-            self._guard.wrote_batch(who, bucket, operations)
         token = local.token_after(bucket, answer) if answer.seq and not request.without_token else ""
         return token, answer.repeated, answer.result
 

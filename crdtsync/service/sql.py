@@ -105,7 +105,8 @@ class Sql:
         message = await self._workers.run_by_size(len(data), self._calls.read, pb.IndexRequest, data)
         bucket = self._node.bucket(message.bucket or DEFAULT_BUCKET)
         table, fields = check_index(message.table, message.fields)
-        self._gate.guard.check(self._gate.caller(context) or ANONYMOUS, WRITE, bucket.name, f"{table}:")
-        with self._gate.recording(context, "index.drop" if message.drop else "index.create", f"{bucket.name}/{table}"):
+        who, action = self._gate.caller(context) or ANONYMOUS, "index.drop" if message.drop else "index.create"
+        self._gate.guard.check(who, WRITE, bucket.name, f"{table}:")
+        async with self._gate.guard.auditing(self._workers.run, who, action, f"{bucket.name}/{table}"):
             await self._workers.run_query(partial(bucket.index, table, *fields, drop=message.drop))
         return pb.IndexResponse().SerializeToString()

@@ -13,7 +13,8 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
-from crdtsync.errors import CrdtsyncError, ServerBusy, TooManyRequests
+from crdtsync.access import WRITE
+from crdtsync.errors import CrdtsyncError, JournalFailed, NotDurable, ServerBusy, TooManyRequests
 from crdtsync.listener.asgi import Message, Receive, Send
 from crdtsync.web.arguments import arguments, read_body
 from crdtsync.web.context import Call, Context
@@ -67,14 +68,38 @@ class Dispatcher:
         route, request = call.route, call.request
         read = partial(arguments, route, request, body)
         given = await call.run(read) if len(body) > INLINE_BYTES else read()
-        with _audited(call, given):
+        path = "/".join(str(given[each.name]) for each in route.parameters if each.source == "path")
+        begun = await call.run(call.guard.begin, call.principal, route.audit, path) if route.audit else ""
+        with _audited(call, path, begun):
             if inspect.iscoroutinefunction(route.handler):
-                return response_of(await route.handler(call, **given))
-            return await call.run(lambda: response_of(route.handler(call, **given)))
+                response = response_of(await route.handler(call, **given))
+            else:
+                response = await call.run(lambda: response_of(route.handler(call, **given)))
+        if route.audit or route.rule == WRITE:
+            await call.run(_make_durable, call)
+        elif route.method != "GET" and call.guard.audit.is_behind:  # a login or logout
+            await call.run(call.guard.audit.flush)
+        return response
+
+
+def _make_durable(call: Call) -> None:
+    """Wait until what the request has written is on disk, with its audit entry."""
+    if call.guard.audit.is_behind:
+        call.guard.audit.flush()
+    if call.node.config.durability != "os":
+        wait_durable(call)
+
+
+def wait_durable(call: Call) -> None:
+    """Wait until all writes so far are on disk. Raises NotDurable."""
+    try:
+        call.node.local.wait_durable()
+    except JournalFailed as error:  # which would imply that the write was rejected
+        raise NotDurable(error.message) from error
 
 
 @contextmanager
-def _audited(call: Call, given: dict[str, Any]) -> Iterator[None]:
+def _audited(call: Call, path: str, begun: str) -> Iterator[None]:
     """Record the outcome of the block. Of an error only the class is kept, because its message may hold a value."""
     outcome, failure = "requested", []  # if the server stops first, the handler may still finish on its thread
     try:
@@ -86,10 +111,9 @@ def _audited(call: Call, given: dict[str, Any]) -> Iterator[None]:
     finally:
         if call.route.audit:
             notes = dict(call.details)
-            path = "/".join(str(given[each.name]) for each in call.route.parameters if each.source == "path")
             target = str(notes.pop("target", path)) or ",".join(notes.pop("ids", ()))
             detail = " ".join([*(f"{name}={value}" for name, value in notes.items()), *failure])
-            call.guard.record(call.principal, call.route.audit, target, outcome, detail)
+            call.guard.record(call.principal, call.route.audit, target, outcome, detail, begun)
 
 
 def response_of(result: Any, status: int = 200, headers: dict[str, str] | None = None) -> Response:

@@ -99,6 +99,8 @@ def _flush(session: Session, request: Request, databases: list[Database]) -> Ste
         yield Step(database, hub_records.check_flush)
     for database in databases:
         access.guard.record(session.who, "redis.flush", database.name)
+        if access.guard.audit.is_behind:
+            access.guard.audit.flush()
         yield from _remove_in_steps(database, _flush_some)
     return OK
 

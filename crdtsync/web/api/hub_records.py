@@ -36,5 +36,6 @@ def hub_edit(call: Call, record: str, body: Edit, bucket: Bucket = "") -> None:
         for action in (WRITE, READ):  # errors tell of the record's fields
             call.guard.check(call.principal, action, store.name, record)
         entity, _, key = record.partition(":")
-        with call.guard.recording(call.principal, "hub.edit", record):
+        begun = call.guard.begin(call.principal, "hub.edit", record)
+        with call.guard.recording(call.principal, "hub.edit", record, begun):
             operations.records.edit(store, entity, key, body.fields)

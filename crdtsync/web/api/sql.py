@@ -99,7 +99,8 @@ async def _index(call: Call, bucket: str, table: str, fields: tuple[str, ...], d
     if call.principal.login is not None:  # an index costs the whole node, and others may rely on it
         raise Denied("End users cannot create or drop indexes.", hint="Use the token of one of the cluster's users.")
     call.guard.check(call.principal, WRITE, bucket, f"{table}:")
-    with call.guard.recording(call.principal, "index.drop" if drop else "index.create", f"{bucket}/{table}"):
+    action = "index.drop" if drop else "index.create"
+    async with call.guard.auditing(call.run, call.principal, action, f"{bucket}/{table}"):
         await call.run_query(call.node.bucket(bucket).index, table, *fields, drop=drop)
 
 

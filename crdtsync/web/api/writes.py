@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 from crdtsync.access import READ, WRITE
 from crdtsync.datatypes.expiry import EXPIRE
 from crdtsync.datatypes.registry import DELETE, VERBS
-from crdtsync.errors import BatchTooLarge, CrdtsyncError, JournalFailed, NotDurable
+from crdtsync.errors import BatchTooLarge, CrdtsyncError
 from crdtsync.handles.backoff import retry_insufficient
 from crdtsync.handles.batches import DEFAULT_BUCKET, Batch, check_request_id
 from crdtsync.handles.removal import remove_in_steps
@@ -20,11 +20,12 @@ from crdtsync.rows import jsonform
 from crdtsync.web.api.operations import PUT, UPDATE, Action, KeyAction, check_type, operations_of
 from crdtsync.web.api.places import After, BucketName, Fields, TypeName, catch_up
 from crdtsync.web.context import Call
+from crdtsync.web.dispatch import wait_durable
 from crdtsync.web.failures import bad_request, not_found
 from crdtsync.web.routing import Header, Routes
 
 Ttl = Annotated[float | None, Meta(description="Seconds until the key or field expires.")]
-Sync = Annotated[bool, Meta(description="Respond only once the write is on disk.")]
+Sync = Annotated[bool, Meta(description="Wait for the disk even on a node whose `durability` is `os`.")]
 Once = Annotated[str, Header, Meta(description="This node applies the request once, however often it is sent.")]
 
 routes = Routes("data")
@@ -106,10 +107,7 @@ async def _write(call: Call, bucket: str, actions: Sequence[KeyAction], sync: bo
         answer = _apply(batch, within)
         call.guard.wrote(call.principal, bucket, actions[0].key)
         if batch.sync:
-            try:
-                call.node.local.wait_durable()
-            except JournalFailed as error:  # which would imply that the write was rejected
-                raise NotDurable(error.message) from error
+            wait_durable(call)
         last = actions[-1]
         has_result = answer is not None and (_returns_data(last) or last.op == EXPIRE.name)
         result = jsonform.encode(answer.result) if has_result else None

@@ -27,8 +27,8 @@ class RemoteNode(Adapter):
 
     title = "crdtsync, served over gRPC"
     semantics = "replicated CRDT, no coordination; every write carries a request id"
-    durability = "survives kill -9 of the node when a call returns; synced within milliseconds (group)"
-    keeps = "process"
+    durability = "synced before the response"
+    keeps = "disk"
     package = "grpc_health"
 
     def __init__(self, directory: Path) -> None:
