@@ -17,6 +17,7 @@ import msgspec
 
 from crdtsync.config import is_loopback
 from crdtsync.errors import ProviderUnavailable
+from crdtsync.support import utf8
 from crdtsync.version import __version__
 
 log = logging.getLogger("crdtsync.login")
@@ -137,7 +138,7 @@ def read_keys(source: str) -> list[Key]:
     if len(content) > BYTES_MAX:
         raise _unreadable(f"they exceed {BYTES_MAX:,} bytes")
     try:
-        document = msgspec.json.decode(content, type=_Document)
+        document = msgspec.json.decode(utf8.decode(content), type=_Document)
     except (msgspec.DecodeError, ValueError, RecursionError):
         raise _unreadable('the content is not a JSON Web Key Set, {"keys": [...]}') from None
     return [key for entry in document.keys if (key := _key_of(entry)) is not None]

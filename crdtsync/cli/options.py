@@ -20,6 +20,7 @@ from crdtsync.errors import EnvironmentFault
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 from crdtsync.settings.durations import parse_duration
 from crdtsync.sharing.sockets import ADMIN_SOCKET, address_in
+from crdtsync.support import utf8
 from crdtsync.support.portable import host
 
 if TYPE_CHECKING:
@@ -300,13 +301,20 @@ def connection_options(function: Function) -> Function:
     return decorated
 
 
+def read_secret(file: Path, bytes_max: int) -> str:
+    """Return the start of a text file. Raises click's UsageError, or OSError."""
+    with file.open("rb") as opened:
+        try:
+            return utf8.decode(opened.read(bytes_max))
+        except ValueError as error:
+            raise click.UsageError(f"{safe(str(file))}: {error}.") from None
+
+
 def read_token(file: Path | None) -> str:
     """Return the access token in a file or else in the environment, or "". No flag takes it, since `ps` shows flags."""
     if file is None:
         return os.environ.get("CRDTSYNC_TOKEN", "").strip()
-    with file.open(encoding="utf-8-sig", errors="replace") as opened:
-        token = opened.read(1024).strip()
-    if not token:
+    if not (token := read_secret(file, 1024).strip()):
         raise click.UsageError(f"--token-file {safe(str(file))} is empty.")
     return token
 

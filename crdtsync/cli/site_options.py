@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.options import FilePath, Function
+from crdtsync.cli.options import FilePath, Function, read_secret
 
 TEXT_MAX = 65_536  # characters that are read from a file
 
@@ -43,8 +43,7 @@ def take_secret(flags: dict[str, Any], name: str) -> str:
     if file is not None:
         if text is not None:
             raise click.UsageError(f"Pass either --{name} or --{name}-file.")
-        with file.open(encoding="utf-8-sig", errors="replace") as opened:
-            text = opened.read(TEXT_MAX)
+        text = read_secret(file, TEXT_MAX)
     if text is None:
         return os.environ.get(f"CRDTSYNC_{name.upper()}", "").strip()
     if not text.strip():

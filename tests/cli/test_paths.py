@@ -226,5 +226,5 @@ def test_an_import_reads_a_pipe(run: Run, tmp_path: Path) -> None:
         assert run("import", str(tmp_path / "pipe")).code == 0
     assert run("get", "k", "--type", "pncounter").out == "12\n"
     variables = {name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}
-    assert command("import", "-", stdin=line, **variables).code == 0
+    assert command("import", "-", "--repeated=add", stdin=line, **variables).code == 0
     assert run("get", "k", "--type", "pncounter").out == "24\n"

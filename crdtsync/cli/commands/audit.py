@@ -12,6 +12,7 @@ from crdtsync.cli.commands.hub.common import since_option
 from crdtsync.cli.options import FilePath, Integer, Remote, operator_options
 from crdtsync.cli.output import say
 from crdtsync.errors import InvalidValue
+from crdtsync.support import utf8
 
 COLUMNS = ("time", "node", "user", "action", "target", "outcome", "detail")
 UINT32_MAX = 2**32 - 1
@@ -80,8 +81,8 @@ def verify(remote: Remote, anchors: Path | None) -> int:
     Someone with a node's files or key can recompute a whole chain. Only --anchors, kept elsewhere, reveals that.
     """
     try:
-        earlier = msgspec.json.decode(anchors.read_bytes(), type=list[Anchor]) if anchors else []
-    except msgspec.DecodeError as error:
+        earlier = msgspec.json.decode(utf8.decode(anchors.read_bytes()), type=list[Anchor]) if anchors else []
+    except (msgspec.DecodeError, ValueError) as error:
         hint = "Create it with `crdtsync audit verify --output json`."
         raise InvalidValue(f"{anchors} does not hold anchors: {error}.", hint=hint) from None
     with remote.operator() as operator:

@@ -316,3 +316,13 @@ def test_rows_that_a_stray_quote_swallows_are_logged(tmp_path, caplog):
     drop.put("a.csv", 'sku,title\nA,"Lamp\nB,Desk\nC,Pipe 3"\n')
     list(drop.connector.poll({}))
     assert "a.csv, line 2: a quoted cell runs to line 4" in caplog.text
+
+
+def test_a_file_in_another_encoding_gives_no_rows_until_the_flow_names_it(tmp_path):
+    drop = Drop(tmp_path)
+    drop.put("towns.csv", "sku,title\nA,Praha\nB,Plzeň\n".encode("cp1250"))
+    (letter,) = drop.poll()
+    assert "towns.csv: Line 3 is not UTF-8" in letter.error and "`encoding`" in letter.error
+    named = Drop(tmp_path, 'encoding = "windows-1250"')
+    events = [event for page in named.connector.scan(named.flow, None) for event in page.events]
+    assert [event.data["title"] for event in events] == ["Praha", "Plzeň"]
