@@ -6,7 +6,6 @@ loopback port without TLS then serves only the node's own user.
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
@@ -160,7 +159,3 @@ class Gate:
         if who is None and bucket not in RESERVED_BUCKETS:
             return EVERYTHING
         return self.guard.readable(who or ANONYMOUS, bucket, prefix)
-
-    def recording(self, context: Any, action: str, target: str = "") -> AbstractContextManager[None]:
-        """Record the outcome of the block in the audit log."""
-        return self.guard.recording(self.caller(context) or ANONYMOUS, action, target)
