@@ -38,13 +38,14 @@ class Site:
     def __init__(self, hub, erp, shop):
         self._hub, self.erp, self.shop, self.running = hub, erp, shop, None
         self.node = None  # a test may open its own
+        self.entity = ""  # further keys of `item`
         for each in (erp, shop):
             each.run(f"CREATE TABLE item {COLUMNS}")
 
     def start(self, erp="", shop="", directions=("in", "out"), more="", name="item"):
         """`erp` and `shop` are keys of their flows, whose names end in `name`."""
         self.stop()
-        text = '[entities.item]\nresource = "item"\n' + _system("erp", self.erp) + _system("shop", self.shop)
+        text = f'[entities.item]\nresource = "item"\n{self.entity}\n' + _system("erp", self.erp) + _system("shop", self.shop)
         for system, keys, direction in zip(("erp", "shop"), (erp, shop), directions, strict=True):
             text += f'[[flows]]\nname = "{system}.{name}"\nsystem = "{system}"\nentity = "item"\n'
             text += f'direction = "{direction}"\nlatency_max = 0\n{keys}\n'

@@ -28,6 +28,7 @@ def test_a_joining_row_is_saved_if_it_loses_a_value_that_nobody_has_edited(site,
     site = site()
     site.erp.run("INSERT INTO item VALUES (1, 'Lamp', 1)")
     site.shop.run(f"INSERT INTO item VALUES (1, {own_name}, 1)")
+    site.entity = "ask_above = false"
     site.start(directions=TWO_WAY)
     clock.stall("scan/shop")  # so that one write carries both the first values and the edit
     clock.sleep(2)
@@ -80,6 +81,7 @@ def test_a_row_that_a_two_way_flow_has_never_read_is_saved(site, target, keys):
     site = site(target=target)
     site.shop.run("INSERT INTO item VALUES (1, 'Own', 9), (2, 'Lamp 2', 2)")
     insert(site.erp, [1, 2, 3])
+    site.entity = 'key_clash = "merge"'
     site.start(shop=keys, directions=TWO_WAY)
     site.await_equal()
     assert saved(site) == [("1", "first copy")]

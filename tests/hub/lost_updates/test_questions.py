@@ -105,7 +105,7 @@ def test_the_file_answers_too(tmp_path, hub, policy, level):
 def test_first_values_new_columns_and_edits_in_turn_are_not_concurrent(tmp_path, hub):
     sites = Sites(tmp_path, hub, is_dump=True)
     sites.sql("b", "update stock set quantity = 7")
-    sites.copied()
+    sites.copied("ask_above = false")
     for level, site in enumerate("abba", 101):
         sites.sell(**{site: -1})
         sites.reach(level)

@@ -18,6 +18,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.sides import Target, sides_of
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.merged import WHOLE_RECORD
 from crdtsync.hub.rules.identity.checks import doubt, doubt_about_name
 from crdtsync.hub.rules.ids import apis, doubts
 from crdtsync.hub.rules.ids.interleaving.preview import remarks
@@ -255,7 +256,8 @@ class Planner:
         for id, row in self._store.rows.items(state.OPEN_CONFLICTS):
             if not (id in conflicts_before or flow_conflicts.is_about_flow(row)):
                 counts[row["entity"]] += 1
-                examples.setdefault(row["entity"], f"{row['field']} of {row['entity']}:{row['key']}")
+                about = "two different rows for" if row["field"] == WHOLE_RECORD else f"{row['field']} of"
+                examples.setdefault(row["entity"], f"{about} {row['entity']}:{row['key']}")
         for entity, conflicts in counts.items():
-            reason = f"Conflicts about single fields of {entity}: {conflicts:,}, such as {examples[entity]}."
+            reason = f"Conflicts about single records of {entity}: {conflicts:,}, such as {examples[entity]}."
             self._outcome.ask(Question("fields", "", "", reason))
