@@ -563,7 +563,7 @@ class QuorumMissing(EnvironmentFault):
 class StartingOver(EnvironmentFault):
     """The node is joining, catching up after a start, or replacing its data with another member's (a full resync)."""
 
-    hint = "Wait until status()['state'] is 'member' again; unsent writes are in the rescue file."
+    hint = "Wait until status()['state'] is 'member' again."
 
 
 class BucketNotHeld(EnvironmentFault):

@@ -25,7 +25,7 @@ from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.node.operations import OperationRunner
 from crdtsync.node.sessions import Sessions
 from crdtsync.node.start_gate import StartGate
-from crdtsync.replication.peers import JOINING, LEAVING, LEFT, MEMBER, STARTING_OVER
+from crdtsync.replication.peers import JOINING, LEAVING, LEFT, MEMBER, STARTING_OVER, SUPERSEDED
 from crdtsync.rows.keys import Place, check_bucket
 from crdtsync.rows.txn import BoundedTxn
 from crdtsync.storage.deadlines import Unexpired
@@ -138,6 +138,11 @@ class LocalReplica:
         if state in (LEAVING, LEFT):
             raise MembershipMisuse(
                 "The node has left the cluster; it takes no more writes.", hint="Open it again with join= to come back."
+            )
+        if state == SUPERSEDED:
+            raise MembershipMisuse(
+                f"A newer process runs under the name {self.store.node}, so this one takes no more writes.",
+                hint="Write to that process, or to another member.",
             )
 
     def check_membership(self) -> None:

@@ -35,8 +35,8 @@ def node_warnings(
 ) -> list[NodeWarning]:
     """Return the present warnings of a node. Never blocks."""
     if state == SUPERSEDED:
-        text = f"A newer process runs under the name {node}, so the writes of this one do not replicate."
-        return [NodeWarning(REFUSED, SUPERSEDED, text, "Stop one of the two.")]
+        text = f"A newer process runs under the name {node}, so this one takes no writes."
+        return [NodeWarning(REFUSED, SUPERSEDED, text, "Stop it once its log says that the others have its writes.")]
     found = list(_of_refusals(node, refusals))
     if tls is not None:
         found += _of_expiry(node, tls)

@@ -14,7 +14,7 @@ from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, MemberRe
 from crdtsync.replication import peers as states
 from crdtsync.replication.effects import Connect, Disconnect, Effect, Notify, Persist, Resolve, Send
 from crdtsync.replication.links.failure_detector import Lateness
-from crdtsync.replication.messages import MembersUpdate, Message
+from crdtsync.replication.messages import MembersUpdate, Message, Part
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.replica import Replica
 from crdtsync.replication.store_protocol import ReplicaStore
@@ -60,6 +60,7 @@ class Context:
         self.lists_sent: dict[int, Records] = {}  # digest -> recently sent member list, oldest first
         self._partners: list[Peer] = []
         self._partners_of: Members | None = None  # the member list that they were chosen from; None after a link change
+        self.sent_until: dict[tuple[str, int], int] = {}  # (bucket, own actor) -> its last event that has been sent
         self.incarnations_seen = 0  # handshakes that showed a new incarnation, instance or epoch
         self.answer_wanted = 0  # every peer should soon acknowledge a heartbeat with a greater seq
         self.reached_at: dict[str, float] = {}  # member -> when a peer last said that it reaches that member
@@ -67,6 +68,9 @@ class Context:
 
     # -- effects
     def send(self, link: Link, message: Message) -> None:
+        if type(message) is Part and (own := self.store.identity.actor()) in message.target:
+            key = message.bucket, own
+            self.sent_until[key] = max(self.sent_until.get(key, 0), message.target[own])
         self.effects.append(Send(link.number, message))
 
     def connect(self, address: str) -> None:
