@@ -46,7 +46,8 @@ class TemporaryPairs(Pairs):
 
     def add(self, pairs: Collection[Pair]) -> None:
         self._file.executemany("INSERT OR IGNORE INTO pairs VALUES (?, ?)", [(pair.id, pair.key) for pair in pairs])
-        self.checksum += sum(map(hash, pairs))
+        # The hashes of tuples often have the same sum after two of them have swapped their keys.
+        self.checksum += sum(hash(f"{pair.id} {pair.key}") for pair in pairs)
 
     def keys(self, ids: Collection[int]) -> Keys:
         keys = Keys(self.spelling, ids)
