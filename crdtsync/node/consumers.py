@@ -25,7 +25,7 @@ from crdtsync.kernels import row_log_dots
 from crdtsync.node.changes import ChangeMaker, ReportedExpiries, ValueOf, plain_value
 from crdtsync.node.chunked_read import read_large
 from crdtsync.node.consumer_lags import IDLE_EVENTS, list_consumers
-from crdtsync.node.positions import PositionAhead, check_hand_backs, position_of
+from crdtsync.node.positions import await_position, position_of
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -81,7 +81,7 @@ class FeedReader:
                 hint="Pass the same prefix, use another name, or delete the consumer first.",
             )
         self._scan: LogScan | KeyScan | None = None  # None: the next scan starts at `position`
-        self._ahead: PositionAhead | None = None  # None: the starting position has not been looked at yet
+        self._is_start_checked = False
         self.more = False  # the last `read` stopped early in a long run of other keys' changes
         self._listening = self._delivering = self._reading = self._keys_only = False
         self._quiet = False  # no key under the prefix has changed since the last log scan began
@@ -237,19 +237,14 @@ class FeedReader:
             self._commit_if_idle()
         else:
             self._delivered, self._skipped = batch.cursor, 0
-            if batch.snapshot_start:
-                self._ahead = PositionAhead(self._local, {})
-        self._reading = False
+        self._reading, self._is_start_checked = False, True
         return batch
 
     def _check_start(self) -> None:
-        """Raise TokenTooOld once the position that a client has brought turns out to be in a lost history."""
-        if self._ahead is None:
+        """Raise TokenTooOld if the position that a client has brought may be in a lost history."""
+        if not self._is_start_checked and self.position.resume != b"":
             bucket = self.options.bucket
-            start = {} if self.position.resume == b"" else position_of(self._local, bucket, self.position)
-            check_hand_backs(self._store, bucket, start)
-            self._ahead = PositionAhead(self._local, {bucket: start})
-        self._ahead.check()
+            await_position(self._local, {bucket: position_of(self._local, bucket, self.position)})
 
     def _begin_delivering(self) -> None:
         """Make this member's cursor the latest one before the first batch is delivered.

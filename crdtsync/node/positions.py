@@ -1,25 +1,25 @@
 """Feed positions, above all those that are ahead of this node: the reader has seen writes that the node lacks.
 
-Usually the node is only behind, and reports those writes again when they arrive. If a rollback has lost them, no change
-will ever correct what the reader has seen, so it must start from a snapshot. The loss may show only later.
+Usually the node is only behind, and has those writes a moment later. If a rollback has lost them, no change will ever
+correct what the reader has seen. The node often cannot tell which is the case, so it refuses a position that it does
+not reach soon, and the reader starts from a snapshot.
 """
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from crdtsync.clocks.tokens import Clocks
 from crdtsync.clocks.vector import Clock
 from crdtsync.datatypes.cursor import Cursor
-from crdtsync.errors import CrdtsyncError, InvalidToken, TokenTooOld
+from crdtsync.errors import InvalidToken, TokenLost, TokenTooOld, WaitTimeout
+from crdtsync.node.sessions import Waiter
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
     from crdtsync.storage.store import Store
 
-CHECK_INTERVAL = 0.5  # s
+AHEAD_WAIT = 3.0  # s
 
 
 def position_of(local: LocalReplica, bucket: str, position: Cursor) -> Clock:
@@ -40,56 +40,16 @@ def check_hand_backs(store: Store, name: str, position: Clock, seen: Clock | Non
         raise TokenTooOld(f"The servers lost deletions in bucket {name!r} since the token was taken, in a rollback.")
 
 
-class PositionAhead:
-    """The buckets in which a reader's position is ahead of this node. It is true until the node has caught up."""
-
-    def __init__(self, local: LocalReplica, position: Clocks) -> None:
-        self._local, self._store = local, local.store
-        self._clocks = {name: position[name] for name in local.sessions.missing(position)}
-        self._stopped = threading.Event()
-
-    def __bool__(self) -> bool:
-        return bool(self._clocks)
-
-    def check(self) -> None:
-        """Raise TokenTooOld if the writes are known to be lost. It asks the engine, so do not hold the store's lock."""
-        if not self._clocks:
-            return
-        sessions = self._local.sessions
-        with self._store.lock:
-            for name, clock in self._clocks.items():
-                self._check_deletions(name, clock)
-            lacks = sessions.missing(self._clocks)
-            self._clocks = {name: self._clocks[name] for name in lacks}
-            alone = not self._store.identity.cluster()
-        if lacks and (alone or (sessions.lost is not None and sessions.lost(lacks))):
-            raise TokenTooOld("The token covers writes that have been lost, as in a rollback: no member has them.")
-
-    def _check_deletions(self, name: str, clock: Clock) -> None:
-        """The writes may have arrived without the deletions that followed them."""
-        store = self._store
-        check_hand_backs(store, name, clock)
-        position, bucket = store.core.actors.to_indexes(store.buckets.expand(name, clock)), store.buckets.get(name)
-        if bucket is not None and not store.core.deletions.reaches(name, position, bucket.clock):
-            raise TokenTooOld(
-                f"This node has received bucket {name!r} without all deletions since the token was taken."
-            )
-
-    def keep_checking(self, on_lost: Callable[[TokenTooOld], None]) -> None:
-        """Check on a thread, until the node has caught up or `stop` is called."""
-        threading.Thread(target=self._run, args=(on_lost,), name="crdtsync-position", daemon=True).start()
-
-    def stop(self) -> None:
-        """End `keep_checking`."""
-        self._stopped.set()
-
-    def _run(self, on_lost: Callable[[TokenTooOld], None]) -> None:
-        while self._clocks and not self._stopped.wait(CHECK_INTERVAL):
-            try:
-                self._local.check()
-                self.check()
-            except TokenTooOld as error:
-                on_lost(error)
-                return
-            except CrdtsyncError:  # the node is closing
-                return
+def await_position(local: LocalReplica, position: Clocks) -> None:
+    """Return once this node has all that a reader has seen, or raise TokenTooOld. Do not hold the store's lock."""
+    sessions = local.sessions
+    if sessions.missing(position):
+        patience = AHEAD_WAIT if local.store.identity.cluster() else 0.0
+        try:
+            Waiter(local, local.notifier, sessions).wait(position, patience)
+        except TokenLost:
+            raise TokenTooOld("The token covers writes that were lost, as in a rollback: no member has them.") from None
+        except WaitTimeout:
+            raise TokenTooOld("The token covers writes that this node lacks, and that may have been lost.") from None
+    for name, clock in position.items():
+        check_hand_backs(local.store, name, clock)

@@ -5,8 +5,7 @@ reports changed rows to it; it remembers their objects and reads each value when
 watcher costs memory only per changed object, up to ``watch_pending_max``, and gets the newest value of each.
 
 A change's token covers only changes that have been returned. It advances at the end of each page, so resuming from it
-may repeat some changes but never skips one. A token that is ahead of this node is checked until the node has caught up;
-see `positions`.
+may repeat some changes but never skips one. For a token that is ahead of this node, see `positions`.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from crdtsync.handles import Change
 from crdtsync.kernels import PrefixFilter
 from crdtsync.node.changes import ChangeMaker, ReportedExpiries, ValueOf, plain_value
 from crdtsync.node.chunked_read import read_large
-from crdtsync.node.positions import PositionAhead, check_hand_backs
+from crdtsync.node.positions import await_position
 from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
 from crdtsync.storage.feed.changes import EXPIRED, Changed, LogScan, Origin, origin_of, read_objects
@@ -73,8 +72,6 @@ class Watcher:
         self._rescan = False  # too much changed during the backlog to track, so another backlog follows
         self._behind = False
         self._dropped = False  # the node has dropped the watched bucket
-        self._ahead: PositionAhead | None = None
-        self._lost: TokenTooOld | None = None  # the position to start after has turned out to be in a lost history
         self._closed = False
         self._position: Clocks = {}  # everything up to here has been returned
         self._token, self._token_of = "", Clocks()  # the last token, cached
@@ -86,8 +83,7 @@ class Watcher:
     def start(self, after: Clocks | None) -> None:
         """Start after the version vectors `after`, or from now for None. Raises TokenTooOld."""
         given = {name: clock for name, clock in (after or {}).items() if self._watches(name)}
-        ahead = PositionAhead(self._local, given)
-        ahead.check()
+        await_position(self._local, given)
         with self._store.lock:
             if self._notifier.closed:
                 raise Closed("The node has been closed.")
@@ -96,24 +92,14 @@ class Watcher:
             if after is None:
                 self._position = self._sessions.notified(self._buckets())
             else:
-                for name, clock in given.items():
-                    check_hand_backs(self._store, name, clock)
                 self._open_backlog(after)
                 self._read_backlog()
             self._notifier.watchers.append(self)
             self._notifier.subscribe(self._prefix, self._note)
             self._local.holdings.listeners.append(self._placement_changed)
-            if ahead:
-                self._ahead = ahead
-                ahead.keep_checking(self._position_lost)
 
     def _watches(self, bucket: str) -> bool:
         return bucket not in keys.RESERVED_BUCKETS if self.bucket is None else bucket == self.bucket
-
-    def _position_lost(self, error: TokenTooOld) -> None:
-        with self._store.lock:
-            self._lost = error
-            self._wake_up()
 
     def _placement_changed(self) -> None:
         if self.bucket is not None and not self._local.holdings.readable(self.bucket):
@@ -227,12 +213,11 @@ class Watcher:
         """Return the next change, or None if there is none within `timeout` seconds or the watcher is closed.
 
         A timeout of None waits indefinitely. An interrupt such as ^C loses no change. Raises SlowConsumer, Forked,
-        SignalMisuse, RowDamaged, BucketNotHeld, and TokenTooOld if the backlog falls out of the retention period or the
-        token turns out to cover lost writes.
+        SignalMisuse, RowDamaged, BucketNotHeld, and TokenTooOld if the backlog falls out of the retention period.
         """
         self._check()
         self._store.core.check_not_reentrant()
-        if (self._closed or self._behind or self._lost or not self._current) and not self._await_page(timeout):
+        if (self._closed or self._behind or not self._current) and not self._await_page(timeout):
             return None
         try:
             with self._store.lock:
@@ -270,9 +255,6 @@ class Watcher:
                     return False
                 if self.bucket is not None:
                     self._check_held(self.bucket)
-                if self._lost:
-                    self.close()
-                    raise self._local.refused(self._lost)
                 if self._behind:
                     self.close()
                     raise self._local.refused(SlowConsumer(f"A watcher fell behind by {self._pending_max:,} changes."))
@@ -288,7 +270,7 @@ class Watcher:
             self._local.check()
 
     def _has_work(self) -> bool:
-        ended = self._closed or self._behind or self._dropped or self._lost
+        ended = self._closed or self._behind or self._dropped
         return bool(ended or self._current or self._pending or self._backlog or self._rescan)
 
     def _next_position(self) -> Clocks:
@@ -350,8 +332,6 @@ class Watcher:
             return
         with self._store.lock:
             self._closed = True
-            if self._ahead is not None:
-                self._ahead.stop()
             self._notifier.unsubscribe(self._prefix, self._note)
             if self in self._notifier.watchers:
                 self._notifier.watchers.remove(self)

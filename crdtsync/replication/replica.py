@@ -484,7 +484,7 @@ class Replica:
         rows = self._reassemble(part, staged)
         if not is_fragment(part.rows):
             checked = self._checked(part.bucket, rows) if rows.count or rows.records or rows.record_rows else None
-            self.store.staging.add(part.bucket, t0, checked, resume)
+            self.store.staging.add(part.bucket, t0, checked, resume, part.floor)
             if since and part.last:
                 self.store.staging.advance(part.bucket, part.scan_clock)
             staged.scan_clock, staged.progress = part.scan_clock, self.store.staging.progress(part.bucket)

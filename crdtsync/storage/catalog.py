@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import xxhash
 
-from crdtsync.clocks.vector import Clock, covers, missing
+from crdtsync.clocks.vector import Clock, covers, join, missing
 from crdtsync.datatypes import retirement
 from crdtsync.datatypes.features import EMPTIED_BUCKETS
 from crdtsync.errors import RowDamaged, ValueTooLarge
@@ -19,6 +19,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.error_counter import log
 from crdtsync.storage.retired import Retired
 from crdtsync.storage.sync.validate import ValidatedChunk
+from crdtsync.storage.table.encoding import unflat
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
 
@@ -297,10 +298,14 @@ class Catalog:
         old, bucket = core.numbered.get(replaced), core.numbered.get(number)
         if bucket is not None and bucket.staged is not None:
             before = {} if old is None else old.clock
+            # The member that began the snapshot may have collected more than the one that ended it.
+            floor = join(bucket.floor, unflat(bucket.staged.get("floor", [])))
+            if old is not None and "fork" in (old.staged or {}):  # a reader has seen other writes under these dots
+                floor = bucket.clock
             if "covered" in bucket.staged:
-                core.deletions.note_resync(bucket.name, before, bucket.clock, bucket.floor)
-            elif "replay" in bucket.staged or not covers(before, bucket.floor):  # a replay discards old tombstones
-                core.deletions.raise_horizon(bucket.name, bucket.floor)
+                core.deletions.note_resync(bucket.name, before, bucket.clock, floor)
+            elif "replay" in bucket.staged or not covers(before, floor):  # a replay discards old tombstones
+                core.deletions.raise_horizon(bucket.name, floor)
         if old is not None:
             self.drop(old)
         if bucket is not None:

@@ -1,8 +1,9 @@
-"""A reader whose position is in a lost history must start again; one that is only ahead of its node need not."""
+"""A reader must start again if its node does not reach its position, which may be in a lost history."""
 
 from __future__ import annotations
 
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from crdtsync import Node
 from crdtsync.errors import TokenTooOld
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.kernels import row_dead
+from crdtsync.node import positions
 from crdtsync.node.consumers import FeedReader
 from crdtsync.rows.packed import GcResult
 from crdtsync.storage.gc import GarbageCollector
@@ -66,28 +68,27 @@ def test_a_store_without_a_cluster_refuses_a_token_beyond_its_writes(tmp_path: P
         node.watch(after=token)
 
 
-@pytest.mark.parametrize("lost", [False, True])
-def test_a_watcher_on_a_node_that_is_behind_fails_only_once_the_writes_are_known_to_be_lost(
-    tmp_path: Path, lost: bool
+def test_a_node_that_is_behind_refuses_a_position_unless_it_catches_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with Servers(tmp_path, 2) as servers:
-        save(servers, 1)
-        servers.converge()
+    options = ConsumerOptions("default", "index", "", False, True, False, 100)
+    with Servers(tmp_path, 2) as servers, ThreadPoolExecutor(1) as pool:
+        behind, ahead = servers.nodes[0], servers.nodes[1]
         servers.isolate(1)
-        servers.nodes[1].lwwregister("far").set(1)
-        behind = servers.nodes[0]
-        with behind.watch(after=servers.nodes[1].token()) as watcher:
-            behind.lwwregister("near").set(1)
-            assert next(watcher).key == "near"
-            if lost:
-                roll_back(servers, 1)
-            servers.heal()
-            if lost:
-                with pytest.raises(TokenTooOld, match="lost"):
-                    watcher.next(PATIENCE)
-            else:
-                assert next(watcher).key == "far"
-                assert watcher.token == behind.sessions.token(["default"])
+        reader = FeedReader(ahead.local, ahead.notifier, options)
+        ahead.lwwregister("far").set(1)
+        assert [change.key for change in reader.read() or ()] == ["far"]
+        monkeypatch.setattr(positions, "AHEAD_WAIT", 0.01)
+        with pytest.raises(TokenTooOld, match="this node lacks"):
+            behind.watch(after=ahead.token())
+        batch = FeedReader(behind.local, behind.notifier, options, reader.position).read()
+        assert batch is not None and batch.snapshot_start
+        monkeypatch.setattr(positions, "AHEAD_WAIT", PATIENCE)
+        starting = pool.submit(behind.watch, after=ahead.token())
+        servers.heal()
+        with starting.result() as watcher:
+            ahead.lwwregister("next").set(1)
+            assert next(watcher).key == "next"
 
 
 def test_a_consumer_that_brings_a_lost_position_gets_a_snapshot(tmp_path: Path) -> None:
@@ -143,7 +144,8 @@ def test_a_hand_back_ends_the_positions_that_it_cannot_correct(tmp_path: Path, m
 
     monkeypatch.setattr(GarbageCollector, "collect", lambda *_: GcResult())
     with open_server(address) as server, served(server) as api:
-        waiting = server.watch(after=token)  # the till may yet bring the writes
+        with pytest.raises(TokenTooOld):  # although the till may yet bring the writes
+            server.watch(after=token)
         running = server.consumer("running", snapshot=False)
         with crdtsync.open(tmp_path / "till", role="edge", join=[address], lease=600, **DEFAULTS) as till:
             till.sync_now(timeout=PATIENCE)
@@ -152,9 +154,6 @@ def test_a_hand_back_ends_the_positions_that_it_cannot_correct(tmp_path: Path, m
             till.sync_now(timeout=PATIENCE)
         assert has_tombstones(server)
         assert_refused(server)
-        with pytest.raises(TokenTooOld):
-            while waiting.next(PATIENCE):
-                pass
         batch = running.next(0)
         assert batch is not None and not batch.snapshot
         browser.refresh(api)

@@ -168,6 +168,25 @@ def test_member_that_never_held_the_tombstone_rejects_an_older_token(way: str, c
     assert changed_heads(late, versions[0]) == set()
 
 
+@pytest.mark.parametrize("crash", [False, True])
+def test_snapshot_from_two_members_rejects_a_token_older_than_either_horizon(crash: bool) -> None:
+    disk, table = MemoryDisk(), MemoryMap()
+    first, late = open_store(seed=2, name="first"), open_store_on(disk, table, name="late")
+    publish(first, late)
+    first.transact(BUCKET, lambda txn: add(txn, "s", 1))
+    before = write_delete_collect(first, "gone")
+    clock, staged = first.buckets.clock(BUCKET), late.applier.decode(BUCKET, first.deltas.scan(BUCKET, b"", PART)[0])
+    late.staging.add(BUCKET, clock, staged, b"", first.buckets.floor(BUCKET))
+    if crash:
+        late.flush()
+        late.abandon()
+        late = open_store_on(disk, table, seed=5, name="late")
+    late.installer.finish(BUCKET, [], clock, {}, 0)  # from a member that has collected nothing
+    with pytest.raises(TokenTooOld):
+        changed_heads(late, before)
+    assert changed_heads(late, clock) == set()
+
+
 def test_snapshot_transfer_keeps_the_deletion_log() -> None:
     member, store = open_store(seed=2, name="member"), open_store()
     publish(member, store)

@@ -6,6 +6,7 @@ The hidden bucket's `staged` dict is the state of the transfer. It is stored on 
     origin   a version vector before which no staged row was read; unlike `t0` it never rises, and it may be absent
     resume   the key at which the transfer continues
     most     the events beyond `t0` that the staged rows contain
+    floor    the GC horizons of the members that have sent rows; it may be absent
     finish   (target, floor, stamp floor), set when the last chunk is in; the next open installs such a snapshot
     covered  only in a full resync; see `resync`
     cursor   only in a transfer to or from an edge node; see `page_spool`
@@ -69,10 +70,12 @@ class SnapshotStaging:
             buckets = self._core.numbered.values()
             return sorted(held.name for held in buckets if held.state == HIDDEN and held.staged is not None)
 
-    def add(self, bucket: str, scan_clock: Clock, staged: ValidatedChunk | None, resume: bytes) -> None:
+    def add(
+        self, bucket: str, scan_clock: Clock, staged: ValidatedChunk | None, resume: bytes, floor: Clock | None = None
+    ) -> None:
         """Stage a chunk (None: an empty one) of the snapshot at `scan_clock`, dropping any other snapshot.
 
-        Raises BadTransfer, DiskFull, JournalFailed, TableFailed.
+        `floor` is the GC horizon of its sender. Raises BadTransfer, DiskFull, JournalFailed, TableFailed.
         """
         core = self._core
         core.wal.check_usable()
@@ -83,6 +86,9 @@ class SnapshotStaging:
             most = staged.most(self._catalog.expand(bucket, scan_clock, None, [staged]))
             hidden = self.begin(bucket, scan_clock, staged)
             _count_events(hidden, core.actors.to_indexes(most))
+            if floor and hidden.staged is not None:
+                floors = join(unflat(hidden.staged.get("floor", [])), core.actors.to_indexes(floor))
+                hidden.staged = {**hidden.staged, "floor": flat(floors)}
             try:
                 self._add_chunk(hidden, staged, resume)
             except RowDamaged:  # a row of this chunk, staged before a crash; resuming would fail here forever
