@@ -16,9 +16,9 @@ STALE_SECONDS = 1.0  # warn when the replication status is older than this
 LAG_WARNING_SECONDS = 60.0  # warn when a connected member has lagged or blocked GC for longer than this
 STATE_WARNINGS = {
     "joining": "This node is still joining the cluster. If this persists, check its log and its --join addresses.",
-    "starting_over": "This node is doing a full resync from a peer. When it is done, check `crdtsync rescue show`.",
+    "starting_over": "This node is doing a full resync from a peer.",
     "left": "This node has left the cluster and rejects writes. To rejoin, restart it with --join.",
-    "superseded": "A newer process runs under this node's name, so writes here do not replicate. Stop one of the two.",
+    "superseded": "A newer process runs under this node's name, so this one takes no writes. See its log.",
 }
 
 

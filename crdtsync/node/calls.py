@@ -38,6 +38,7 @@ log = logging.getLogger("crdtsync.node")
 
 Handler = Callable[[str, bytes], bytes]  # (the caller's name, the request) -> the answer
 
+LAST_WRITES = "crdtsync.last-writes"  # the call of a superseded node, whose successor may have joined again
 BODY_BYTES_MAX = 16 * 2**20
 THREADS = 32  # handlers that run at once
 PENDING_MAX = 256  # calls that run or wait for a thread
@@ -194,7 +195,7 @@ class Calls:
         if certificate and certificate != parent_of(call.caller):
             raise Denied(f"the certificate is for node {certificate!r}")
         record = identity.members().get(call.caller)
-        if record is None or record.state != MEMBER or record.epoch > call.epoch:
+        if record is None or record.state != MEMBER or (record.epoch > call.epoch and call.name != LAST_WRITES):
             raise Denied("it does not count the caller as a member")
 
     def _reserve(self, size: int) -> None:

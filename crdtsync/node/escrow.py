@@ -23,16 +23,15 @@ from weakref import WeakKeyDictionary
 from crdtsync.datatypes import bounded, reservations, rights
 from crdtsync.datatypes.bounded import CODE
 from crdtsync.datatypes.escrow import Accounts
-from crdtsync.errors import MembershipMisuse, RightsElsewhere, StoreDamaged
+from crdtsync.errors import MembershipMisuse, RightsElsewhere, StoreDamaged, WaitTimeout
 from crdtsync.kernels import keys_unpack
 from crdtsync.membership.placement import Placement, matches, normalized
 from crdtsync.membership.records import MEMBER
-from crdtsync.node.rescue import FILE
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place, after_object, object_prefix, place_of
 from crdtsync.rows.txn import Txn, Verb, first_live, rows_below
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.sync.rescue_file import decode_rescue
+from crdtsync.storage.sync.rescue_file import decode_rescue, rescue_names
 
 if TYPE_CHECKING:
     from crdtsync.node.maintenance import Alarm
@@ -41,6 +40,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("crdtsync.node")
 PER_TRANSACTION = 50  # counters, or reservations, per transaction; they share one sync
 WITHDRAW_AFTER = 0.5  # s without a retry after which a request for rights is withdrawn
+CATCH_UP_POLL = 0.05  # s between checks of whether a node that has started again has caught up
 SLOW_WALK = 0.5  # s between two steps of the slow walk
 
 
@@ -97,6 +97,12 @@ class Escrow:
             yield
             return
         agenda = self._agenda(bucket)
+        if verb.durable and not self._is_current(name):
+            raise RightsElsewhere(
+                f"Node {self._store.node!r} has not caught up with another member since it started, so it does not "
+                f"know which rights to the bounded counter {place.name!r} it still holds.",
+                hint="Try again once it has reached one. If they are all gone for good, evict them with --force.",
+            ).about(place.name, place.fields, 0, 0)
         if verb.durable and self._is_in_rescue(name, place.prefix):
             raise RightsElsewhere(
                 f"Node {self._store.node!r} has changes of the bounded counter {place.name!r} in a rescue file, so it "
@@ -131,9 +137,14 @@ class Escrow:
             self._agenda(bucket)
         return bucket in self._agendas
 
+    def _is_current(self, name: str) -> bool:
+        """Return False while the node may run from an old copy of its directory, with rights that it has spent."""
+        engine = self._local.engine
+        return engine is None or engine.catch_up.is_current(name)
+
     def _is_in_rescue(self, name: str, prefix: bytes) -> bool:
         """Return whether a full resync moved the counter's changes to a rescue file, so rights could be spent twice."""
-        files = [file for file in self._store.core.disk.list() if file.startswith(FILE) and "." not in file]
+        files = rescue_names(self._store.core.disk.list())
         if files != self._rescued[0]:
             found: set[tuple[str, bytes]] = set()
             for file in files:
@@ -171,6 +182,8 @@ class Escrow:
         if agenda is None:
             return math.inf
         with self._store.lock:
+            if not self._is_current(bucket.name):
+                return CATCH_UP_POLL
             cluster, timers = self._cluster(bucket.name), self._timers(bucket, agenda)
             self._walk(bucket, agenda, cluster)
             for prefix, (_, tried) in list(agenda.needs.items()):
@@ -305,7 +318,20 @@ class Escrow:
             cluster = self._cluster(bucket.name)
             heir = min(cluster.reachable or cluster.members - {me}, default="")
             if heir and not matches(kept, bucket.name) and me in self._placement().ready_holders(bucket.name):
+                self._await_current(bucket)
                 self._for_each_counter(bucket, partial(rights.hand_over, receiver=heir))
+
+    def _await_current(self, bucket: Bucket) -> None:
+        """Wait until the node knows its rights in a bucket. Raises WaitTimeout."""
+        deadline = self._monotonic() + self._local.config.join_timeout
+        while True:
+            with self._store.lock:
+                if not self.needed(bucket) or self._is_current(bucket.name):
+                    return
+            if self._monotonic() >= deadline:
+                text = f"The node cannot hand over its rights in bucket {bucket.name!r} before it has caught up."
+                raise self._local.refused(WaitTimeout(text, hint="Try again once it has reached another member."))
+            self._local.clock.sleep(CATCH_UP_POLL)
 
     def _for_each_counter(self, bucket: Bucket, change: Callable[[Txn, Place], None]) -> None:
         def run(prefixes: list[bytes], txn: Txn) -> None:

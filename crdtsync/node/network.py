@@ -27,8 +27,8 @@ from crdtsync.errors import (
     QuorumMissing,
     WaitTimeout,
 )
-from crdtsync.node import exit_hooks, role
-from crdtsync.node.calls import Calls
+from crdtsync.node import exit_hooks, late_writes, role, superseded
+from crdtsync.node.calls import LAST_WRITES, Calls
 from crdtsync.node.engine_thread import Scheduler, Shortcut
 from crdtsync.node.event_log import log_event
 from crdtsync.node.exchange import Exchange, SyncProgress
@@ -93,6 +93,7 @@ class Network:
         self._has_remote_peers = self._networked and transport is None  # a test's peers end with its process
         self._transport = self._make_transport(transport)
         self.calls = Calls(local, self._transport if self._networked else None, machine)
+        self._last_writes: superseded.Sender | None = None
         self._loop = machine.engine_loop(self._transport, self._store)
         self._engine: Engine | None = None
         self._snapshot: dict[str, Any] = {}  # the engine's part of the last status
@@ -130,6 +131,8 @@ class Network:
         self._local.engine = self._engine
         self._local.holdings.refresh()
         self._store.core.writer.engine = self._engine.ctx
+        self._merge_rescued()
+        self.calls.answer(LAST_WRITES, superseded.Receiver(self._local))
         self._loop.start(self._engine, Driver(self._transport, self._store.flush, self._notify), self._shortcut())
         self._sessions.lost = self._lost
         if self._networked:
@@ -252,7 +255,11 @@ class Network:
         self._refused_peers.note(event, details)
         if event in ("state", "placement"):
             self._local.holdings.refresh()
+        if event in ("state", "placement", "member"):
+            self._merge_rescued()
         if event == "state":
+            if details["state"] == states.SUPERSEDED and not self._config.is_edge:
+                self._last_writes = superseded.Sender(self._local, self.calls, self._passed_on)
             self._set_state(details["state"])
         elif event == "caught_up":
             self._local.start_gate.open()
@@ -273,6 +280,14 @@ class Network:
                     text = f"This node cannot join through {details['address']}: {details['text']}."
                     self._incompatible = JoinError(text, hint=details["hint"])
                     self._state_changed.notify_all()
+
+    def _merge_rescued(self) -> None:
+        """RULE: this precedes the first heartbeat after a resync, which lets peers retire the rescued actors."""
+        if self._engine is not None and self._engine.state == states.MEMBER and not self._config.is_edge:
+            late_writes.merge_all(self._local)
+
+    def _passed_on(self, member: str, bucket: str) -> None:
+        self._call(lambda engine, now, wall: engine.passed_on(member, bucket))
 
     def _should_log(self, refusal: dict[str, Any]) -> bool:
         """Return whether to log a refusal. Refused nodes retry constantly, from changing ports, so this rate-limits."""
@@ -553,6 +568,8 @@ class Network:
     def _drain(self) -> None:
         deadline = self._clock.monotonic() + self._config.close_timeout
         try:
+            if self._last_writes is not None:
+                self._last_writes.stop(self._config.close_timeout)
             if self._networked:
                 self._handover.run(deadline)
             self._call(lambda engine, now, wall: engine.close(now))

@@ -1,5 +1,7 @@
 """Rescue files: the unreplicated writes that a full resync removed from a node. They can be replayed once or dropped.
 
+The node merges most files by itself; see `late_writes`. The others wait here.
+
 A replay turns the file's contents into new local writes, which replicate like any other:
 - Set elements and flags that were added are added. Those that were removed are removed, unless added again since.
 - An LWW register takes the rescued value if its timestamp is later than that of the current value.
@@ -12,9 +14,9 @@ A replay turns the file's contents into new local writes, which replicate like a
 An actor can have only one value in a register. Several rescued values therefore go in separate chunks (see
 `one_value_each`), and a chunk is written under a new actor if this incarnation already has a value there.
 
-Each chunk is one batch that also writes a mark: a tombstone of an LWW register. A marked chunk is not replayed again,
-and marks are not garbage-collected while their file exists. So an interrupted replay resumes without applying anything
-twice. Finished chunks are dropped from the file when a replay fails and when the store is opened, if there is space to
+Each chunk is one batch that also writes a mark: a tombstone of an LWW register. Marks replicate, and are never
+garbage-collected. A marked chunk is not replayed again, whether after an interruption or from a copy of the file.
+Finished chunks are dropped from the file when a replay fails and when the store is opened, if there is space to
 rewrite it.
 """
 
@@ -25,7 +27,6 @@ from collections.abc import Callable, Container
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
-from crdtsync.clocks.hybrid import stamp_of_ms
 from crdtsync.clocks.vector import Clock
 from crdtsync.datatypes import expiry, lwwregister
 from crdtsync.datatypes.registry import TYPES
@@ -49,21 +50,19 @@ from crdtsync.kernels import (
     row_repair,
     values_set,
 )
+from crdtsync.node import late_writes
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place, parse
 from crdtsync.rows.packed import PackedRows, Row
 from crdtsync.rows.txn import Txn, remove_row, rows_below
-from crdtsync.storage.sync.rescue_cells import as_removed, rescued_amount
+from crdtsync.storage.sync.rescue_cells import as_removed, forked_amount, rescued_amount
 from crdtsync.storage.sync.rescue_file import Rescue as Content
-from crdtsync.storage.sync.rescue_file import decode_rescue, encode_rescue, mark_of, one_value_each
+from crdtsync.storage.sync.rescue_file import decode_rescue, encode_rescue, mark_of, one_value_each, rescue_names
 from crdtsync.storage.sync.validate import check_part
 
 if TYPE_CHECKING:
     from crdtsync.node.replica import Replica
     from crdtsync.storage.txn import Txn as StoreTxn
-
-FILE = "rescue-"
-MARK_LIFE = 30.0  # s that a mark is kept at least, because a power cut can bring back a file that was just removed
 
 
 class Rescue:
@@ -71,10 +70,7 @@ class Rescue:
 
     def __init__(self, local: Replica) -> None:
         self._local, self._store = local, local.store
-        # Serializes replays: a second replay of a file would miss the marks of the first once they are collected.
         self._replay_lock = threading.Lock()
-        # A timestamp beyond the skew alarm would look like a wrong clock to peers.
-        self._mark_life = min(MARK_LIFE, local.config.max_clock_skew_alarm / 2)
 
     def settle(self) -> None:
         """Drop the chunks that a replay had applied before the last crash."""
@@ -91,12 +87,12 @@ class Rescue:
         if not left:
             self._store.core.disk.remove(name)
         elif len(left) < len(content.parts):
-            self._store.core.disk.write(name, encode_rescue(*content._replace(parts=left)))
+            self._store.core.disk.write(name, encode_rescue(*content._replace(parts=left, clock=None)))
 
     def names(self) -> list[str]:
         """Return the names of the rescue files, oldest first."""
         self._local.check()
-        return sorted(name for name in self._store.core.disk.list() if name.startswith(FILE) and "." not in name)
+        return rescue_names(self._store.core.disk.list())
 
     def show(self) -> list[dict[str, Any]]:
         """Return the contents of each file: [{name, bucket, node, rows, objects: [{key, path, type, value}]}]."""
@@ -125,6 +121,9 @@ class Rescue:
         """
         self._store.core.check_not_reentrant()
         with self._replay_lock:
+            whole = self._read(name)
+            if (rows := late_writes.merge(self._local, name, whole)) is not None:
+                return {"applied": rows, "skipped": max(sum(part.count for part in whole.parts) - rows, 0)}
             content = self._read_split(name)
             done, written = {"applied": 0, "skipped": 0}, 0
             try:
@@ -182,7 +181,6 @@ class Rescue:
     ) -> None:
         rows = self._checked(part)
         mark = _mark(name, part)
-        life = stamp_of_ms(int(self._mark_life * 1000))
         applied = 0
 
         def run(txn: Txn) -> None:
@@ -191,7 +189,7 @@ class Rescue:
             if txn.get(mark.prefix) is not None:
                 return
             actor, seq = txn.next_event()
-            txn.put(mark.prefix, latest_set(None, actor, seq, txn.stamp(0) + life, None))
+            txn.put(mark.prefix, latest_set(None, actor, seq, txn.stamp(0), None))
             cluster = self._cluster(content, cells)
             applied = sum(_REPLAYS[row_kind(image)](txn, key, image, cluster) for key, image in rows)
 
@@ -210,7 +208,8 @@ class Rescue:
         markers = dict.fromkeys(self._store.buckets.retired(content.bucket).rows, 1)
         covered, cells_clock = actors.to_indexes(content.covered), actors.to_indexes(content.cells_clock or {})
         clock = {} if bucket is None else bucket.clock
-        return Cluster(covered, cells, cells_clock, clock, actors.to_indexes(markers), actors.ids)
+        forked = actors.index.get(content.forked) if content.forked else None
+        return Cluster(covered, cells, cells_clock, clock, actors.to_indexes(markers), actors.ids, forked)
 
     def _take_new_actor(self) -> None:
         if not self._store.identity.cluster():
@@ -232,6 +231,7 @@ class Cluster(NamedTuple):
     clock: Clock
     markers: Container[int]
     ids: list[int]
+    forked: int | None
 
 
 class ActorHasValue(Exception):
@@ -325,15 +325,23 @@ def _replay_latest(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> b
     return True
 
 
-def _replay_cell(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> bool:
-    theirs = txn.get(rowkey)
+def _amount(rowkey: bytes, image: bytes, theirs: bytes | None, cluster: Cluster) -> int:
+    """Return by how much a rescued cell changes its counter. `theirs` is the cluster's version of it."""
     owner, start, *_ = row_cell(image)
-    seen = cluster.clock.get(owner, 0)
-    if theirs is None and max(seen, cluster.covered.get(owner, 0)) >= start:  # reset or folded, and collected
+    seen, shared = cluster.clock.get(owner, 0), cluster.covered.get(owner, 0)
+    if owner == cluster.forked:
+        last = theirs or cluster.cells.get(rowkey)
+        if last is None or row_cell(last)[2] > shared:
+            return forked_amount(image, last, shared)
+    if theirs is None and max(seen, shared) >= start:  # reset or folded, and collected
         if rowkey not in cluster.cells or seen > cluster.cells_clock.get(owner, 0):
-            return False
+            return 0
         theirs = as_removed(cluster.cells[rowkey])
-    difference = rescued_amount(image, theirs, cluster.markers, cluster.ids)
+    return rescued_amount(image, theirs, cluster.markers, cluster.ids)
+
+
+def _replay_cell(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> bool:
+    difference = _amount(rowkey, image, txn.get(rowkey), cluster)
     if difference == 0 or (difference < 0 and parse(rowkey).code == b"g"):
         return False
     actor, seq = txn.next_event()

@@ -22,6 +22,7 @@ from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.auto_evict import AutoEviction
 from crdtsync.replication.cluster.bootstrap import Bootstrap
 from crdtsync.replication.cluster.catch_up import CatchUp
+from crdtsync.replication.cluster.clones import Clones
 from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.cluster.eviction import Eviction
 from crdtsync.replication.cluster.founding import Founding
@@ -78,6 +79,7 @@ class Engine:
             ctx, self.handshake, self.dialer, self.compatibility, self.membership, self.transfers,
             on_resync=self._reset_for_bootstrap, on_joined=self._joined, wanted=self._join_holding,
         )  # fmt: skip
+        self.clones = Clones(ctx, self.handshake, self.bootstrap)
         self.gossip = Gossip(ctx, self.compatibility, self.membership, self.transfers, self.bootstrap)
         self.founding = Founding(ctx, self.dialer, self.membership, self.bootstrap, send=self._send_heartbeat)
         self.heartbeats = Heartbeats(
@@ -107,7 +109,7 @@ class Engine:
         self._dues = [part.due for part in self._components]  # polled after every event
         self._wakeup_at: float | None = None
         self._handlers: dict[type[m.Message], Handler] = {
-            m.Announce: self.heartbeats.on_heartbeat,
+            m.Announce: self._on_heartbeat,
             m.JoinRequest: self.membership.on_join_request,
             m.JoinAccept: self.bootstrap.on_join_accept,
             m.JoinDone: self.membership.on_join_done,
@@ -304,7 +306,7 @@ class Engine:
     @property
     def writable(self) -> bool:
         """Whether local writes are allowed. Read it under the store's lock."""
-        return self.ctx.state in (states.MEMBER, states.SUPERSEDED)
+        return self.ctx.state == states.MEMBER
 
     def access(self, bucket: str) -> str:
         """Return "held", "loading", "dropping" or "absent". Any thread may call this; a writer holds the store's lock.
@@ -425,6 +427,11 @@ class Engine:
         holders = [peer for peer in self.ctx.partners() if placement.access(peer.node, bucket) == HELD]
         return not holders or any(not missing(peer.clock.get(bucket, {}), clock) for peer in holders)
 
+    def passed_on(self, node: str, bucket: str) -> None:
+        """Note that a member has on disk all that this superseded node has of a bucket."""
+        peer, clock = self.ctx.peer(node), self.ctx.store.buckets.clock(bucket)
+        peer.note_clocks(m.BucketClocks(bucket, clock, clock))
+
     def bye(self, now: float) -> None:
         """Send a last heartbeat and Bye on every link, and close it."""
         self.ctx.now = max(self.ctx.now, now)
@@ -462,10 +469,17 @@ class Engine:
         elif link.state == states.READY and link.peer is not None:
             link.peer.detector.heard(self.ctx.now)
             self.handshake.on_accepted()
+            if link.state == states.READY and not link.peer.announced:
+                self.clones.check(link.peer, message)
             if link.state == states.READY:
                 self._handlers[type(message)](link, link.peer, message)
         else:
             self.ctx.counters["before_greeting"] += 1
+
+    def _on_heartbeat(self, link: Link, peer: Peer, announce: m.Announce) -> None:
+        is_first = not peer.announced
+        self.heartbeats.on_heartbeat(link, peer, announce)
+        self.catch_up.on_heartbeat(peer, is_first)
 
     def _on_part(self, link: Link, peer: Peer, part: m.Part) -> None:
         if part.node != peer.node:
@@ -521,6 +535,7 @@ class Engine:
         if not self.ctx.is_active():
             self.bootstrap.on_hello(link, hello)
         if link.state == states.READY:
+            self.clones.on_link_ready(link)
             self.heartbeats.on_link_ready(link)
 
     def _send_heartbeat(self, link: Link) -> None:
@@ -582,6 +597,7 @@ class Engine:
 
     def _joined(self) -> None:
         self.heartbeats.on_joined()
+        self.catch_up.on_joined()
         self.holdings.start()
 
     def _join_holding(self) -> Holding | None:

@@ -47,6 +47,7 @@ NODE_STATES: dict[str, frozenset[str]] = {
 ACTIVE_STATES = frozenset({MEMBER, LEAVING})  # states in which a node may push, serve and receive
 BULK = 128 * 1024  # bytes of rows that noticeably delay later messages on a link
 LATER_KEPT = 16  # relayed heartbeats kept from a later incarnation than the one on a peer's link
+PUSHES_KEPT = 256  # ids of the latest pushes to a peer; far more than can be in flight in one bucket
 SKEW_SAMPLES = 8  # heartbeats over which clock skew is estimated; the least delayed one is used
 
 
@@ -137,6 +138,8 @@ class Peer:
         self.drops = 0  # of its holding when it reported those vectors
         self.silent: set[str] = set()  # buckets for which it reports no vector because they have corrupt rows
         self.announce_seq = 0  # of the latest heartbeat of its current incarnation, on any link
+        self.last_push = 0  # likewise the id of its latest push; see cluster/clones.py
+        self.pushes_sent: deque[int] = deque(maxlen=PUSHES_KEPT)  # ids, on any link
         self.latest_heartbeat = (0, 0)  # (incarnation, seq) of its latest heartbeat, direct or relayed
         self.relayed_at = 0.0  # when a new relayed heartbeat last arrived
         self.later: deque[tuple[Link, Announce]] = deque(maxlen=LATER_KEPT)  # deferred until the old link closes
@@ -211,6 +214,7 @@ class Peer:
     def pushed(self, bucket: str, transfer: int, push: Push) -> None:
         """Record a push in flight."""
         self.believe(bucket, push.claim)
+        self.pushes_sent.append(transfer)
         self.in_flight.setdefault(bucket, {})[transfer] = push
         self.in_flight_bytes += push.size
 

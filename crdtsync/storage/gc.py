@@ -19,7 +19,7 @@ from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
 from crdtsync.storage.feed.deletion_log import Deletion, entries_of
 from crdtsync.storage.sync import hand_backs
-from crdtsync.storage.sync.rescue_file import MARK, is_mark
+from crdtsync.storage.sync.rescue_file import MARK
 from crdtsync.storage.table.encoding import DEAD, KEY_MAX, PREFIX, ROWS, flat, physical, prefix, rowkey_of
 from crdtsync.storage.wal.record_types import collect_payload
 
@@ -103,15 +103,9 @@ class GarbageCollector:
         return tombstones_stable(rows, stable, now_stamp, self._core.config.is_edge, among)
 
     def _spare_marks(self, rows: dict[bytes, bytes]) -> None:
-        for key in filter(self._is_needed, _keys_under(list(rows), MARK)):
+        """RULE: the marks of replayed rescue files stay, because a copy of such a file could otherwise count again."""
+        for key in _keys_under(list(rows), MARK):
             del rows[key]
-
-    def _is_needed(self, key: bytes) -> bool:
-        """Return whether a row marks the replay of an existing rescue file, which could otherwise count twice."""
-        try:
-            return is_mark(key, self._core.disk.list())
-        except OSError:  # out of file descriptors, for example; assume that the file exists
-            return True
 
     def _delete(self, bucket: Bucket, rows: dict[bytes, bytes], unstored: Clock) -> None:
         """Delete tombstones, and raise the horizon by their events and by `unstored`, which left no tombstone."""

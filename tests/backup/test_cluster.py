@@ -94,7 +94,7 @@ def test_restored_node_brings_back_writes_that_the_cluster_lost(tmp_path: Path) 
 
 
 @pytest.mark.long
-def test_writes_discarded_by_the_resync_are_in_the_rescue_file(tmp_path: Path) -> None:
+def test_writes_that_only_the_backup_has_survive_its_resync(tmp_path: Path) -> None:
     with listening(tmp_path / "a", name="a") as a, listening(tmp_path / "c", a) as c:
         fill(a)
         agree(a, c)
@@ -108,11 +108,8 @@ def test_writes_discarded_by_the_resync_are_in_the_rescue_file(tmp_path: Path) -
         restore(tmp_path / "b", tmp_path / "r")
         with listening(tmp_path / "r", c) as again:
             agree(c, again)
-            assert "only here" not in c.orset("tags") and "tag-7" not in again.orset("tags")
-            (name,) = again.rescue.names()
-            assert again.rescue.replay(name)["applied"] == 1
-            agree(c, again)
-            assert "only here" in c.orset("tags")
+            assert "only here" in c.orset("tags") and "tag-7" not in again.orset("tags")
+            assert again.rescue.names() == []
 
 
 @pytest.mark.parametrize(("state", "error"), [(EVICTED, StartingOver), (JOINING, MembershipMisuse)])

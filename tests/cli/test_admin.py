@@ -29,6 +29,7 @@ from crdtsync.client.core.failures import CallFailed
 from crdtsync.errors import BadFrame, Unreachable, WaitTimeout
 from crdtsync.transport.pb import admin_pb2 as admin
 from tests.cli.running import PATIENCE, Done, Process, call, command, environment, started
+from tests.node.test_rescue import put_counters
 
 SHORT_INTERVALS = ("--heartbeat-interval", "100ms", "--pull-interval", "100ms", "--collect-interval", "100ms")
 
@@ -158,24 +159,23 @@ def test_evicted_member_rejoins_with_a_rescue_file(first: Process, second: Proce
         assert node.end(signal.SIGKILL) == -signal.SIGKILL
     with crdtsync.open(folder / "c") as alone:  # writes that no peer receives
         alone.orset("tags").add(b"unheard")
-        alone.pncounter("stock").increment(100)
+        put_counters(alone, "stock")  # a file that needs a decision
     assert run_on(first, "evict", "gamma").code == 2  # no terminal to confirm on
     assert run_on(first, "evict", "nobody", "--yes").code == 2
     assert run_on(first, "evict", "gamma", "--yes") == Done(0, "", "gamma was evicted.\n")
     until(lambda: states(second)["gamma"] == "evicted")
     with started(folder / "c", "--join", peers, *SHORT_INTERVALS) as node:
-        until(lambda: bool(json_of(node, "rescue", "show")))
+        until(lambda: states(second)["gamma"] == json_of(node, "status")["state"] == "member")
         (file,) = json_of(node, "rescue", "show")
-        assert file["node"] == "gamma" and file["rows"] == 2 and "objects" not in file
+        assert file["node"] == "other" and file["rows"] == 1 and "objects" not in file
         assert file["name"] in run_on(node, "rescue", "show").out
         assert "rescue file" in run_on(node, "status").out
         (full,) = json_of(node, "rescue", "show", "--contents")
         values = {each["key"]: each["value"] for each in full["objects"]}
-        assert values == {"stock": 100, "tags": {"$set": [{"$bytes": "dW5oZWFyZA=="}]}}
+        assert values == {"stock": 1}
         assert run_on(node, "rescue", "show", "--contents").code == 2
         assert run_on(node, "rescue", "replay", "nothing").code == 2
-        until(lambda: json_of(node, "status")["state"] == "member")
-        assert run_on(node, "rescue", "replay", file["name"]).out == "2 rows applied, 0 skipped\n"
+        assert run_on(node, "rescue", "replay", file["name"]).out == "1 rows applied, 0 skipped\n"
         assert run_on(node, "rescue", "show") == Done(0, "", "There are no rescue files.\n")
         assert run_on(node, "rescue", "drop", file["name"], "--yes").code == 2
         assert node.end() == 0

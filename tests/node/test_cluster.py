@@ -539,7 +539,7 @@ def test_evicting_needs_a_majority(cluster: Any) -> None:
 
 
 @pytest.mark.long
-def test_an_evicted_node_resyncs_and_its_rescue_file_can_be_replayed(cluster: Any, open_node: Any) -> None:
+def test_an_evicted_node_resyncs_and_keeps_its_unsent_writes(cluster: Any, open_node: Any) -> None:
     a, b = cluster("a", "b")
     a.pncounter("c").increment(5)
     b.pncounter("c").increment(2)
@@ -555,19 +555,9 @@ def test_an_evicted_node_resyncs_and_its_rescue_file_can_be_replayed(cluster: An
     a.evict("b", force=True)
     a.pncounter("c").increment(100)
     b = open_node("b", listen="127.0.0.1:0", join=[a.address])
-    until(lambda: b.status()["state"] == "member" and b.pncounter("c").value == 107, "the full resync did not finish")
-    assert "rescued" not in b.orset("s")
-    [found] = b.rescue.show()
-    assert [(item["key"], item["path"], item["type"], item["value"]) for item in found["objects"]] == [
-        ("c", [], "pncounter", 30), ("m", ["f"], "lwwregister", [1]), ("s", [], "orset", {"rescued"}),
-    ]  # fmt: skip
-    done = b.rescue.replay(found["name"])
-    assert done["applied"] == 3
+    until(lambda: b.status()["state"] == "member" and b.pncounter("c").value == 137, "the full resync did not finish")
     converge([a, b])
     assert (a.pncounter("c").value, a.orset("s").value, a.map("m").value) == (137, {"rescued"}, {"f": [1]})
-    with pytest.raises(MembershipMisuse):
-        b.rescue.replay(found["name"])
-    assert a.pncounter("c").value == 137, "a replay applies once"
     assert b.rescue.show() == []
 
 

@@ -9,7 +9,8 @@ import pytest
 import crdtsync
 from crdtsync.backup import restore
 from crdtsync.datatypes import rights
-from crdtsync.errors import Insufficient, MembershipMisuse, ReservationElsewhere, RightsElsewhere
+from crdtsync.errors import Insufficient, MembershipMisuse, ReservationElsewhere, RightsElsewhere, WaitTimeout
+from tests.node.held_rescues import hold_rescue_files
 from tests.system.integration.waiting import until
 
 
@@ -195,25 +196,59 @@ def test_a_store_restored_under_another_name_inherits_the_rights(tmp_path):
         node.boundedcounter("stock").decrement(3, timeout=30)
 
 
-@pytest.mark.long
-def test_an_old_copy_that_spends_twice_raises_an_alarm(tmp_path, caplog):
+def test_an_old_copy_neither_spends_nor_moves_rights_until_it_has_caught_up(tmp_path):
     fast = {"listen": "127.0.0.1:0", "heartbeat_interval": 0.1, "reconnect_max": 0.1}
     with crdtsync.open(tmp_path / "a", name="a", **fast) as a:
         with crdtsync.open(tmp_path / "b", name="b", join=a.address, **fast) as b:
-            b.boundedcounter("stock").increment(1)
+            stock = b.boundedcounter("stock")
+            stock.increment(10)
+            until(lambda: stock.rights == {"a": 5, "b": 5}, 30)
+            stock.reserve(1, id="order")
         shutil.copytree(tmp_path / "b", tmp_path / "copy")
         with crdtsync.open(tmp_path / "b", join=a.address, **fast) as b:
-            b.boundedcounter("stock").decrement()
+            b.boundedcounter("stock").decrement(9, timeout=30)
+            b.boundedcounter("stock").commit("order")
             a.wait_for(b.token(), 30)
-        with crdtsync.open(tmp_path / "copy") as copy:
-            copy.boundedcounter("stock").decrement()
+        with crdtsync.open(tmp_path / "copy", join_timeout=0.1) as copy:
+            stock = copy.boundedcounter("stock")
+            for spend in stock.decrement, stock.reserve:
+                with pytest.raises(RightsElsewhere, match="has not caught up"):
+                    spend(1, timeout=0)
+            with pytest.raises(WaitTimeout, match="cannot hand over"):
+                copy.leave()
+            stock.increment(1)
         with crdtsync.open(tmp_path / "copy", join=a.address, **fast) as copy:
-            until(lambda: copy.status()["counters"].get("overdrafts") == 1, 30)
-            assert copy.get("stock") == 0
-    assert "spent 1 more of the bounded counter 'stock'" in caplog.text
+            copy.boundedcounter("stock").decrement(1, timeout=30)
+            assert sell_out(copy.boundedcounter("stock")) == 0
+            a.wait_for(copy.token(), 30)
+            assert a.boundedcounter("stock").rights == {}
 
 
-def test_an_evicted_node_that_returns_does_not_sell_its_rights_again(crdtsync_cluster):
+def test_a_node_that_restarts_alone_sells_once_the_others_are_evicted(tmp_path):
+    with crdtsync.open(tmp_path, name="a", listen="127.0.0.1:0") as a:
+        crdtsync.open(None, name="b", listen="127.0.0.1:0", join=a.address).close()
+        a.boundedcounter("stock").increment(1)
+    with crdtsync.open(tmp_path) as a:
+        a.evict("b", force=True)
+        a.boundedcounter("stock").decrement(timeout=0)
+        assert a.get("stock") == 0
+
+
+def test_rights_that_were_spent_and_reclaimed_raise_an_alarm(crdtsync_cluster, caplog):
+    cluster, (a, b) = stocked(crdtsync_cluster, 2, 10)
+    cluster.partition(0)
+    b.decrement(3)
+    cluster[0].evict("node1", force=True)
+    a.reclaim("node1")
+    a.decrement(10)
+    cluster.heal()
+    until(lambda: cluster[1].status()["counters"].get("overdrafts") == 1, 30)
+    assert b.value == 0
+    assert "spent 3 more of the bounded counter 'stock'" in caplog.text
+
+
+def test_a_node_does_not_sell_again_the_rights_that_it_has_spent_in_a_rescue_file(crdtsync_cluster, monkeypatch):
+    hold_rescue_files(monkeypatch)
     cluster, (a, b) = stocked(crdtsync_cluster, 2, 10)
     cluster.partition(0)
     b.decrement(3)

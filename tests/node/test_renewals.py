@@ -8,6 +8,7 @@ from crdtsync.datatypes import expiry
 from crdtsync.errors import Overloaded
 from crdtsync.storage import gc, sweeper
 from tests.handles.test_expiry import WRITES
+from tests.node.held_rescues import hold_rescue_files
 from tests.system.integration.waiting import until
 
 QUICK = {"heartbeat_interval": 0.05, "collect_interval": 0.05}
@@ -170,7 +171,8 @@ def test_no_deadline_wins_and_leaves_no_row(pair):
     assert "k" in b and b.ttl("k") is None
 
 
-def test_a_write_that_gets_a_new_timestamp_keeps_its_deadline(pair):
+def test_a_write_that_gets_a_new_timestamp_keeps_its_deadline(pair, monkeypatch):
+    hold_rescue_files(monkeypatch)
     a, b = pair
     pair.partition(0)
     b.lwwregister("k").set(1, ttl=1000)

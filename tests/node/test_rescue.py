@@ -11,11 +11,17 @@ from crdtsync import Node
 from crdtsync.errors import CrdtsyncError, DiskFull, MembershipMisuse
 from crdtsync.replication import peers as states
 from crdtsync.storage.sync.rescue_file import encode_rescue, rescue_name
+from tests.node.held_rescues import hold_rescue_files
 from tests.node.test_cluster import converge, until
 from tests.storage.helpers import add, bucket_of, increment, open_store, publish, pull, set_values
 
 NAME = rescue_name(1, 1)
 FAST_GC = {"collect_interval": 0.01, "max_clock_skew_warn": 0.01, "max_clock_skew_alarm": 0.02}  # drops marks early
+
+
+@pytest.fixture(autouse=True)
+def held(monkeypatch: pytest.MonkeyPatch) -> None:
+    hold_rescue_files(monkeypatch)
 
 
 def put_rescue(node: Node, *elements: str) -> None:
@@ -74,7 +80,6 @@ def test_a_resumed_replay_skips_chunks_already_written(open_node: Any, monkeypat
         replay_part(*arguments)
         core.state = states.LEAVING
 
-    monkeypatch.setattr(node.rescue, "_mark_life", 0.0)
     with monkeypatch.context() as patched:
         patched.setattr(node.rescue, "_replay_part", then_leave)
         with pytest.raises(MembershipMisuse):
@@ -154,7 +159,6 @@ def test_an_interrupted_replay_resumes_with_the_rest(
     def full(name: str, data: bytes) -> None:
         raise error
 
-    monkeypatch.setattr(node.rescue, "_mark_life", 0.0)
     with monkeypatch.context() as patched, pytest.raises(type(error)):
         patched.setattr(node.rescue, "_replay_part", then_fail)
         if isinstance(error, DiskFull):

@@ -38,6 +38,7 @@ def replay(machine: Machine) -> dict[str, int]:
     store, nothing = machine.store, lambda: None
     local: Any = SimpleNamespace(store=store, config=store.config, change=store.transact, wait_durable=store.flush)
     local.check = local.check_membership = nothing
+    local.holdings = SimpleNamespace(check_write=lambda bucket: None)
     rescue = Rescue(local)
     [name] = rescue.names()
     return rescue.replay(name)

@@ -377,7 +377,7 @@ class Cluster:
     def leave(self) -> bool:
         """Make a random member leave gracefully. Return False if none can."""
         members = self.servers()
-        candidates = [node for node in self.movable() if node.state() != SUPERSEDED and not node.edge]
+        candidates = [node for node in self.movable() if not node.edge]
         if not candidates or len(members) < 3:
             return False
         node = self.world.rng.choice(candidates)

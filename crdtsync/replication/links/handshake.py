@@ -166,9 +166,10 @@ class Handshake:
         if not self.accepted:
             self.accepted = True
             if self.heard_start > self.ctx.store.identity.start:
-                self._raise_start(self.heard_start)
+                self.raise_start(self.heard_start)
 
-    def _raise_start(self, start: int) -> None:
+    def raise_start(self, start: int) -> None:
+        """Take an incarnation number above `start`, and close all links."""
         store = self.ctx.store
         log.warning(
             "%s: raising incarnation %d above %d, which peers have seen", store.node, store.identity.start, start
@@ -317,7 +318,7 @@ class Handshake:
         own = next((record for record in hello.members if record.node == hello.node), None)
         epoch = own.epoch if own is not None else 0
         if (peer.start, peer.instance) != (hello.start, hello.instance):
-            peer.announce_seq = 0
+            peer.announce_seq = peer.last_push = 0
         else:
             # An incarnation's epoch never decreases. A Hello sent before the peer was admitted must not lower the epoch
             # of a joiner whose link was replaced, or the sponsor would not recognize its JoinDone.
@@ -382,7 +383,7 @@ class Handshake:
         if message.code == "superseded" and about_me:
             self.superseded()
         elif message.code == "old_start" and about_me and (not self.accepted or self._outlived()):
-            self._raise_start(max(store.identity.start, self.heard_start, message.start))
+            self.raise_start(max(store.identity.start, self.heard_start, message.start))
         else:
             self.drop(link, "refused")
 
@@ -402,12 +403,13 @@ class Handshake:
         return ctx.now - since > patience
 
     def superseded(self) -> None:
-        """Stop replicating, because a later incarnation of this node is alive. Local reads and writes continue."""
+        """Stop replicating and refuse writes, because a later incarnation of this node is alive. Reads continue."""
         ctx = self.ctx
         if ctx.state in (states.SUPERSEDED, states.LEFT):
             return
-        ctx.state = states.step(states.NODE_STATES, ctx.state, states.SUPERSEDED)
-        log.error("%s: a later incarnation of this node is alive; this one stops replicating", ctx.store.node)
+        with ctx.store.lock:  # writers check the state under this lock
+            ctx.state = states.step(states.NODE_STATES, ctx.state, states.SUPERSEDED)
+        log.error("%s: a later incarnation of this node is alive; this one takes no more writes", ctx.store.node)
         ctx.counters["superseded"] += 1
         ctx.notify("state", state=ctx.state, reason="a later incarnation of this node is alive")
         for link in list(ctx.links.values()):

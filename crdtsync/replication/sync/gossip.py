@@ -52,6 +52,7 @@ PUSH_TIMEOUT = 3.0  # seconds after which an unacknowledged push counts as lost
 # or more members. It is proportionally less in smaller clusters, and zero in a full mesh.
 PACE = 0.15
 PACED = 100
+PUSH_ID_SPREAD = 65_521  # the greatest step between two ids; a prime, as a clock may tick in round steps
 RETRY_BUCKETS = 16  # deferred buckets that are retried at a time; most may have to be deferred again
 # A push with more bytes of rows is large. None is sent while the data in flight is above its limit.
 SMALL = 16 * 1024
@@ -97,6 +98,7 @@ class Gossip:
         self.pulled_at: dict[str, float] = {}  # bucket -> when it was last pulled
         self.pull_at = ctx.now + ctx.jitter(ctx.settings.pull_interval)
         self.advertise_to: list[tuple[Link, str]] = []  # (link, bucket) that `Heartbeats` must advertise now
+        self.push_id = 0  # the last one used
         self.credits_unsent = 0  # acknowledgements of pushes among the effects that have not been taken yet
         self.credited_bytes = 0  # bytes of rows in those pushes
 
@@ -200,7 +202,7 @@ class Gossip:
                     break
             else:
                 is_futile = bucket in peer.too_large and peer.too_large[bucket].items() <= _behind(base, clock).items()
-                part = None if is_futile else ctx.replica.push(bucket, base, ctx.next_transfer(), most)
+                part = None if is_futile else ctx.replica.push(bucket, base, self._next_push_id(), most)
                 made.append((base, most, part))
             if part is not None:
                 peer.too_large.pop(bucket, None)
@@ -210,6 +212,11 @@ class Gossip:
             else:
                 peer.too_large[bucket] = _behind(base, clock)
             self._push_to(peer, bucket, part)
+
+    def _next_push_id(self) -> int:
+        """RULE: the ids depend on the time, so that two copies of one process use different ones; see `clones`."""
+        self.push_id = max(self.push_id, self.ctx.next_transfer()) + 1 + int(self.ctx.now * 1e6) % PUSH_ID_SPREAD
+        return self.push_id
 
     def _is_busy(self, bucket: str) -> bool:
         return bucket in self.busy_until and self.busy_until[bucket] > self.ctx.now
@@ -311,6 +318,8 @@ class Gossip:
     def on_push(self, link: Link, peer: Peer, part: Part) -> None:
         """Handle a peer's push, which is one chunk: apply it, buffer it or reject it."""
         ctx, bucket = self.ctx, part.bucket
+        if part.start == peer.start:
+            peer.last_push = part.transfer
         buckets = ctx.store.buckets
         too_many = not buckets.clock(bucket) and len(buckets.names()) >= buckets.names_max()
         asked = self.transfers.asked.get(bucket)

@@ -41,6 +41,17 @@ def without_folds(rows: Iterable[Row], covered: Clock, markers: Container[int], 
             yield key, image
 
 
+def forked_amount(image: bytes, theirs: bytes | None, shared: int) -> int:
+    """Return what a cell is known to add to its counter, if a clone has written its owner's events after `shared` too.
+
+    If both have changed one cell, it is unknown how much of its sums is from before the fork.
+    """
+    _, start, _, up, down, *_ = row_cell(image)
+    if theirs is None or row_cell(theirs)[1] != start:
+        return row_cell_value(image) if start > shared else 0
+    return max(up - row_cell(theirs)[3], 0) - max(down - row_cell(theirs)[4], 0)
+
+
 def rescued_amount(image: bytes, theirs: bytes | None, markers: Container[int], ids: Sequence[int]) -> int:
     """Return by how much a rescued cell changes its counter, given the cluster's version of that cell."""
     if theirs is None:

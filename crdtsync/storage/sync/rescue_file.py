@@ -17,6 +17,7 @@ from crdtsync.storage.sync.validate import ValidatedChunk, check_part
 from crdtsync.storage.table.encoding import flat, pack, unflat
 
 MAGIC = b"CRDTRSC1"
+FILE = "rescue-"
 MARK = b"\x01rescue\x01"  # key prefix of replay marks; no live row ever has it
 
 
@@ -30,21 +31,25 @@ class Rescue(NamedTuple):
     # That member's versions of the rescued cells, which the cluster may collect later, and their owners' last events.
     cells: Sequence[PackedRows] = ()
     cells_clock: Clock | None = None
+    # The version vector of the replica that had the rows, if they are its complete delta for `covered`. They can then
+    # be merged under their own dots.
+    clock: Clock | None = None
+    forked: int = 0  # an actor under which a clone has written too, beyond `covered`
 
 
 def rescue_name(start: int, bucket: int) -> str:
     """Return the name of a rescue file. Names sort by incarnation."""
-    return f"rescue-{start:016x}-{bucket:08x}"
+    return f"{FILE}{start:016x}-{bucket:08x}"
+
+
+def rescue_names(files: Iterable[str]) -> list[str]:
+    """Return the complete rescue files among the names of files, oldest first."""
+    return sorted(name for name in files if name.startswith(FILE) and "." not in name)
 
 
 def mark_of(file: str, part: PackedRows) -> str:
     """Return the key that marks a chunk as replayed. The replay writes a register there and deletes it at once."""
     return f"{MARK.decode()}{file}:{zlib.crc32(part.keys + part.images):08x}"
-
-
-def is_mark(rowkey: bytes, files: list[str]) -> bool:
-    """Return whether a row is the replay mark of a chunk of one of `files`."""
-    return any(rowkey.startswith(MARK + f"{file}:".encode()) for file in files)
 
 
 def encode_rescue(
@@ -54,9 +59,12 @@ def encode_rescue(
     parts: list[PackedRows],
     cells: Sequence[PackedRows] = (),
     cells_clock: Clock | None = None,
+    clock: Clock | None = None,
+    forked: int = 0,
 ) -> bytes:
     """Encode a rescue file from the fields of `Rescue`."""
-    more = [_columns(cells), flat(cells_clock or {})] if cells else []
+    more = [_columns(cells), flat(cells_clock or {})] if cells or clock or forked else []
+    more += [flat(clock or {}), forked] if clock or forked else []
     body = pack([bucket, node, flat(covered), _columns(parts), *more])
     return MAGIC + zlib.crc32(body).to_bytes(4, "little") + body
 
@@ -71,9 +79,9 @@ def decode_rescue(data: bytes) -> Rescue:
     if data[:8] != MAGIC or data[8:12] != zlib.crc32(body).to_bytes(4, "little"):
         raise StoreDamaged("A rescue file fails its checksum.")
     try:
-        bucket, node, covered, columns, cells, clock = _content(body)
-        parts = [PackedRows(*part) for part in columns]
-        return Rescue(bucket, node, unflat(covered), parts, [PackedRows(*part) for part in cells], unflat([*clock]))
+        bucket, node, covered, columns, cells, cells_clock, clock, forked = _content(body)
+        parts, theirs = ([PackedRows(*part) for part in some] for some in (columns, cells))
+        return Rescue(bucket, node, unflat(covered), parts, theirs, unflat([*cells_clock]), unflat([*clock]), forked)
     except (msgspec.DecodeError, ValueError) as error:
         raise StoreDamaged(f"A rescue file cannot be read: {error}.") from error
 
@@ -88,6 +96,8 @@ class _Content(NamedTuple):
     parts: list[_Columns]
     cells: Sequence[_Columns] = ()
     cells_clock: Sequence[int] = ()
+    clock: Sequence[int] = ()
+    forked: int = 0
 
 
 _content = msgspec.msgpack.Decoder(_Content).decode

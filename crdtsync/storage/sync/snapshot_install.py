@@ -29,7 +29,7 @@ from crdtsync.storage.sync.replay import Replay
 from crdtsync.storage.sync.replay_merge import ReplayMerge
 from crdtsync.storage.sync.replay_notes import is_notes
 from crdtsync.storage.sync.rescue_file import rescue_name
-from crdtsync.storage.sync.resync import Resync, is_replaying
+from crdtsync.storage.sync.resync import Resync, fork_of, is_replaying
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.sync.validate import NOTHING, columns_of
 from crdtsync.storage.table.encoding import flat, unflat
@@ -126,7 +126,7 @@ class SnapshotInstaller:
         assert hidden.staged is not None
         live = self._core.named.get(hidden.name)
         if live is not None and "covered" in hidden.staged:
-            return self._install_replacing(hidden, live, unflat(hidden.staged["covered"]))
+            return self._install_replacing(hidden, live, unflat(hidden.staged["covered"]) | fork_of(live))
         with self._tracking_writes(hidden.name) as touched:
             applied = ApplyResult(rows=hidden.count())
             if self._is_ahead(hidden):

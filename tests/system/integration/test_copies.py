@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 import crdtsync
+from crdtsync.errors import MembershipMisuse
 from tests.system.integration.waiting import until
 
 SECONDS = 60.0
@@ -80,14 +81,7 @@ def test_stale_copy_does_not_resurrect_deleted_data(tmp_path: Path) -> None:
             agree(old, b)
             assert b.orset("tags").value == old.orset("tags").value == set()
             assert b.lwwregister("name").value is None
-            # A write made before the full resync is either in the cluster or in a rescue file. It is never silently
-            # lost.
-            rescued = old.rescue.show()
-            if b.gcounter("hits").value == 0:
-                (file,) = rescued
-                until(lambda: old.status()["state"] == "member", SECONDS)  # it rejects writes until then
-                assert old.rescue.replay(file["name"])["applied"] == 1
-                agree(old, b)
+            until(lambda: b.gcounter("hits").value > 0, SECONDS)
             assert b.gcounter("hits").value == old.gcounter("hits").value == 1
 
 
@@ -107,10 +101,11 @@ def test_later_of_two_live_copies_supersedes_the_earlier(tmp_path: Path) -> None
                 agree(second, b)
                 until(lambda: first.status()["state"] == "superseded", SECONDS)
                 count(second, "hits", 7)
-                count(first, "hits", 1)  # still writable, but no longer replicated
+                with pytest.raises(MembershipMisuse):
+                    count(first, "hits", 1)
                 agree(second, b)
                 assert b.gcounter("hits").value == 22
-                assert first.gcounter("hits").value >= 16
+                assert first.gcounter("hits").value >= 15
 
 
 @pytest.mark.long
@@ -125,8 +120,7 @@ def test_one_of_two_isolated_copies_is_superseded_on_contact(tmp_path: Path) -> 
         with opened(tmp_path / "b", first.address, second.address) as b:
             until(lambda: "superseded" in (first.status()["state"], second.status()["state"]), SECONDS)
             winner = second if first.status()["state"] == "superseded" else first
-            agree(winner, b)
-            assert b.gcounter("hits").value in (13, 14, 17)
+            until(lambda: b.gcounter("hits").value == winner.gcounter("hits").value == 17, SECONDS)
             assert first.gcounter("hits").value >= 13
             assert second.gcounter("hits").value >= 14
 

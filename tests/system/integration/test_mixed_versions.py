@@ -134,8 +134,6 @@ def test_rescue_file_with_new_rows_replays_only_after_the_old_member_leaves(tmp_
             with pytest.raises(UnsupportedByMember, match="'old'"):
                 b.rescue.replay(name)
             old("node.leave()")
-            until(lambda: not lacking(b), SECONDS)
-            b.rescue.replay(name)
             until(lambda: a.lwwregister("day").value == DATE, SECONDS)
 
 

@@ -1,4 +1,4 @@
-"""The counter increments in a rescue file are applied once on its node, however often the file is replayed."""
+"""The counter increments in a rescue file are applied once, however often and wherever the file is replayed."""
 
 from __future__ import annotations
 
@@ -12,10 +12,16 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import MembershipMisuse
-from tests.node.test_rescue import put_counters
+from tests.node.held_rescues import hold_rescue_files
+from tests.node.test_rescue import collect_all, put_counters
 from tests.system.integration.waiting import until
 
 SECONDS = 60.0
+
+
+@pytest.fixture(autouse=True)
+def held(monkeypatch: pytest.MonkeyPatch) -> None:
+    hold_rescue_files(monkeypatch)
 
 
 def opened(path: Path, *join: str, **settings: Any) -> crdtsync.Node:
@@ -53,6 +59,18 @@ def test_replay_applies_once_and_a_second_replay_is_rejected(tmp_path: Path) -> 
             assert a.pncounter("c").value == 37
 
 
+def test_a_copy_of_a_replayed_file_changes_nothing_on_another_node(tmp_path: Path) -> None:
+    with opened(tmp_path / "a", name="a") as a, opened(with_rescue(tmp_path, a), a.address) as b:
+        (name,) = b.rescue.names()
+        kept = (tmp_path / "b/journal" / name).read_bytes()
+        b.rescue.replay(name)
+        agree(a, b)
+        collect_all(a)
+        (tmp_path / "a/journal" / name).write_bytes(kept)
+        assert a.rescue.replay(name) == {"applied": 0, "skipped": 1}
+        assert a.pncounter("c").value == 37
+
+
 @pytest.mark.long
 def test_file_left_behind_by_a_replay_is_not_applied_again(tmp_path: Path) -> None:
     """Restoring the file from a copy simulates a crash between a replay's last write and the file's removal."""
@@ -87,7 +105,7 @@ with crdtsync.open(sys.argv[1], collect_interval=0.01) as node:
         done.append(1)
         collect_all(node)
 
-    node.rescue._replay_part, node.rescue._mark_life = slow, 0.0
+    node.rescue._replay_part = slow
     node.rescue.replay(node.rescue.names()[0])
 """
 
