@@ -20,4 +20,5 @@ The oracle excuses exactly that case (`World.excused`), and a story shows it.
 
 A fold that leaves with a clone, an old copy or an evicted node can overlap its successor's. That is exact unless a
 retired actor has also written again in between. The oracle does not excuse it; it is too rare for 10,000 schedules.
+The store rules it out by folding less than the model does; see `crdtsync.storage.fold`.
 """
