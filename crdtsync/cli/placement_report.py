@@ -87,7 +87,7 @@ def delaying_edges(status: Status, bucket: str) -> list[str]:
 
 
 def warnings(status: Status) -> Iterator[str]:
-    """Yield a warning for each pattern or bucket that has too few holders, and for a setting not in effect."""
+    """Yield a warning for each pattern or bucket that has too few holders, and for other things left undone."""
     placement = status["placement"]
     for name, holders in placement["under_replicated"].items():
         held = f"is held only by {', '.join(holders)}" if holders else "has no holder with a complete copy"
@@ -97,6 +97,9 @@ def warnings(status: Status) -> Iterator[str]:
         yield f"{name} lost its last holder, {holder}. Add it to a member, then merge a backup if you have one."
     for name, reason in status["edge"]["blocked"].items() if status.get("edge") else ():
         yield f"{name} is not exchanged. {reason}"
+    for name, edge in status["edges"]["nodes"].items() if status.get("edges") else ():
+        if edge.get("rescue_files"):
+            yield f"The edge node {safe(name)} holds writes back. Review them there with `crdtsync rescue show`."
     if placement["setting_problem"]:
         yield f"The setting `buckets` is not fully in effect: {placement['setting_problem']}"
 

@@ -20,6 +20,7 @@ class Lease(msgspec.Struct, frozen=True, array_like=True):
     expires_ms: int = 0  # Unix time; 0 while it is linked, so that renewing needs no writes
     actor: int | None = None  # that it wrote under when its link closed, if that is known
     extended: bool = False  # it has run out while the server was down, and was started again
+    rescue_files: int = 0  # that waited on the edge node at its last report
 
 
 def leases_after_restore(length_ms: int) -> dict[str, Lease]:

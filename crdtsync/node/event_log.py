@@ -52,6 +52,7 @@ LINES = {
     "edge_up": Line(INFO, "The edge node {node} has connected"),
     "edge_down": Line(INFO, _link_end("the edge node {node}")),
     "edge_released": Line(INFO, "The edge node {node} has given up its lease"),
+    "edge_holds": Line(ERROR, "The edge node {node} holds writes back. Run `crdtsync rescue show` there"),
     "edge_expired": Line(INFO, "This server keeps no more deletions for the edge node {node}"),
     "eviction": Line(INFO, _eviction),
     "replayed": Line(INFO, "Bucket {bucket!r} was fetched again, and this node's unsent writes were replayed"),

@@ -275,6 +275,7 @@ class EdgeReport(Message, frozen=True):
     members: tuple[MemberRecord, ...] = ()  # from a server: its member list, if that has changed
     grant: EdgeGrant | None = None  # from a server, until it is acknowledged
     wall_ms: int = 0  # a server's corrected time, or an edge node's wall clock; 0 from an edge node of version 0.2.0
+    rescue_files: int = 0  # from an edge node: how many wait there for an operator
 
 
 class EdgeFetch(Message, frozen=True):

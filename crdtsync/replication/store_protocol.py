@@ -191,6 +191,7 @@ class Replay(Protocol):
     def note_acknowledged(self, bucket: str, durable: Clock) -> None: ...  # a server's durable vector
     def must_send_first(self, bucket: str, staged: Sequence[Any], target: Clock) -> bool: ...  # not apply this delta
     def forget(self, bucket: str) -> None: ...  # the bucket has been dropped
+    def rescue_files(self) -> int: ...  # how many wait for an operator
 
 
 class LocalCopies(Protocol):

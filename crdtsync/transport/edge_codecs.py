@@ -94,7 +94,7 @@ def put_edge_report(x: m.EdgeReport) -> pb.EdgeReport:
     return pb.EdgeReport(
         session=x.session, seq=x.seq, answers=x.answers, asks=x.asks, more=x.more, actor=x.actor,
         buckets=[_put_bucket(entry) for entry in x.buckets], members=put_members(x.members),
-        grant=None if x.grant is None else _put_grant(x.grant), wall_ms=x.wall_ms,
+        grant=None if x.grant is None else _put_grant(x.grant), wall_ms=x.wall_ms, rescue_files=x.rescue_files,
     )  # fmt: skip
 
 
@@ -112,6 +112,7 @@ def read_edge_report(b: pb.EdgeReport, limits: Limits) -> m.EdgeReport:
         members=read_members(b.members, limits, "edge_report.members"),
         grant=_read_grant(b.grant) if b.HasField("grant") else None,
         wall_ms=read_number(b.wall_ms, "edge_report.wall_ms"),
+        rescue_files=b.rescue_files,
     )
 
 

@@ -113,6 +113,7 @@ MESSAGES: dict[type[m.Message], st.SearchStrategy[m.Message]] = {
     m.HoldingAnswer: st.builds(m.HoldingAnswer, round=U64, members=MEMBERS, buckets=NAMES, confirmed=NAMES),
     m.EdgeReport: st.builds(
         m.EdgeReport, session=NUMBER, seq=NUMBER, answers=NUMBER, asks=st.booleans(), more=st.booleans(), actor=U64,
+        rescue_files=st.integers(0, 2**32 - 1),
         buckets=st.lists(EDGE_BUCKET, max_size=3).map(tuple), members=MEMBERS, wall_ms=NUMBER,
         grant=st.none() | st.builds(m.EdgeGrant, cluster=U64, lease_ms=NUMBER, read=EDGE_PATTERNS, write=EDGE_PATTERNS),
     ),

@@ -67,6 +67,13 @@ class Leases:
         if lease is not None and not 0 < lease.expires_ms <= wall_ms + lease.length_ms:
             self.table[name] = msgspec.structs.replace(lease, expires_ms=wall_ms + lease.length_ms, actor=actor)
 
+    def note_rescue_files(self, name: str, count: int) -> bool:
+        """Record how many rescue files an edge node has. Return whether that is more than before."""
+        lease = self.table[name]
+        if count != lease.rescue_files:
+            self.table[name] = msgspec.structs.replace(lease, rescue_files=count)
+        return count > lease.rescue_files
+
     def extend_expired(self, wall_ms: int) -> None:
         """Start the leases that ran out while the server was down once more. It may have been rolled back."""
         for name, lease in list(self.table.items()):

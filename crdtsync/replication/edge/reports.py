@@ -33,6 +33,7 @@ class Reports:
         self.answered = 0  # `theirs` reflects everything that was sent up to the report with this seq
         self.wanted = False  # a report should be sent
         self.is_urgent = False  # even if the session is congested, because the peer is waiting for it
+        self.rescue_files = 0  # of this end, if it is a device
         self._asks = False
         self._mine: dict[str, EdgeBucket] = {}
         self._unacknowledged: dict[str, int] = {}  # bucket -> seq since which every report has had it; 0 if none
@@ -94,7 +95,7 @@ class Reports:
         return EdgeReport(
             session=self.session, seq=self.seq, answers=self.heard, asks=asks, actor=self.ctx.store.identity.actor(),
             more=len(entries) < len(self._unacknowledged), buckets=tuple(entries), wall_ms=wall_ms,
-            **{name: value for name, (value, _) in self._terms.items()},
+            rescue_files=self.rescue_files, **{name: value for name, (value, _) in self._terms.items()},
         )  # fmt: skip
 
     def is_new(self, report: EdgeReport) -> bool:

@@ -188,6 +188,8 @@ class EdgeServer:
         elif isinstance(message, m.EdgeReport):
             if session.reports.is_new(message):
                 device.actor = message.actor
+                if self.leases.note_rescue_files(device.name, message.rescue_files):
+                    self.ctx.notify("edge_holds", node=device.name)
                 device.count(session.on_report(message))
         else:
             session.on_transfer(message)
@@ -416,7 +418,7 @@ class EdgeServer:
             name: {
                 "online": name in self.named, "buckets": list(lease.patterns), "role": lease.role,
                 "expires_in": max(lease.expires_ms - wall_ms if lease.expires_ms else lease.length_ms, 0) / 1000,
-                "delays_collection": behind.get(name, []),
+                "delays_collection": behind.get(name, []), "rescue_files": lease.rescue_files,
                 "skew": self.named[name].session.skew if name in self.named else None,
             }
             for name, lease in sorted(self.leases.table.items())

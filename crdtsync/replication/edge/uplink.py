@@ -47,6 +47,7 @@ class Uplink:
         self._batches = batches
         self.session = Session(ctx, link, hello, request, self, batches)
         self.reports = self.session.reports
+        self._count_rescue_files()
 
     # -- Rules
     def shares(self, bucket: str) -> bool:
@@ -102,8 +103,13 @@ class Uplink:
             ctx.notify("replayed", bucket=bucket)
             if rescued := ctx.replica.last_applied.rescued:
                 ctx.notify("rescued", bucket=bucket, rows=rescued)
+                self._count_rescue_files()
 
     # -- reports
+    def _count_rescue_files(self) -> None:
+        """Have the reports say how many rescue files wait here, because nobody may be watching the device."""
+        self.reports.rescue_files = self.ctx.store.replay.rescue_files()
+
     def on_report(self, report: m.EdgeReport) -> None:
         """Handle a report for which `reports.is_new` is true."""
         was_complete = self.reports.complete
@@ -130,6 +136,7 @@ class Uplink:
     def beat(self) -> None:
         """Do the periodic work."""
         self.holdings.renew(self.server)
+        self._count_rescue_files()
         self.session.beat()
         for bucket in self.holdings.names():
             if self.shares(bucket):  # again, since a local write or a full disk may have changed the outcome

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.datatypes import retirement
@@ -48,6 +49,7 @@ class Replay:
         self._notes: dict[str, ReplayNotes] = {}
         self._waiting: dict[str, Clock] = {}  # an acknowledgement that the bucket does not cover yet
         self._entries: Counter[int] = Counter()  # how many entries each actor of this incarnation has
+        self._rescue_files = 0
 
     def begin(self, bucket: str, read_only: bool = False, hand_back: bool = False) -> None:
         """Mark a bucket for replacement by a fresh copy with its unsent writes. It stays readable and writable.
@@ -185,6 +187,12 @@ class Replay:
             self.notes(bucket).clear()
             del self._notes[bucket]
             self._waiting.pop(bucket, None)
+
+    def rescue_files(self) -> int:
+        """Return the number of rescue files, which the servers show to their operators."""
+        with suppress(OSError):  # out of file descriptors, for example; the last count stands
+            self._rescue_files = sum(name.startswith("rescue-") and "." not in name for name in self._core.disk.list())
+        return self._rescue_files
 
     def notes(self, bucket: str) -> ReplayNotes:
         """Return a bucket's notes. The caller holds the lock."""

@@ -209,7 +209,7 @@ class SnapshotInstaller:
         core.counters["rows_replayed"] += merge.rows
         if merge.inexact:
             core.counters["rows_rescued"] += len(merge.inexact)
-            text = "%s: %d counter rows of bucket %r could not be replayed exactly; see `crdtsync rescue show`"
+            text = "%s: %d rows of bucket %r could not be replayed exactly; see `crdtsync rescue show`"
             log.warning(text, core.node, len(merge.inexact), bucket)
         self._announce(hidden, before)
         return ApplyResult(rows=hidden.count(), rescued=len(merge.inexact))

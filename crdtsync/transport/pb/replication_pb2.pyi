@@ -542,7 +542,7 @@ class EdgeBucket(_message.Message):
     def __init__(self, bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., unsynced: bool = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., floor: _Optional[_Union[Clock, _Mapping]] = ..., refuses: bool = ..., offers: bool = ..., lost: bool = ..., problem: _Optional[str] = ...) -> None: ...
 
 class EdgeReport(_message.Message):
-    __slots__ = ("session", "seq", "answers", "asks", "more", "actor", "buckets", "members", "grant", "wall_ms")
+    __slots__ = ("session", "seq", "answers", "asks", "more", "actor", "buckets", "members", "grant", "wall_ms", "rescue_files")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     SEQ_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
@@ -553,6 +553,7 @@ class EdgeReport(_message.Message):
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     GRANT_FIELD_NUMBER: _ClassVar[int]
     WALL_MS_FIELD_NUMBER: _ClassVar[int]
+    RESCUE_FILES_FIELD_NUMBER: _ClassVar[int]
     session: int
     seq: int
     answers: int
@@ -563,7 +564,8 @@ class EdgeReport(_message.Message):
     members: _containers.RepeatedCompositeFieldContainer[MemberRecord]
     grant: EdgeGrant
     wall_ms: int
-    def __init__(self, session: _Optional[int] = ..., seq: _Optional[int] = ..., answers: _Optional[int] = ..., asks: bool = ..., more: bool = ..., actor: _Optional[int] = ..., buckets: _Optional[_Iterable[_Union[EdgeBucket, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., grant: _Optional[_Union[EdgeGrant, _Mapping]] = ..., wall_ms: _Optional[int] = ...) -> None: ...
+    rescue_files: int
+    def __init__(self, session: _Optional[int] = ..., seq: _Optional[int] = ..., answers: _Optional[int] = ..., asks: bool = ..., more: bool = ..., actor: _Optional[int] = ..., buckets: _Optional[_Iterable[_Union[EdgeBucket, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., grant: _Optional[_Union[EdgeGrant, _Mapping]] = ..., wall_ms: _Optional[int] = ..., rescue_files: _Optional[int] = ...) -> None: ...
 
 class EdgeFetch(_message.Message):
     __slots__ = ("session", "transfer", "bucket", "since", "upto", "after", "bytes_max")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from crdtsync.cli import placement_report
 from crdtsync.config import ClusterSettings
 from crdtsync.errors import DiskFull
 from crdtsync.replication import messages as m
@@ -35,6 +36,31 @@ def test_a_lease_holds_tombstones_on_all_servers_until_the_device_has_them() -> 
     fleet.heal()
     fleet.until(lambda: not any(tombstones(node, "b") for node in fleet.up()) and fleet.agree("b", device))
     assert elements(device, "b") == ["offline"] and device.count("replayed") == 0
+
+
+def test_what_a_device_cannot_decide_is_held_and_shown_by_its_server() -> None:
+    fleet = Fleet(1)
+    [server] = fleet.servers
+    device = offline_device(fleet, lease=2.0)
+    device.store.replay.forget("b")  # as after corruption, it cannot tell which increments it has sent
+    write(device, "b", increment, "c", 3)
+    write(server, "b", reset, "c")
+    fleet.until(lambda: not tombstones(server, "b"))
+    fleet.heal()
+    device.sync()
+
+    def warned() -> list[str]:
+        placement = {"under_replicated": {}, "lost": {}, "setting_problem": ""}
+        return list(placement_report.warnings({"placement": placement, "edges": server.engine.status()["edges"]}))
+
+    assert total(server, "b") == 0 and "edge node d holds writes back" in warned()[0]
+    fleet.run(1)
+    server.kill()
+    server.start()
+    assert warned(), "the lease keeps it"
+    disk = device.store.core.disk
+    disk.remove(*(name for name in disk.list() if name.startswith("rescue-")))
+    fleet.until(lambda: not warned())
 
 
 def test_a_lease_counts_in_relayed_heartbeats() -> None:
