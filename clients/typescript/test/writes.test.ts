@@ -73,6 +73,30 @@ describe("writes", () => {
     assert.deepEqual(existed, [undefined, true, undefined, undefined]);
   });
 
+  test("name the fields that they edit, once they are too old for a node to know", async (t) => {
+    const world = await World.start(t);
+    const operations = [{ op: "map.update", key: "old", value: { n: 1 } }];
+    const bucket = (await world.openSynced()).bucket().name;
+    await world.api("POST", "sync/upload", { device: "first", bucket, writes: [{ seq: 1, time_ms: 1, operations }] });
+    const storage = memoryStorage();
+    const first = await world.openSynced({ storage });
+    await world.goOffline(first);
+    const now = Date.now;
+    const clock = t.mock.method(Date, "now", () => now() - 2 * 3_600_000);
+    await first.bucket().update("old", { n: 2, added: 3 });
+    clock.mock.restore();
+    await first.bucket().update("old", { n: 4 });
+    await first.close();
+    const sent = t.mock.method(globalThis, "fetch");
+    world.link.mend();
+    const client = await world.open({ storage });
+    await client.flush();
+    const bodies = sent.mock.calls.map((call) => String(call.arguments[1]?.body));
+    const writes = bodies.filter((body) => body.includes('"writes"')).flatMap((body) => JSON.parse(body).writes);
+    assert.deepEqual([writes[0].edits, writes.at(-1).edits], [[["old", "n"]], undefined]);
+    assert.deepEqual(client.status.rejected, []);
+  });
+
   test("resolve, and are sent, only once they are stored", async (t) => {
     const world = await World.start(t);
     const { storage, gate } = gatedStorage();

@@ -5,16 +5,17 @@ newer one. An operation is *superseded*, and skipped, if it would replace a newe
 whose deletion is newer.
 
 RULE: a register is never written below a collected tombstone of its row, which another node may still hold. Where the
-deletion log cannot rule one out, the timestamp is *raised*. The receipt lists those times, because the sender's later
-writes must still replace such a register.
+deletion log cannot rule one out, the timestamp is lifted, and still says when the write was made. One that only follows
+the stored timestamp is *raised*. The receipt lists those times, because the sender's later writes must still replace
+such a register.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import TYPE_CHECKING, Any, cast
 
-from crdtsync.clocks.hybrid import ms_of_stamp, stamp_of_ms
+from crdtsync.clocks.hybrid import LIFTED, lifted, ms_of_stamp, stamp_of_ms, written_ms
 from crdtsync.datatypes import expiry, gset, ledger, lwwregister, orset, pncounter
 from crdtsync.datatypes.registry import DELETE, RECORDS
 from crdtsync.datatypes.uploads import RAISED_MAX, Dot, Receipt, Step
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
     from crdtsync.storage.txn import Txn as StoreTxn
 
-STAMPS_PER_US = 64  # a timestamp's counter orders a sender's writes within one millisecond
+STAMPS_PER_US = 32  # a timestamp's counter orders a sender's writes within one millisecond, and stays below LIFTED
 REGISTER_WRITES = (lwwregister.SET, RECORDS.assign, RECORDS.ensure)
 VERBS = (*REGISTER_WRITES, DELETE, pncounter.ADD, orset.ADD, orset.DISCARD, gset.ADD, ledger.POST, ledger.COUNT)
 CLAMPED_REVISION = -(2**62)
@@ -48,13 +49,20 @@ class DatedTxn:
 
     def is_newer(self, stamp: int) -> bool:
         """Return whether a stored timestamp is that of a later write."""
+        if stamp & LIFTED:  # its time is rounded up, by at most a 512th of its age
+            written = written_ms(stamp)
+            return written - (ms_of_stamp(stamp) - written) // 512 > ms_of_stamp(self.dated)
         return stamp >= self.dated + STAMPS_PER_US and ms_of_stamp(stamp) not in self.raised_ms
 
     def stamp(self, after: int) -> int:
         stamp = max(self.dated, self.least, after + 1)
-        if stamp >= self.dated + STAMPS_PER_US:
-            self._txn.stamp(stamp - 1)  # raises if timestamps are exhausted
+        if stamp < self.dated + STAMPS_PER_US:
+            return stamp
+        if stamp == self.least or after & LIFTED:
+            stamp = lifted(self.dated, stamp - 1)
+        else:
             self.raised_ms.add(ms_of_stamp(stamp))
+        self._txn.stamp(stamp - 1)  # raises if timestamps are exhausted
         return stamp
 
     def next_event(self) -> tuple[int, int]:
@@ -101,13 +109,13 @@ class DatedWrite:
         """The sender's raised times, including those of this write."""
         return sorted(self._dated.raised_ms)[-RAISED_MAX:]
 
-    def run(self, operation: Operation, existed: bool) -> bool:
+    def run(self, operation: Operation, existing: Container[tuple[str, ...]]) -> bool:
         """Run one of VERBS, and return False if it is superseded. Raises NotLoaded, and what the operation raises.
 
-        `existed` says that the sender's copy had the key.
+        `existing` are keys and fields that the sender's copy had, each as a key followed by field names.
         """
         verb, place, argument = operation
-        if not self._clamped and self._is_superseded(verb, place, existed):
+        if not self._clamped and self._is_superseded(verb, place, existing):
             return False
         self._dated.least = self._least_stamp(place) if verb in REGISTER_WRITES else 0
         runner = self._local.runner(self._bucket)
@@ -126,16 +134,19 @@ class DatedWrite:
 
     # -- newer writes
 
-    def _is_superseded(self, verb: Verb, place: Place, existed: bool) -> bool:
+    def _is_superseded(self, verb: Verb, place: Place, existing: Container[tuple[str, ...]]) -> bool:
         if verb is DELETE:
             return any(map(self._dated.is_newer, self._stamps_under(place.prefix)))
         scopes = expiry.scopes_around(place.prefix)
-        if existed and place.fields and self._is_forgotten() and first_live(self._txn, scopes[0]) is None:
+        had = [scope for depth, scope in enumerate(scopes) if (place.name, *place.fields[:depth]) in existing]
+        if had and place.fields and self._is_forgotten() and first_live(self._txn, scopes[0]) is None:
             return True
         if any(self._was_deleted_later(scope) for scope in scopes):
             return True
         if verb not in REGISTER_WRITES:
             return False
+        if any(map(self._may_be_deleted_later, had)):
+            return True
         replaced = [scope + lwwregister.CODE for scope in scopes]
         if verb is RECORDS.assign:
             replaced.append(scopes[-1] + MAP)
@@ -154,6 +165,17 @@ class DatedWrite:
         collected = map(stamp_of_ms, self._collected_times(scope))
         return any(map(self._dated.is_newer, [*self._stamps_under(scope), *collected]))
 
+    def _may_be_deleted_later(self, scope: bytes) -> bool:
+        """Return whether a key or field is gone without a trace, and the log lacks deletions since this write."""
+        if self._dated.dated > self._stamp_floor or self.at_us // 1000 > self._unknown_ms():
+            return False
+        return not self._txn.scan(scope, b"", 1) and not self._collected_times(scope)
+
+    def _unknown_ms(self) -> int:
+        """Return a time after which the log has every collected deletion."""
+        latest_ms = max(self._now_us // 1000, ms_of_stamp(self._stamp_floor))
+        return self._local.store.core.deletions.incomplete_until(self._bucket, latest_ms)
+
     def _stamps_under(self, prefix: bytes, live: bool = False) -> Iterator[int]:
         for _, image in rows_below(self._txn, prefix):
             if row_kind(image) == LATEST and not (live and row_dead(image)):
@@ -168,10 +190,7 @@ class DatedWrite:
         image = self._txn.get(rowkey)
         if self._dated.dated > self._stamp_floor or (image is not None and not row_dead(image)):
             return 0
-        unknown_ms = self._local.store.core.deletions.incomplete_until(
-            self._bucket, max(self._now_us // 1000, ms_of_stamp(self._stamp_floor))
-        )
-        latest_ms = max([unknown_ms, *self._collected_times(rowkey)])
+        latest_ms = max([self._unknown_ms(), *self._collected_times(rowkey)])
         return min(stamp_of_ms(latest_ms + 1), self._stamp_floor + 1)
 
     # -- ledgers

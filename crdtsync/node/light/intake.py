@@ -52,7 +52,7 @@ class Write(NamedTuple):
     number: int
     time_ms: int
     operations: Sequence[Operation] = ()
-    existing: frozenset[str] = frozenset()  # the keys that the sender's copy had
+    existing: frozenset[tuple[str, ...]] = frozenset()  # the keys and fields that the sender's copy had
     check: Callable[[], None] | None = None
     error: errors.CrdtsyncError | None = None
 
@@ -118,7 +118,7 @@ class Intake:
             write.check()
         receipt = self._receipt()
         dated = DatedWrite(self._local, self._bucket, txn, write.time_ms, receipt, collected)
-        ran = [dated.run(operation, operation[1].name in write.existing) for operation in write.operations]
+        ran = [dated.run(operation, write.existing) for operation in write.operations]
         self._trace(txn, write, Trace(self._store.core.now_ms(), False, dated.steps, dated.dots))
         self._advance(txn, write, replace(receipt, dated_us=dated.at_us, raised_ms=dated.raised_ms))
         if any(ran) or not ran:

@@ -49,11 +49,15 @@ class UploadedAction(KeyAction, kw_only=True):
 
 
 class UploadedWrite(Struct, forbid_unknown_fields=True):
-    """`operations` are those of a batch, and are atomic. `time_ms` is when they were made, by the server's clock."""
+    """`operations` are those of a batch, and are atomic. `time_ms` is when they were made, by the server's clock.
+
+    `edits` are the fields that they set and that the client's copy had, each as a key followed by field names.
+    """
 
     seq: Annotated[int, Meta(ge=1, le=2**53)]
     time_ms: Number
     operations: Any  # validated with each write, so that a malformed one does not block the others
+    edits: list[tuple[str, ...]] = []
 
 
 class Upload(Struct, forbid_unknown_fields=True):
@@ -135,7 +139,7 @@ def _prepare(call: Call, bucket: Bucket, write: UploadedWrite, may_write: bool) 
         if type(error) not in REFUSING:
             raise
         return Write(write.seq, write.time_ms, error=error)
-    existing = frozenset(action.key for action in actions if action.existed)
+    existing = frozenset([*((action.key,) for action in actions if action.existed), *write.edits])
     return Write(write.seq, write.time_ms, operations, existing, partial(_check_types, bucket, actions))
 
 

@@ -274,6 +274,37 @@ def test_edits_from_before_the_deletion_log_keep_their_order_and_revive_no_recor
         assert contents(node) == {"fresh": {"a": 2}}
 
 
+def test_edits_from_before_the_deletion_log_revive_no_register_or_field(tmp_path: Path) -> None:
+    with Servers(tmp_path, 1, feed_retention=0.01) as servers:
+        node, device, then = servers.nodes[0], Device(), now_ms() - HOUR
+        node.lwwregister("price").set(1)
+        node.map("kept").update({"name": "Tea", "note": "x"})
+        with node.batch():
+            node.lwwregister("price").clear()
+            del node.map("kept")["note"]
+        until(lambda: bool(node.local.store.core.deletions.horizon("default")), PATIENCE)
+        device.write(op("lwwregister.set", "price", 2, existed=True), at=then)
+        device.write(op("map.update", "kept", {"note": "old"}, existed=True), at=then)
+        device.kept[-1]["edits"] = [["kept", "note"]]
+        device.write(op("map.update", "kept", {"size": "new"}, existed=True), at=then)
+        assert device.upload(servers.apis[0]) == ["superseded", "superseded", "applied"]
+        assert contents(node) == {"kept": {"name": "Tea", "size": "new"}}
+
+
+@pytest.mark.parametrize("order", [(0, 1, 2), (0, 2, 1), (2, 1, 0)])
+def test_the_latest_old_edit_wins_in_whichever_order_the_devices_return(tmp_path: Path, order: tuple[int, ...]) -> None:
+    with Servers(tmp_path, 1, feed_retention=0.01) as servers:
+        node = servers.nodes[0]
+        node.lwwregister("other").set(1)
+        node.delete("other")
+        until(lambda: bool(node.local.store.core.deletions.horizon("default")), PATIENCE)
+        for number in order:
+            device = Device(f"device{number}")
+            device.write(op("map.update", "p", {"a": number}), at=now_ms() - (3 - number) * HOUR)
+            device.upload(servers.apis[0])
+        assert contents(node) == {"p": {"a": 2}}
+
+
 def test_the_bookkeeping_is_removed_when_it_has_served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upkeep, "SWEEP_REST", 0.05)
     monkeypatch.setattr(upkeep, "TRACES_MAX", 3)

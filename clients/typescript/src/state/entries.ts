@@ -97,5 +97,7 @@ export type Write = {
   /** The operations as they are sent. Parsing and writing them again would turn 1.0 into 1. */
   readonly json: string;
   readonly operations: readonly Operation[];
+  /** The fields that they set and that had a value already, each as a key followed by field names. */
+  readonly edits?: readonly (readonly string[])[];
   readonly outcome: Outcome;
 };

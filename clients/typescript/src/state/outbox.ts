@@ -29,13 +29,16 @@ export class Outbox {
     this.replica.checkOpen();
     this.checkRoom(json);
     const madeAt = Date.now();
+    const operations = parse(json) as Operation[];
+    const edits = new View(this.replica, bucket).editedBy(operations);
     const write: Write = {
       id: randomId(),
       bucket,
       seq: NOT_YET_STORED,
       time: madeAt + (this.replica.device.offset ?? 0),
       json,
-      operations: parse(json) as Operation[],
+      operations,
+      ...(edits.length > 0 && { edits }),
       outcome: { state: "pending" },
     };
     const { staged, stored } = this.openGroup();

@@ -1,7 +1,7 @@
 /** What the application reads: the stored objects, under those of this device's writes that they do not include yet. */
 
 import type { Value } from "../values/types.js";
-import type { StoredObject, Subscription, Write } from "./entries.js";
+import type { Operation, StoredObject, Subscription, Write } from "./entries.js";
 import { type Effect, Movements } from "./movements.js";
 import { overlay, removes, typeOf } from "./overlay.js";
 import type { Replica } from "./replica.js";
@@ -61,6 +61,17 @@ export class View {
     return !removed && this.objects(key).some((object) => !object.deleted);
   }
 
+  /** Returns the fields that operations set and that have a value, except in keys from which they also delete. */
+  editedBy(operations: readonly Operation[]): string[][] {
+    const deleting = new Set(operations.filter(({ op }) => op === "delete").map(({ key }) => key));
+    return operations.flatMap(({ op, key, field, value }) => {
+      if (deleting.has(key) || (op !== "map.update" && (op !== "lwwregister.set" || field.length === 0))) return [];
+      const paths = op === "map.update" ? Object.keys(value ?? {}).map((name) => [...field, name]) : [field];
+      const record = this.get(key);
+      return paths.filter((path) => path.reduce(fieldOf, record) !== undefined).map((path) => [key, ...path]);
+    });
+  }
+
   /**
    * Returns this device's operations on the key that the copy may lack. An answered write shows until the feed has
    * delivered its effect; otherwise the value would jump back in between.
@@ -104,4 +115,9 @@ function predicted(type: string, object: StoredObject | undefined, steps: readon
     }
   }
   return value;
+}
+
+function fieldOf(record: Value | undefined, name: string): Value | undefined {
+  const has = typeof record === "object" && record !== null && Object.hasOwn(record, name);
+  return has ? (record as Record<string, Value>)[name] : undefined;
 }

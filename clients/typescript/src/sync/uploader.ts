@@ -15,6 +15,8 @@ import { isNamed, NodeError } from "./failures.js";
 import type { Nodes } from "./nodes.js";
 import { Patience } from "./patience.js";
 
+/** For a write of up to this age in ms, a node knows by itself which fields have been deleted since. */
+const DELETIONS_KNOWN = 3_600_000;
 const BATCH_WRITES_MAX = 500;
 const BATCH_LENGTH_MAX = 256 * 1024; // characters, each of up to three bytes
 const BYTES_PER_MILLISECOND_MIN = 2; // a node does not wait for a slower body
@@ -136,7 +138,11 @@ export class Uploader {
   private async send(exchange: Exchange, { previous, writes }: Batch): Promise<Answer> {
     const answered = (writes[0]?.seq ?? 1) - 1;
     const head = JSON.stringify({ device: this.replica.device.id, bucket: this.bucket, previous, answered });
-    const items = writes.map(({ seq, time, json }) => `{"seq":${seq},"time_ms":${time},"operations":${json}}`);
+    const recent = Date.now() + (this.replica.device.offset ?? 0) - DELETIONS_KNOWN;
+    const items = writes.map(({ seq, time, json, edits }) => {
+      const write = JSON.stringify({ seq, time_ms: time, edits: time < recent ? edits : undefined });
+      return `${write.slice(0, -1)},"operations":${json}}`;
+    });
     const response = await exchange.request("sync/upload", `${head.slice(0, -1)},"writes":[${items}]}`);
     const answer: Answer = await exchange.step(() => response.json());
     if (!Number.isFinite(answer?.applied) || !Number.isFinite(answer.now_ms) || !Array.isArray(answer.outcomes)) {
