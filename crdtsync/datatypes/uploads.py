@@ -38,6 +38,7 @@ CODE = b"U"
 HEAD = SYSTEM + CODE + bytes([VALUES])
 RECEIPTS, REFUSALS, TRACES = HEAD + b"r", HEAD + b"f", HEAD + b"t"
 USER_BYTES, SENDER_BYTES, NUMBER_BYTES = 16, 32, 8
+REQUESTS = bytes(USER_BYTES)  # in the place of the user, in a sender that stands for a request id; see node/receipts.py
 RAISED_MAX = 16
 S = TypeVar("S", bound=Struct)
 Count = Annotated[int, Meta(ge=0, le=2**62)]
@@ -51,6 +52,13 @@ class Receipt(Struct, array_like=True):
     dated_us: Count = 0  # the time that the last write got
     handled_ms: Count = 0  # when a node handled it
     raised_ms: list[Count] = []  # the last times that its registers got instead of their own, ascending
+
+
+class RequestReceipt(Receipt, array_like=True):
+    """The receipt of a request id. A reader of `Receipt` ignores the further fields."""
+
+    digest: bytes = b""  # of the operations
+    result: bytes = b""  # the encoded result of the last one, if it has one
 
 
 class Refusal(Struct, array_like=True):

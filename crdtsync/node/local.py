@@ -18,6 +18,7 @@ from crdtsync.errors import CrdtsyncError, MembershipMisuse, StartingOver
 from crdtsync.handles.batches import CURRENT, Operation
 from crdtsync.handles.records import FAST
 from crdtsync.kernels import Places, write_batch, write_request
+from crdtsync.node import receipts
 from crdtsync.node.escrow import Escrow
 from crdtsync.node.holdings import Holdings
 from crdtsync.node.maintenance import Alarm
@@ -202,7 +203,10 @@ class LocalReplica:
 
         if request_id is None:
             return self.change(bucket, run, wait)
-        return self._once(bucket, Request(request_id, digest_of(FAST.expanded(operations))), run, wait)
+        request = Request(request_id, digest_of(FAST.expanded(operations)))
+        if operations and receipts.is_replicated(self.store, request_id):
+            return self._once_in_cluster(bucket, request, run, wait)
+        return self._once(bucket, request, run, wait)
 
     def apply_compiled(self, bucket: str, operations: list[Operation], request_id: str) -> tuple[int, int, Any] | None:
         """Like `apply_batch` with `wait`=False, if the kernels can run the batch. Otherwise do nothing and return None.
@@ -215,12 +219,30 @@ class LocalReplica:
             self.written()
         return done
 
-    def _once(self, bucket: str, request: Request, run: Callable[[StoreTxn], WriteOutcome], wait: bool) -> WriteOutcome:
+    def _once(self, bucket: str, request: Request, run: Callable[[StoreTxn], object], wait: bool) -> WriteOutcome:
         self.check_writable()
         answer = self.store.idempotency.transact_once(bucket, request, run, wait)
         if self.written is not None and not answer.repeated:
             self.written()
         return answer
+
+    def _once_in_cluster(
+        self, bucket: str, request: Request, run: Callable[[StoreTxn], object], wait: bool
+    ) -> WriteOutcome:
+        """Like `_once`, but an id that this node's table lacks may have a receipt in the bucket."""
+        has_receipt = False
+
+        def run_unless_received(txn: StoreTxn) -> None:
+            nonlocal has_receipt
+            try:
+                self.runner(bucket).check_state()
+                has_receipt = receipts.run_once(self.store, bucket, request, run, txn)
+            except CrdtsyncError as error:
+                raise self.refused(error) from None
+
+        answer = self._once(bucket, request, run_unless_received, wait)
+        self.store.counters["requests_repeated"] += has_receipt
+        return answer._replace(repeated=True) if has_receipt else answer
 
     def token_after(self, bucket: str, answer: WriteOutcome | None) -> str:
         """Return the token of a write: its last event, which implies everything that this replica held before it.

@@ -225,7 +225,7 @@ class Node(TypedAccessors, BulkCalls):
         and task that opened it. A nested batch joins the outer one. With `sync`, the end of the block waits for the
         disk.
 
-        `request_id` is an idempotency key. If this node has already applied it to the bucket, nothing is written and
+        `request_id` is an idempotency key. If the bucket already has a write with it, nothing is written and
         the result's `repeated` is True. See docs/reference/python-api.md, "Retries".
 
         The consumers in `ignored_by` skip the batch as after `Consumer.ignore`, but cannot reach it first, and still

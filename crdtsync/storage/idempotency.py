@@ -17,6 +17,22 @@ from crdtsync.storage.wal.record_types import payload
 from crdtsync.storage.writes import LocalWrites
 
 
+def reused(bucket: str, id: str) -> BatchMisuse:
+    """Return the error for an id that comes with other operations than the first time."""
+    return BatchMisuse(
+        f"Request id {id!r} of bucket {bucket!r} was already used for other operations.",
+        hint="A retry must repeat the same operations in the same order. Give a new write a new id.",
+    )
+
+
+def _forgotten(id: str) -> BatchMisuse:
+    return BatchMisuse(
+        f"The retry of request {id!r} comes too late: the node no longer knows whether it has applied that write.",
+        changed="The retry has changed nothing.",
+        hint="Read the data to find out. For late retries, give a batch a request_id of your own.",
+    )
+
+
 class IdempotentWrites:
     """Runs transactions that carry a request id. `Core.requests` holds the ids and their results."""
 
@@ -30,7 +46,7 @@ class IdempotentWrites:
 
         The id is part of the write's WAL record, so a crash keeps both or neither. A write that changes nothing gets a
         record for the id alone, and one that raises stores no id. Raises BatchMisuse if the id was used for different
-        operations, and what `transact` raises.
+        operations or may have been forgotten, and what `transact` raises.
         """
         core = self._core
         core.wal.check_usable()
@@ -51,14 +67,11 @@ class IdempotentWrites:
     def _stored(self, name: str, request: Request) -> WriteOutcome | None:
         core = self._core
         entry = core.requests.find(name, request.id, core.now_ms())
-        if entry is None:
+        if entry is None and not core.requests.may_have_forgotten(request.id):
             return None
-        if entry.digest != request.digest:
+        if entry is None or entry.digest != request.digest:
             with core.errors:
-                raise BatchMisuse(
-                    f"Request id {request.id!r} of bucket {name!r} was already used for other operations.",
-                    hint="A retry must repeat the same operations in the same order. Give a new write a new id.",
-                )
+                raise _forgotten(request.id) if entry is None else reused(name, request.id)
         core.counters["requests_repeated"] += 1
         return WriteOutcome(entry.actor, entry.seq, True, values.load(entry.result) if entry.result else None)
 

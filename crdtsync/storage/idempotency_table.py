@@ -2,20 +2,26 @@
 
 Ids are numbered in arrival order and evicted in that order, by count and then by age. They are scoped to a bucket's
 name, so they survive a full resync. See "Idempotency keys" in docs/reference/store-format.md.
+
+A client numbers the ids that it generates. So one number for each client is enough to tell a new id from one that may
+have been evicted.
 """
 
 from __future__ import annotations
 
 import struct
-from collections import deque
+from collections import OrderedDict, deque
 from typing import Any, NamedTuple
 
-from crdtsync.storage.table.encoding import REQUESTS, encode_meta
+from crdtsync.rows.request_ids import generated
+from crdtsync.storage.table.encoding import META, REQUESTS, encode_meta
 from crdtsync.storage.table.kv import Changes
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.util.assign import Attribute
 
 DIGEST_BYTES = 8  # digest of a request's operations; long enough to detect an id reused by mistake
+EVICTED = b"evicted/"  # in the meta database, + client: the highest number of its evicted ids
+CLIENTS_MAX = 100_000  # for which that number is kept
 NUMBER = struct.Struct(">Q")
 OVERHEAD = 200  # approximate bytes that Python needs per id, beyond its text
 ENTRY = struct.Struct("<QQIQ8s")  # number, ms, actor, seq, digest
@@ -75,11 +81,15 @@ class UnsavedRequests(NamedTuple):
     cut: RequestsMark
     entries: list[tuple[bytes, bytes]]
     gone: list[int]
+    clients: dict[str, int | None]  # the changes of the highest evicted numbers; None deletes one
 
     def write(self, changes: Changes) -> None:
         """Add these changes to a commit. Runs without the store's lock."""
         changes.delete(REQUESTS, [NUMBER.pack(number) for number in self.gone])
         changes.put(REQUESTS, _rows(self.entries))
+        evicted = {EVICTED + client.encode(): number for client, number in self.clients.items()}
+        changes.delete(META, [key for key, number in evicted.items() if number is None])
+        changes.put(META, [(key, encode_meta(key, number)) for key, number in evicted.items() if number is not None])
 
 
 class IdempotencyTable:
@@ -95,14 +105,22 @@ class IdempotencyTable:
         self._saved = self._offered = 0
         self._pending = 0  # bytes added since the last commit
         self._gone: list[int] = []  # evicted numbers that are, or may be, in the row table
+        self.evicted: OrderedDict[str, int] = OrderedDict()  # by client, least recently changed first
+        self._unsaved_clients: dict[str, int | None] = {}
         self.bytes = 0  # approximate memory use
 
     def __len__(self) -> int:
         return len(self._held)
 
     def has(self, bucket: str, id: str) -> bool:
-        """Return False only if an id is new in a bucket."""
-        return f"{bucket}\0{id}".encode() in self._held
+        """Return False only if an id is new in a bucket. One that a caller has chosen may have a receipt there."""
+        found = generated(id)
+        return not found or found[1] <= self.evicted.get(found[0], -1) or f"{bucket}\0{id}".encode() in self._held
+
+    def may_have_forgotten(self, id: str) -> bool:
+        """Return whether a generated id is not newer than all of its client's evicted ones."""
+        found = generated(id)
+        return found is not None and found[1] <= self.evicted.get(found[0], -1)
 
     def find(self, bucket: str, id: str, now_ms: int) -> Entry | None:
         """Return the entry for an id in a bucket, or None if it is unknown or has been evicted."""
@@ -169,6 +187,11 @@ class IdempotencyTable:
         self.bytes -= len(key) + len(packed) + OVERHEAD
         if number < self._offered:
             self._gone.append(number)
+        if found := generated(key.partition(b"\0")[2].decode()):
+            client = found[0]
+            self.evicted[client] = self._unsaved_clients[client] = max(found[1], self.evicted.pop(client, 0))
+            if len(self.evicted) > CLIENTS_MAX:
+                self._unsaved_clients[self.evicted.popitem(last=False)[0]] = None
 
     # -- checkpoints
 
@@ -192,7 +215,7 @@ class IdempotencyTable:
             if number < cut.last:
                 entries.append((key, packed))
         self._offered = max(self._offered, cut.last)
-        return UnsavedRequests(cut, entries, list(self._gone))
+        return UnsavedRequests(cut, entries, list(self._gone), dict(self._unsaved_clients))
 
     def saved(self, written: UnsavedRequests) -> list[Attribute]:
         """Return the assignments to make once `written` has been committed."""
@@ -200,6 +223,7 @@ class IdempotencyTable:
             (self, "_saved", written.cut.last),
             (self, "_pending", self._pending - written.cut.size),
             (self, "_gone", self._gone[len(written.gone) :]),
+            (self, "_unsaved_clients", dict(self._unsaved_clients.items() - written.clients.items())),
         ]
 
 

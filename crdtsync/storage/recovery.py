@@ -15,6 +15,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.error_counter import log
 from crdtsync.storage.feed.deletion_log import entries_of
 from crdtsync.storage.holdings import apply_drop, apply_keep
+from crdtsync.storage.idempotency_table import EVICTED
 from crdtsync.storage.identity import apply_publish
 from crdtsync.storage.sync.hand_backs import lost_horizon_in
 from crdtsync.storage.table import steps
@@ -122,6 +123,8 @@ class Recovery:
             bucket.decode(record)
             self._catalog.register(bucket)
             bucket.meta_dirty = False
+        for key, value in snapshot.range(META, EVICTED, EVICTED + b"~"):
+            core.requests.evicted[key.removeprefix(EVICTED).decode()] = decode_meta(key, value, "evicted request")
         self.old_requests = list(snapshot.range(OLD_REQUESTS, b""))
         for key, value in chain(self.old_requests, snapshot.range(REQUESTS, b"")):
             self._read_request(key, value)

@@ -107,6 +107,8 @@ class Txn:
 
     def run_page(self, operations: list[Any]) -> int:
         """Like `run_fast` from index 0, for a batch that is the entire transaction. See `Draft.run_page`."""
+        if self.keys:
+            return 0
         stopped, self.bulk = self._draft.run_page(operations)
         self._note_page()
         return stopped

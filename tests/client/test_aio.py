@@ -169,7 +169,7 @@ def test_batches(served: Served) -> None:
             async with client.batch() as nothing:
                 await client.orset("s").update([])
             assert (nothing.repeated, await client.pncounter("a").value()) == (False, 2)
-            assert sum(served.node.clock().values()) == events + 4
+            assert sum(served.node.clock().values()) == events + 5  # one is the receipt of the request id
 
     run(main())
 

@@ -13,6 +13,7 @@ from crdtsync.datatypes import gcounter, gset
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import (
     BadFrame,
+    BatchMisuse,
     Closed,
     ClusterMismatch,
     CrdtsyncError,
@@ -132,7 +133,7 @@ def test_node_that_stays_down_leaves_the_outcome_unknown(fault: str) -> None:
     down.reachable, world.fault = True, lambda node, method: ""
     write(world, request_id=error.request_id)
     assert world.sent[-1] == ("n1", "Apply"), "the retry goes to the node that may have applied it"
-    assert down.applied[error.request_id] == 1
+    assert down.applied[error.request_id.partition("@")[0]] == 1
     assert world.caller.status()["unsettled"] == 0
 
 
@@ -576,3 +577,14 @@ def test_wait_for_times_out_while_no_node_is_reachable() -> None:
     with pytest.raises(Unreachable):
         world.run(rpcs.wait_for(world.caller, token, 1.0))
     assert world.time <= 3
+
+
+def test_a_resend_whose_id_the_node_has_forgotten_leaves_the_outcome_unknown() -> None:
+    world, error = World(2), BatchMisuse("It is too late.")
+    failures = [CallFailed("lost"), CallFailed("late", error, final=True, maybe_applied=False)]
+    steps = rpcs.write(world.caller, "default", INCREMENT, None, False)
+    step = next(steps)
+    with pytest.raises(OutcomeUnknown, match="too late"):
+        while True:
+            is_write = getattr(step, "method", "") == "Apply"
+            step = steps.throw(failures.pop(0)) if is_write else steps.send(world._take(step))

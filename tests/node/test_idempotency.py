@@ -183,14 +183,6 @@ def test_async_batches_have_ids_too(node: Node) -> None:
     assert node.gcounter("n").value == 1
 
 
-def test_requests_kept_limits_the_remembered_ids() -> None:
-    with crdtsync.open(None, requests_kept=2) as node:
-        for id in ("a", "b", "c"):
-            sell(node, id)
-        assert node.status()["storage"]["requests"] == 2
-        assert not sell(node, "a").repeated
-
-
 @pytest.mark.parametrize("durability", ["each", "os"])
 def test_a_retry_waits_for_fsync_like_the_first_attempt(open_node: Callable[..., Node], durability: str) -> None:
     node = open_node(durability=durability)
@@ -212,7 +204,7 @@ def test_a_token_of_a_batch_waits_for_that_batch(open_node: Callable[..., Node])
     assert second.gcounter("n").value == 1
     here = sell(second, "order-1")
     first.wait_for(here.token, timeout=20)
-    assert not sell(first, "order-1").repeated, "another node does not know the id"
+    assert sell(first, "order-1").repeated
     third = sell(first, "order-2").token
     second.close()
     with crdtsync.open(second._resources.path, name="b") as alone, pytest.raises(WaitTimeout):

@@ -33,13 +33,13 @@ def write(node: crdtsync.Node, rng: random.Random) -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_fast_and_slow_path_write_the_same_rows_and_events(open_node: Any, seed: int) -> None:
-    """A batch with a request id always takes the slow path."""
+    """A batch with a request id always takes the slow path. An id of the generated form gets no row."""
     found = []
     for slow in (False, True):
         node, rng, seen = open_node(f"n{slow:d}"), random.Random(seed), []
         store = node.local.store
         for number in range(40):
-            with node.batch(request_id=str(number) if slow else None) as batch:
+            with node.batch(request_id=f"{0:024x}-{number:x}" if slow else None) as batch:
                 write(node, rng)
             assert not batch.repeated and batch.token == node.token()
             if rng.random() < 0.3:

@@ -59,7 +59,7 @@ def test_metrics_of_a_node_with_a_peer(pair: tuple[Node, Node, MetricsServer]) -
     def idle(scrape: Scrape) -> bool:
         rows, dead = (scrape(f"crdtsync_bucket_{kind}", bucket="default") for kind in ("rows", "dead_rows"))
         lag, dirty = scrape("crdtsync_peer_lag_events", peer="b"), scrape("crdtsync_storage_dirty_rows")
-        return (rows, dead, lag, dirty) == (3, 0, 0, 0)
+        return (rows, dead, lag, dirty) == (4, 0, 0, 0)
 
     scrape = scrape_until(server, idle)
     cluster = f"{first._store.identity.cluster():016x}"
@@ -73,7 +73,7 @@ def test_metrics_of_a_node_with_a_peer(pair: tuple[Node, Node, MetricsServer]) -
     assert scrape("crdtsync_peer_up", peer="b") == 1 and scrape("crdtsync_peer_lag_seconds", peer="b") == 0
     assert not scrape.has("crdtsync_peer_up", peer="a")
     assert abs(scrape("crdtsync_peer_clock_skew_seconds", peer="b")) <= scrape("crdtsync_node_uptime_seconds")
-    assert scrape("crdtsync_bucket_events", bucket="default") == sum(first.clock().values()) == 5
+    assert scrape("crdtsync_bucket_events", bucket="default") == sum(first.clock().values()) == 6
     assert scrape("crdtsync_requests") == 1 and scrape("crdtsync_requests_bytes") > 100
     assert 0 <= scrape("crdtsync_requests_oldest_age_seconds") < 100
     assert scrape("crdtsync_refusals_total", error="negative_step") == 1

@@ -29,6 +29,7 @@ from crdtsync.clocks.tokens import open_token
 from crdtsync.config import ConnectConfig, milliseconds
 from crdtsync.errors import (
     BadFrame,
+    BatchMisuse,
     BucketLoading,
     BucketNotHeld,
     Closed,
@@ -45,6 +46,7 @@ from crdtsync.errors import (
     Unreachable,
     WaitTimeout,
 )
+from crdtsync.rows import request_ids
 from crdtsync.security.hello import is_handshake_failure
 from crdtsync.support.clock import monotonic
 from crdtsync.transport.pb import data_pb2 as pb
@@ -68,6 +70,7 @@ class Call(NamedTuple):
     pages: bool = False  # the response is a stream
     patient: bool = False  # one attempt may use the call's entire timeout
     route: str = ""  # of a call without a bucket; see routes.py
+    store: int = 0  # of a write that is repeated after OutcomeUnknown: the only store that knows its id
 
 
 def locate(bucket: str | None) -> Call:
@@ -216,6 +219,9 @@ class Caller:
             if call.route and instance.name not in (names := names_in(call.route) or [instance.name]):
                 node.identified = False  # the next Describe may bring the addresses that are missing
                 raise CallFailed(f"It is {instance.name}.", BucketNotHeld("Wrong member.").about("", names))
+            if call.store and call.store != instance.store and attempts.sent is None:
+                text = f"Only the node of the first attempt knows this request id, and {instance.name} is another."
+                raise CallFailed(text, BatchMisuse(text, hint="Connect to the `address` of the OutcomeUnknown."))
             # A resend has already waited for the session.
             if attempts.sent is None and not self.session.held_by(instance, call.bucket):
                 left = min(attempts.left(self.now()), self.config.attempt_timeout)
@@ -414,6 +420,9 @@ class Caller:
     def _settle(self, attempts: Attempts, failure: CallFailed) -> None:
         """Raise a final error, or pin a write that may have been applied."""
         error = failure.error
+        is_first_call = not attempts.call.store and request_ids.generated(attempts.call.request_id)
+        if attempts.sent is not None and is_first_call and isinstance(error, BatchMisuse):  # it has forgotten the id
+            raise self._outcome_unknown(attempts, error.message)
         # After an unacknowledged attempt, only an error caused by the operations themselves settles the outcome.
         final = failure.final or (isinstance(error, BucketLoading) and not attempts.route)  # a copy can take hours
         if error is not None and final and (attempts.sent is None or isinstance(error, Misuse | KeyError)):
@@ -454,7 +463,8 @@ class Caller:
         assert sent is not None  # only a write that was sent has an unknown outcome
         return OutcomeUnknown(
             f"Node {sent.name} at {sent.node.address} was sent a write and has not answered: {why.rstrip('.')}.",
-            node=sent.name, address=sent.node.address, bucket=call.bucket, request_id=call.request_id,
+            node=sent.name, address=sent.node.address, bucket=call.bucket,
+            request_id=request_ids.pinned(call.request_id, sent.store),
         )  # fmt: skip
 
     # -- the session
@@ -542,7 +552,7 @@ class UnsettledWrites:
     def settle(self, request_id: str | None) -> None:
         """Forget a request id whose outcome is now known."""
         if self._sent and request_id is not None:
-            self._sent.pop(request_id, None)
+            self._sent.pop(request_ids.unpinned(request_id)[0], None)
 
     def __contains__(self, request_id: str) -> bool:
         return request_id in self._sent

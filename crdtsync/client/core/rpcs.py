@@ -27,6 +27,7 @@ from crdtsync.errors import (
 )
 from crdtsync.handles import Item
 from crdtsync.handles.batches import Operation
+from crdtsync.rows import request_ids
 from crdtsync.rows.keys import Place
 from crdtsync.transport.pb import data_pb2 as pb
 
@@ -64,7 +65,7 @@ def write(
         and request_id is None
         and all(verb.name in IDEMPOTENT for verb, _, _ in operations)
     )
-    chosen = request_id or caller.next_id()
+    chosen, store = request_ids.unpinned(request_id) if request_id else (caller.next_id(), 0)
     request = encode.apply(bucket, encoded, chosen, sync)
     if len(request) + encode.STAMP_BYTES > caller.message_bytes_max:
         size, limit = len(request), caller.message_bytes_max
@@ -77,13 +78,14 @@ def write(
     # A request id of the caller's may repeat an earlier write, whose token implies only an earlier session.
     version = caller.session.version if request_id is None else 0
     try:
-        instance, [answer], _ = yield from caller.make(Call("Apply", request, True, bucket, chosen, anywhere))
+        call = Call("Apply", request, True, bucket, chosen, anywhere, store=store)
+        instance, [answer], _ = yield from caller.make(call)
     except GeneratorExit:
         if request_id is None:  # interrupted or cancelled; a generated id is never repeated, so forget it
             caller.unsettled.settle(chosen)
         raise
     if request_id is not None:
-        caller.unsettled.note(request_id, instance)
+        caller.unsettled.note(chosen, instance)
     try:
         response = caller.read(pb.ApplyResponse, answer)
         yield from caller.note(response.token, instance, implies=version)

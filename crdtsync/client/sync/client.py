@@ -155,8 +155,8 @@ class Client(TypedAccessors, BulkCalls):
         """Return a context manager whose writes are applied atomically, on the node and its peers, when it exits.
 
         The rules of Node.batch apply, and nothing is sent before the exit. `sync` waits for the node's disk.
-        `request_id` is an idempotency key: any program can safely resend the batch to the same node with it. By default
-        the client generates one.
+        `request_id` is an idempotency key: any program can safely resend the batch with it. By default the client
+        generates one.
         """
         self._caller.check()
         return BatchScope(self._conn, None, sync, request_id)

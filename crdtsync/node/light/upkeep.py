@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.clocks.hybrid import ms_of_stamp
 from crdtsync.datatypes import ledger, uploads
-from crdtsync.datatypes.uploads import HEAD, RECEIPTS, REFUSALS, TRACES, Refusal, Trace
+from crdtsync.datatypes.uploads import HEAD, RECEIPTS, REFUSALS, REQUESTS, TRACES, Refusal, Trace
 from crdtsync.errors import CounterOverflow
 from crdtsync.kernels import row_covered, row_dead
 from crdtsync.membership.records import MEMBER
@@ -156,7 +156,7 @@ class UploadUpkeep:
             if row_dead(image):
                 continue
             if not rowkey.startswith(TRACES):
-                if _handled_ms(rowkey, image) + RECEIPT_MS < now_ms:
+                if _handled_ms(rowkey, image) + self._kept_ms(rowkey, RECEIPT_MS) < now_ms:
                     remove_if_live(txn, rowkey)
             elif (write := uploads.write_in(rowkey)) == uploads.write_in(previous):
                 work.noted[write] = None
@@ -169,11 +169,15 @@ class UploadUpkeep:
         work.cursor = b"" if done else rows[-1][0]
         work.sweep_at = self._monotonic() + (SWEEP_REST if done else SWEEP_PAUSE)
 
+    def _kept_ms(self, rowkey: bytes, of_upload: int) -> float:
+        is_request = uploads.sender_in(rowkey).startswith(REQUESTS)
+        return 1000 * self._store.config.request_age_max if is_request else of_upload
+
     def _has_served(self, bucket: Bucket, rowkey: bytes, image: bytes, now_ms: int) -> bool:
         """Return whether a trace is needed only until it is stable. A ledger's ids outlast a restore by themselves."""
         trace = uploads.read(image, Trace)[0]
         is_ledger = not trace.steps and all(_is_ledger_row(dot.rowkey) for dot in trace.dots)
-        if (is_ledger and not trace.is_correction) or trace.handled_ms + TRACE_MS < now_ms:
+        if (is_ledger and not trace.is_correction) or trace.handled_ms + self._kept_ms(rowkey, TRACE_MS) < now_ms:
             return True
         receipt = uploads.receipt_of(bucket.get(RECEIPTS + uploads.sender_in(rowkey)))
         return uploads.number_in(rowkey) + TRACES_MAX <= receipt.applied

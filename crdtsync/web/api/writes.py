@@ -26,7 +26,7 @@ from crdtsync.web.routing import Header, Routes
 
 Ttl = Annotated[float | None, Meta(description="Seconds until the key or field expires.")]
 Sync = Annotated[bool, Meta(description="Wait for the disk even on a node whose `durability` is `os`.")]
-Once = Annotated[str, Header, Meta(description="This node applies the request once, however often it is sent.")]
+Once = Annotated[str, Header, Meta(description="The request is applied once, however often it is sent.")]
 
 routes = Routes("data")
 

@@ -1,0 +1,29 @@
+"""The request ids that clients generate: 24 hex digits for the client, a hyphen, and an ascending hex number.
+
+A client sends one with every write and repeats it only at the same node, so they are not replicated. The id in an
+`OutcomeUnknown` may reach another program, so it also has "@" and the id of that node's store.
+"""
+
+from __future__ import annotations
+
+import re
+
+_GENERATED = re.compile(r"([0-9a-f]{24})-([0-9a-f]{1,15})").fullmatch
+_PINNED = re.compile(r"([0-9a-f]{24}-[0-9a-f]{1,15})@([0-9a-f]{1,16})").fullmatch
+
+
+def generated(id: str) -> tuple[str, int] | None:
+    """Return the client and the number of a generated id, or None for an id that a caller has chosen."""
+    found = _GENERATED(id)
+    return found and (found[1], int(found[2], 16))
+
+
+def pinned(id: str, store: int) -> str:
+    """Return an id with the store that may have applied it, if only that store would know it."""
+    return f"{id}@{store:x}" if store and generated(id) else id
+
+
+def unpinned(id: str) -> tuple[str, int]:
+    """Undo `pinned`. The store is 0 if the id has none."""
+    found = _PINNED(id)
+    return (found[1], int(found[2], 16)) if found else (id, 0)
