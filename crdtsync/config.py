@@ -203,8 +203,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     query_bytes_max: int = 256 * MIB  # maximum memory for the result of one SQL query; the same limit applies
     # separately to its intermediate values
     conflicts_kept: int = 100  # number of recent conflicts that status() reports
-    requests_kept: int = 300_000  # number of request ids that the node remembers in order to recognise retries, at
-    # about 250 bytes each; at 20,000 writes a second, the default covers the last 15 s of writes
+    requests_kept: int = 300_000  # number of request ids that the node holds in memory, at about 250 bytes each; it
+    # refuses the retry of an older id that a client has generated
     request_age_max: float = 86_400.0  # s for which a request id is remembered; it must be longer than any caller goes
     # on retrying
     close_timeout: float = 5.0  # s that close() spends pushing unsent writes
