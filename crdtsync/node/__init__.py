@@ -11,6 +11,7 @@
 - `queries` and `query_source`: SQL queries, which the package `crdtsync.query` runs.
 - `network` and `engine_thread`: replication and membership; `start_gate` holds clients back after a start.
   `event_log` words the engine's events. `handover` sends the last writes, at `close()` or from `exit_hooks`.
+  `late_writes` merges the writes of a full resync, and those that a `superseded` node passes on.
 - `role`, `rounds` and `exchange`: whether a directory is an edge node's, and `sync_now` with its figures.
 - `maintenance`, with the jobs `reaper` and `escrow`: key expiry and bounded counters.
 - `light`: uploads and subscriptions of light clients.

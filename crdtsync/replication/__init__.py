@@ -49,7 +49,7 @@ Modules
     messages, validate  the messages and their stateless validation
     peers               per-link and per-peer state, and the link and node state machines
     links/              dialing, handshake, heartbeats, failure detection, summaries for spokes
-    cluster/            member list, founding, join and full resync, eviction, placement, mixed versions
+    cluster/            member list, founding, join and full resync, eviction, placement, mixed versions, clones
     sync/               pushes, pulls, snapshot transfers, repair of corrupt rows
     edge/               edge nodes: their own engine, and the server's side of their sessions
     gc, lost_events     garbage collection; detection of tokens that can never be satisfied
