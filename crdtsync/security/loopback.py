@@ -8,6 +8,8 @@ An answer holds for one connection.  It is never kept by address, since another 
 
 from __future__ import annotations
 
+from ipaddress import ip_address
+
 from crdtsync.config import Config, is_loopback, split_address
 from crdtsync.support.portable import socket_owners
 from crdtsync.support.portable.socket_owners import ROOT, Address, own_user
@@ -54,10 +56,11 @@ def distrust_listener(address: str) -> str:
         found = socket_owners.sockets_at(port)
     except OSError as error:
         return f"The system cannot say who listens at {address}: {error.strerror}."
-    users = {each.user for each in found if each.local[0] == host}
-    if not users:
-        hosts = (*EVERY_INTERFACE, "127.0.0.1", "::1") if host == "localhost" else EVERY_INTERFACE
-        users = {each.user for each in found if each.local[0] in hosts}
+    wildcards = {each.user for each in found if each.local[0] in EVERY_INTERFACE}
+    if host == "localhost":  # which may resolve to any loopback address
+        users = {each.user for each in found if is_loopback(each.local[0])} | wildcards
+    else:
+        users = {each.user for each in found if each.local[0] == str(ip_address(host))} or wildcards
     if others := users - {own_user(), ROOT}:
         return f"{address} belongs to {min(others)}, and this process runs as {own_user()}."
     return "" if users else f"No process of {own_user()} listens at {address}."

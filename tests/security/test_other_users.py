@@ -170,11 +170,12 @@ def test_a_system_that_cannot_be_asked_admits_nobody(node, enter, monkeypatch):
     assert "Too many open files" in loopback.distrust_listener(node.address)
 
 
-def test_a_listener_is_found_under_each_of_its_names(enter, each_way_to_ask):
-    with socket.create_server(("127.0.0.1", 0)) as server:
+@pytest.mark.parametrize(("host", "name"), [("127.0.0.2", "127.0.0.2"), ("::1", "[0:0:0:0:0:0:0:1]")])
+def test_a_listener_is_found_under_each_of_its_names(each_way_to_ask, host, name):
+    with socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET) as server:
         port = server.getsockname()[1]
-        assert not loopback.distrust_listener(f"127.0.0.1:{port}") + loopback.distrust_listener(f"localhost:{port}")
-    assert "No process" in loopback.distrust_listener(f"127.0.0.1:{port}")
+        assert not loopback.distrust_listener(f"{name}:{port}") + loopback.distrust_listener(f"localhost:{port}")
+    assert "No process" in loopback.distrust_listener(f"{name}:{port}")
 
 
 def test_localhost_is_refused_if_another_user_has_one_of_its_addresses(enter):
