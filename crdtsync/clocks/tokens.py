@@ -4,7 +4,8 @@
           [origin, [[bucket, [actor, seq, actor, seq, ...]], ...]], buckets and actors ascending)
 
 `origin` is the cluster id. A store that has never had a peer uses its node name instead. Such a token is valid only on
-that store, and stays valid after the store gets its first peer. A token sets no condition on a bucket that it omits.
+that store, and stays valid after the store gets its first peer. Its actor is the run that issued it; see
+`storage/feed/private_runs.py`. A token sets no condition on a bucket that it omits.
 """
 
 from __future__ import annotations

@@ -45,10 +45,12 @@ class Sessions:
 
     def token_of(self, clocks: Clocks) -> str:
         """Encode version vectors as a token."""
-        published = {}
+        identity, published = self._store.identity, {}
+        cluster = identity.cluster()
         for name, clock in clocks.items():
-            published[name] = self._store.buckets.shorten(name, self._published(clock))
-        return make_token(self._store.identity.cluster() or self._store.node, published)
+            short = self._store.buckets.shorten(name, self._published(clock))
+            published[name] = short if cluster else identity.private_runs.named(short)
+        return make_token(cluster or self._store.node, published)
 
     def feed_token(self, clocks: Clocks) -> str:
         """Return the token of a position in the change feed.
@@ -77,8 +79,8 @@ class Sessions:
         if self._store.config.is_edge and is_restored(cluster):  # it has kept its events from before the restore
             origin, _ = open_token(token)
             origins += (origin,) if isinstance(origin, int) and are_related(origin, cluster) else ()
-        clocks = read_token(token, origins)
-        return {name: self._published(clock) for name, clock in clocks.items()}
+        clocks, runs = read_token(token, origins), self._store.identity.private_runs
+        return {name: self._published(runs.resolved(name, clock)) for name, clock in clocks.items()}
 
     def expanded(self, clocks: Clocks) -> Clocks:
         """Return version vectors with the entries of retired actors that they imply."""

@@ -10,6 +10,7 @@ from crdtsync.membership.records import MemberRecord, Members, join_members, mis
 from crdtsync.storage.actors import PRIVATE
 from crdtsync.storage.core import Core
 from crdtsync.storage.features import MemberFeatures
+from crdtsync.storage.feed.private_runs import PrivateRuns
 from crdtsync.storage.feed.writers import Writers
 from crdtsync.storage.util.sidefile import SideFile
 from crdtsync.storage.wal import record_types
@@ -27,6 +28,7 @@ class Identity:
         self._core = core
         self.instance = core.instance
         self.writers = Writers(core.disk, core.counters, NAMED_CLOCKS * core.config.actors_per_part_max)
+        self.private_runs = PrivateRuns(core)
         self.gaps: FeatureGaps | None = None  # the features that other members or joiners lack; None if there are none
         self._member_features = MemberFeatures(core.disk, core.counters, core.node)
         self._vote_file = SideFile(core.disk, "vote", dict[str, int], core.counters)

@@ -16,6 +16,7 @@ from crdtsync.kernels import row_dead
 from crdtsync.node import positions
 from crdtsync.node.consumers import FeedReader
 from crdtsync.rows.packed import GcResult
+from crdtsync.storage.feed import private_runs
 from crdtsync.storage.gc import GarbageCollector
 from crdtsync.testing.cluster import DEFAULTS
 from tests.system.integration.waiting import until
@@ -57,15 +58,49 @@ def test_a_rolled_back_server_refuses_a_token_from_the_lost_history(tmp_path: Pa
             assert next(watcher).key == "new"
 
 
-def test_a_store_without_a_cluster_refuses_a_token_beyond_its_writes(tmp_path: Path) -> None:
+@pytest.mark.parametrize("writes", [0, 1, 3])
+@pytest.mark.parametrize("copied_open", [False, True])
+def test_a_store_without_a_cluster_refuses_a_token_from_the_lost_history(
+    tmp_path: Path, copied_open: bool, writes: int
+) -> None:
     with crdtsync.open(tmp_path / "node", name="solo") as node:
         node.lwwregister("kept").set(1)
-    shutil.copytree(tmp_path / "node", tmp_path / "copy")
+        earlier = node.token()
     with crdtsync.open(tmp_path / "node") as node:
-        node.lwwregister("lost").set(1)
-        token = node.token()
-    with crdtsync.open(tmp_path / "copy") as node, pytest.raises(TokenTooOld):
-        node.watch(after=token)
+        if copied_open:
+            node.token()
+            node.local.store.checkpoint()
+            shutil.copytree(tmp_path / "node", tmp_path / "copy")
+            node.lwwregister("lost").set(1)
+            token = node.token()
+    if not copied_open:
+        shutil.copytree(tmp_path / "node", tmp_path / "copy")
+        with crdtsync.open(tmp_path / "node") as node, node.watch() as watcher:
+            node.lwwregister("lost").set(1)
+            token = next(watcher).token
+    with crdtsync.open(tmp_path / "copy") as node:
+        for number in range(writes):
+            node.lwwregister(f"new{number}").set(1)
+    with crdtsync.open(tmp_path / "copy") as node:
+        with pytest.raises(TokenTooOld):
+            node.watch(after=token)
+        with node.watch(after=earlier) as watcher:
+            assert [next(watcher).key for _ in range(writes)] == [f"new{number}" for number in range(writes)]
+
+
+def test_a_store_without_a_cluster_accepts_the_tokens_of_all_its_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(private_runs, "RUNS_KEPT", 3)
+    tokens = []
+    for number in range(5):
+        with crdtsync.open(tmp_path) as node:
+            node.bucket(f"bucket{number}").lwwregister("key").set(1)
+            tokens.append(node.token())
+    with crdtsync.open(tmp_path) as node:
+        for number, token in enumerate(tokens[:-1], 1):
+            with node.watch(after=token, bucket=None) as watcher:
+                assert next(watcher).bucket == f"bucket{number}"
 
 
 def test_a_node_that_is_behind_refuses_a_position_unless_it_catches_up(
