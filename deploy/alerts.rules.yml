@@ -27,8 +27,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} was superseded by a newer incarnation of the same node; its writes do not replicate."
-          action: "Decide which of the two data directories is correct and stop the other node. This node's writes replicate once it is restarted as the only one."
+          summary: "{{ $labels.instance }} was superseded by a newer incarnation of the same node; it refuses writes."
+          action: "Move its clients away, and stop it once its log says that the other members have all its writes."
           runbook: docs/guide/runbooks.md#crdtsyncnodesuperseded
 
       - alert: CrdtsyncMemberBehind

@@ -238,7 +238,10 @@ class AioNode:
         values: bool = True,
         records: bool = False,
     ) -> AioWatcher:
-        """Variant of Node.watch for `async for`. It does not occupy a thread while it waits."""
+        """Variant of Node.watch for `async for`. It does not occupy a thread while it waits.
+
+        Like Node.watch, it blocks briefly if this node lacks writes of `after`. To avoid that, await `wait_for` first.
+        """
         return AioWatcher(self._node.watch(prefix, after=after, bucket=bucket, values=values, records=records))
 
     def consumer(self, name: str, prefix: str = "", **options: Any) -> AioConsumer:

@@ -112,16 +112,6 @@ def test_a_long_backlog_is_paged_and_survives_a_flood_of_writes(
     assert watcher.token == node.token()
 
 
-def test_a_position_never_includes_events_that_the_node_lacks() -> None:
-    """Otherwise a stale value read here would never be replaced after the reader moves to a more up-to-date node."""
-    with Cluster(2) as cluster:
-        node, other = cluster
-        cluster.partition(0)
-        node.flag("f").enable()
-        other.flag("g").enable()
-        assert node.sessions.read(node.watch(after=other.token()).token) == {}
-
-
 def test_a_change_is_a_tuple_of_seven_fields(node: Node) -> None:
     with node.watch() as watcher:
         node.pncounter("c").increment()

@@ -91,7 +91,7 @@ tests:
         exp_alerts: [{exp_labels: {severity: critical, instance: b}, exp_annotations: {summary: "b is not accepting writes.", action: "GET /readyz gives the reason: the node is joining, leaving, doing a full resync or shutting down, its disk is full, or its WAL has failed.", runbook: "docs/guide/runbooks.md#crdtsyncnodenotready"}}]
       - eval_time: 2m
         alertname: CrdtsyncNodeSuperseded
-        exp_alerts: [{exp_labels: {severity: critical, instance: b, state: superseded}, exp_annotations: {summary: "b was superseded by a newer incarnation of the same node; its writes do not replicate.", action: "Decide which of the two data directories is correct and stop the other node. This node's writes replicate once it is restarted as the only one.", runbook: "docs/guide/runbooks.md#crdtsyncnodesuperseded"}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: b, state: superseded}, exp_annotations: {summary: "b was superseded by a newer incarnation of the same node; it refuses writes.", action: "Move its clients away, and stop it once its log says that the other members have all its writes.", runbook: "docs/guide/runbooks.md#crdtsyncnodesuperseded"}}]
       - eval_time: 6m
         alertname: CrdtsyncPeerUnreachable
         exp_alerts: [{exp_labels: {severity: warning, instance: b, peer: a}, exp_annotations: {summary: "b cannot reach a.", action: "Check that node and the network. If it is permanently lost, evict it: tombstone GC is blocked until then.", runbook: "docs/guide/runbooks.md#crdtsyncpeerunreachable"}}]

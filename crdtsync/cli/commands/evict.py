@@ -22,8 +22,8 @@ def command(remote: Remote, name: str, force: bool, yes: bool) -> None:
     An unreachable member blocks garbage collection of tombstones until it is evicted. A majority of the members must
     vote for the eviction within 5 seconds, unless you pass --force.
 
-    Writes that only the evicted member holds are lost to the cluster. If it comes back, it does a full resync and saves
-    those writes in a rescue file (see `crdtsync rescue`).
+    Writes that only the evicted member holds are lost to the cluster. If it comes back, it does a full resync and
+    brings those writes along. Any that need a decision wait in a rescue file (see `crdtsync rescue`).
     """
     if not yes:
         confirm(name)

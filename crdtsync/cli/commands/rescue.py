@@ -16,7 +16,8 @@ def command() -> None:
     """Show, replay or drop writes that a node saved before a full resync.
 
     A node that was evicted, or was started from an old copy of its directory, replaces its data with the cluster's when
-    it reconnects. Writes that only this node held are saved in a rescue file until you replay or drop them.
+    it reconnects. It merges the writes that only it held, except those that need a decision. Those wait in a rescue
+    file until you replay or drop them.
     """
 
 
