@@ -4,7 +4,7 @@
           [origin, [[bucket, [actor, seq, actor, seq, ...]], ...]], buckets and actors ascending)
 
 `origin` is the cluster id. A store that has never had a peer uses its node name instead. Such a token is valid only on
-that store, and stays valid after the store gets its first peer. Its actor is the run that issued it; see
+that store, and stays valid after the store gets its first peer. Its actor is a run of that store; see
 `storage/feed/private_runs.py`. A token sets no condition on a bucket that it omits.
 """
 

@@ -49,7 +49,7 @@ class Sessions:
         cluster = identity.cluster()
         for name, clock in clocks.items():
             short = self._store.buckets.shorten(name, self._published(clock))
-            published[name] = short if cluster else identity.private_runs.named(short)
+            published[name] = short if cluster else identity.private_runs.named(name, short)
         return make_token(cluster or self._store.node, published)
 
     def feed_token(self, clocks: Clocks) -> str:

@@ -1,8 +1,8 @@
 """Lets a store without a cluster recognise the tokens of a history that a rollback has lost.
 
 Such a store writes as actor 0 in every run, so an old copy of its directory gives other writes the same dots. Its
-tokens therefore name the run that issued them, by its incarnation number, in place of that actor. The side file `runs`
-says how far each such run has got. An entry beyond that counts as an unknown actor's, so the token is ahead.
+tokens therefore name a run that had those writes, by its incarnation number, in place of that actor. The side file
+`runs` says how far each run got. An entry beyond that counts as an unknown actor's, so the token is ahead.
 """
 
 from __future__ import annotations
@@ -29,13 +29,18 @@ class PrivateRuns:
             before, now = self._ends(last), {name: held.clock.get(PRIVATE, 0) for name, held in core.named.items()}
             self._runs[last] = {name: seq for name, seq in now.items() if seq != before.get(name, 0)}
             self._file.write(self._runs)
+        self._ended = self._ends(last)
 
-    def named(self, clock: Clock) -> Clock:
-        """Return the vector for a token, in which this run stands for actor 0."""
-        start = self._core.start
-        if PRIVATE not in clock or (start not in self._runs and not self._begin(start)):
+    def named(self, bucket: str, clock: Clock) -> Clock:
+        """Return the vector for a token. The first run that had its last event stands for actor 0."""
+        if PRIVATE not in clock:
             return clock
-        return {start if actor == PRIVATE else actor: seq for actor, seq in clock.items()}
+        seq, run = clock[PRIVATE], self._core.start
+        if seq <= self._ended.get(bucket, 0):
+            run = next(each for each, ends in self._runs.items() if ends and ends.get(bucket, 0) >= seq)
+        elif run not in self._runs and not self._begin(run):
+            return clock
+        return {run if actor == PRIVATE else actor: last for actor, last in clock.items()}
 
     def resolved(self, bucket: str, clock: Clock) -> Clock:
         """Return a token's vector with actor 0 in place of the runs whose events the store still has."""
