@@ -94,7 +94,7 @@ class Ledger:
         self.arguments: dict[str, Callable[[random.Random], Any]] = {
             "post": lambda rng: (rng.choice("abc"), rng.choice([1, -2, 10**12]), instant_or_now(rng)),
             "count": lambda rng: (rng.randrange(3), instant_or_now(rng)),
-            "fold": lambda rng: (instant(rng), None),
+            "fold": lambda rng: (instant(rng), None, 0),
             "load": lambda rng: [{"id": rng.choice("abc"), "amount": 7, "at": instant(rng)}],
         }
 
