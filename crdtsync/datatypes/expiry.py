@@ -10,7 +10,8 @@ deadline is void. A deadline from release 0.5 or older belongs to the value inst
 Taking a deadline away writes the deadline NEVER, so that it wins over concurrent ones. The sweeper removes that row.
 
 A client's write to an expired scope, or its deletion, leaves a `Restart`. For that, the other nodes remove the expired
-rows that the writer had not seen: see `storage/sync/leftovers.py`.
+rows that the writer had not seen: see `storage/sync/leftovers.py`. A node at which the scope has not expired writes the
+removed rows again instead: see `storage/sync/renewed.py`.
 
 The removal of a register takes the timestamp right after that of the expired value, so writes to a key with a deadline
 leave that one free. A writer that has not heard of the deadline can still take it, and the actor id then decides.
@@ -31,7 +32,7 @@ from crdtsync.datatypes.map import REMOVE as REMOVE_FIELD
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import BatchTooLarge, Overloaded
-from crdtsync.kernels import VALUES, row_dead, row_latest, row_payloads, values_set
+from crdtsync.kernels import CELL, VALUES, row_dead, row_kind, row_latest, row_payloads, values_set
 from crdtsync.kernels.pure.expiry import HEAD as HEAD
 from crdtsync.kernels.pure.expiry import NEVER as NEVER
 from crdtsync.kernels.pure.expiry import RESERVED as RESERVED
@@ -67,6 +68,8 @@ class Restart(NamedTuple):
     """Says that whatever expires within a scope between two times has ended, and cannot be renewed any more.
 
     It is stored in the key of a tombstone, so garbage collection removes it once every holder has it.
+    If a write has ended the scope, `first` is the seq of the first event that removed its rows. As a time, that is
+    before every deadline. The later events up to the restart's own removed the rest.
     """
 
     scope: bytes
@@ -74,8 +77,23 @@ class Restart(NamedTuple):
     last: int
 
     @property
+    def first_removal(self) -> int:
+        """That seq, or 0 if the removal must not be undone."""
+        return self.first if self.first < self.last else 0
+
+    @property
     def rowkey(self) -> bytes:
         return b"%b%d %d %b" % (RESTARTS, self.first, self.last, self.scope)
+
+
+def clearing(scope: bytes) -> Restart:
+    """Return the restart that ends nothing, but says that a scope was cleared or replaced after it had begun again."""
+    return Restart(scope, 0, 0)
+
+
+def can_be_kept(scope: bytes, rowkey: bytes, image: bytes) -> bool:
+    """Return whether a row is live, and of the contents that a renewal keeps although another node has removed them."""
+    return row_kind(image) != CELL and rowkey != scope + lwwregister.CODE and not row_dead(image)
 
 
 def read_restart(rowkey: bytes) -> Restart | None:
@@ -172,6 +190,8 @@ def is_visible(txn: Txn, scope: bytes) -> bool:
 def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
     """Run an operation on a key that has deadlines. Call `settle` first."""
     scope = scope_of(place)
+    if verb.bulk and not verb.writes and not verb.returns:  # it deletes, clears or replaces
+        _note_clearing(txn, scopes_around(place.prefix))
     if verb.replaces and place.code == lwwregister.CODE:
         remove_if_live(txn, HEAD + scope)
     elif verb.replaces:
@@ -183,6 +203,12 @@ def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
     if deadline is not None and is_void(deadline, txn.get, scope):  # carry the deadline over to the new write
         put_deadline(txn, scope, deadline.at)
     return result
+
+
+def _note_clearing(txn: Txn, scopes: list[bytes]) -> None:
+    """Keep a renewal from bringing rows back into the innermost scope, if one of them may have just begun again."""
+    if any((deadline := deadline_of(txn.get(HEAD + scope))) and deadline.at == NEVER for scope in scopes):
+        put_restart(txn, clearing(scopes[-1]))
 
 
 def settle(txn: Txn, place: Place, verb: Verb | None = None, will_write: bool = False) -> None:
@@ -199,16 +225,16 @@ def settle(txn: Txn, place: Place, verb: Verb | None = None, will_write: bool = 
         if is_void(deadline, txn.get, scope):
             remove_if_live(txn, HEAD + scope)
         elif deadline.at <= txn.now_us() or first_live(txn, scope) is None:
-            if not _remove_inline(txn, scope):
+            if (first_removal := _remove_inline(txn, scope)) is None:
                 txn.remove_later(scope)
                 raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
-            _end_deadlines(txn, scope)
+            _end_deadlines(txn, scope, first_removal)
             if deadline.at <= txn.now_us() and (will_write or (verb and place.prefix != scope + lwwregister.CODE)):
                 # An old deadline that is still on its way must not hide the new write. A register makes it void.
                 put_deadline(txn, scope, NEVER)
 
 
-def _end_deadlines(txn: Txn, prefix: bytes) -> None:
+def _end_deadlines(txn: Txn, prefix: bytes, first_removal: int = 0) -> None:
     """Remove the deadlines under a prefix whose data goes too. Rows that expire elsewhere must not return."""
     now, restarts = txn.now_us(), set()
     for rowkey, image in rows_below(txn, HEAD + prefix):
@@ -217,7 +243,7 @@ def _end_deadlines(txn: Txn, prefix: bytes) -> None:
         remove_if_live(txn, rowkey)
         scope = rowkey[len(HEAD) :]
         if deadline.at <= now:  # one restart serves for all the fields of a scope
-            restarts.add(Restart(prefix if prefix.endswith(b"\0") else scope, 0, now))
+            restarts.add(Restart(prefix if prefix.endswith(b"\0") else scope, first_removal, now))
         elif deadline.at != NEVER and deadline.checksum == -1:  # an unseen write of a register has its own deadline
             restarts.add(Restart(scope, deadline.at, deadline.at))
     for restart in sorted(restarts):
@@ -231,17 +257,21 @@ def put_tombstone(txn: Txn, rowkey: bytes) -> tuple[int, int]:
     return actor, seq
 
 
-def _remove_inline(txn: Txn, scope: bytes) -> bool:
-    """Remove the rows of an expired scope. After False they are too many, and the transaction must fail."""
-    live = (row for row in rows_below(txn, scope) if not row_dead(row[1]))
-    if next(islice(live, SETTLED_MAX, None), None) is not None:
-        return False
+def _remove_inline(txn: Txn, scope: bytes) -> int | None:
+    """Remove the rows of an expired scope, and return `Restart.first_removal`.
+
+    After None they are too many, and the transaction must fail.
+    """
+    live = list(islice((row for row in rows_below(txn, scope) if not row_dead(row[1])), SETTLED_MAX + 1))
+    if len(live) > SETTLED_MAX:
+        return None
+    removal = _ExpiryTxn(txn, writing=False)
     try:
-        remove_below(cast(Txn, _ExpiryTxn(txn, writing=False)), scope)
+        remove_below(cast(Txn, removal), scope)
     except BatchTooLarge:
         txn.remove_later(scope)
         raise
-    return True
+    return removal.first_seq if any(can_be_kept(scope, *row) for row in live) else 0
 
 
 def reap(txn: Txn, scope: bytes, cursor: bytes | None = None) -> bytes | None:
@@ -269,6 +299,12 @@ class _ExpiryTxn:
 
     def __init__(self, txn: Txn, writing: bool) -> None:
         self._txn, self._writing = txn, writing
+        self.first_seq = 0
+
+    def next_event(self) -> tuple[int, int]:
+        actor, seq = self._txn.next_event()
+        self.first_seq = self.first_seq or seq
+        return actor, seq
 
     def stamp(self, after: int) -> int:
         later = self._txn.stamp(after + self._writing)  # raises if timestamps are exhausted

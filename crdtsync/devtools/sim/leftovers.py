@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, NamedTuple
 
 from crdtsync.devtools.sim import models
@@ -69,27 +70,33 @@ def _contents(node: SimReplica, ending: Ending) -> set[Dot]:
 
 
 def record_removals(node: SimReplica, checkers: Checkers) -> None:
-    """Report the removals of leftovers to the checkers, and check that they take only what has expired."""
+    """Report the writes that precede a join to the checkers, and check that they remove only what has expired."""
     leftovers: Any = node.store.leftovers
-    transact = leftovers.transact
+    for writer, outcome in (leftovers, "leftovers removed"), (leftovers.renewed, "renewed keys kept"):
+        writer.transact = partial(_recorded, node, checkers, writer.transact, outcome, writer is leftovers)
 
-    def recorded(bucket: str, ops: Callable[[Any], Any], **options: bool) -> Any:
-        changes: list[Change] = []
 
-        def checked(txn: Txn) -> Any:
-            timed = node.store.core.named[bucket].expiring.values()
-            due = models.due_among(txn, [scope for scopes in timed for scope in scopes])
-            result = ops(recording := RecordingTxn(txn, changes))
+def _recorded(
+    node: SimReplica, checkers: Checkers, transact: Callable[..., Any], outcome: str, removes: bool,
+    bucket: str, ops: Callable[[Any], Any], **options: bool,
+) -> Any:  # fmt: skip
+    changes: list[Change] = []
+
+    def checked(txn: Txn) -> Any:
+        timed = node.store.core.named[bucket].expiring.values()
+        due = models.due_among(txn, [scope for scopes in timed for scope in scopes])
+        result = ops(recording := RecordingTxn(txn, changes))
+        if removes:
             models.check_sweep(recording, due)
-            return result
-
-        try:
-            result = transact(bucket, checked, **options)
-        except SimCrash:
-            checkers.in_doubt(node, bucket, changes)
-            raise
-        checkers.written(node, bucket, changes)
-        checkers.world.count("leftovers removed")
+        elif any(before is None or row_dead(before) or row_dead(after) for _, before, after in changes):
+            raise Violation(f"expiry: {node.name} has added or removed a row of a renewed key in {bucket}")
         return result
 
-    leftovers.transact = recorded
+    try:
+        result = transact(bucket, checked, **options)
+    except SimCrash:
+        checkers.in_doubt(node, bucket, changes)
+        raise
+    checkers.written(node, bucket, changes)
+    checkers.world.count(outcome)
+    return result

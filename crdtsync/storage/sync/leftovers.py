@@ -22,6 +22,7 @@ from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import BoundedTxn, Txn, first_live, rows_below
 from crdtsync.storage.bucket import Bucket, is_beyond
 from crdtsync.storage.core import Core
+from crdtsync.storage.sync.renewed import RenewedKeys, Scan
 from crdtsync.storage.sync.validate import Columns, ValidatedChunk
 from crdtsync.storage.writes import LocalWrites
 
@@ -31,22 +32,22 @@ class Leftovers:
 
     def __init__(self, core: Core, writes: LocalWrites) -> None:
         self._core, self.transact = core, writes.transact
+        self.renewed = RenewedKeys(core, writes)
         # The store's owner sets these. A node that may not write leaves the removal to the authors of the rows.
         self.may_write: Callable[[str], bool] = lambda bucket: False
         self.on_written: Callable[[], None] = lambda: None
 
     def are_possible(self, bucket: Bucket) -> bool:
-        """Return whether a bucket may have expired rows that this node can remove."""
+        """Return whether a bucket has rows with a deadline, which this node may have to remove or to keep."""
         with self._core.lock:
-            has_expired = bool(bucket.expiring) and bucket.deadlines.earliest() <= self._core.hybrid.now_us()
-            return has_expired and self.may_write(bucket.name)
+            return bool(bucket.expiring) and self.may_write(bucket.name)
 
     def before_delta(self, bucket: Bucket, chunks: Sequence[Columns]) -> None:
         """Prepare the join of a delta. The caller holds the store's lock."""
         if restarts := [rowkey for keys, _ in chunks for rowkey in _restarts_among(keys)]:
             incoming = {key: image for chunk in chunks for key, image in zip(*chunk, strict=True)}
             for rowkey in restarts:
-                self._follow_restart(bucket, rowkey, incoming.get)
+                self._follow_restart(bucket, rowkey, incoming.get, partial(_rows_among, incoming))
 
     def before_snapshot(self, snapshot: Bucket, staged: Sequence[ValidatedChunk]) -> None:
         """Prepare the join of a staged snapshot and its final delta."""
@@ -56,7 +57,7 @@ class Leftovers:
         latest = (rowkey for chunk in staged for rowkey in _restarts_among([key for key, _ in chunk.rows]))
         for rowkey in self._in_slices(chain((key for key, _ in rows_below(snapshot, RESTARTS)), latest)):
             with self._core.lock:
-                self._follow_restart(bucket, rowkey, snapshot.peek)
+                self._follow_restart(bucket, rowkey, snapshot.peek, partial(rows_below, snapshot))
 
     def before_replay(self, fresh: Bucket) -> None:
         """Prepare the replay of an edge node's unsent rows into a complete, fresh copy.
@@ -81,12 +82,16 @@ class Leftovers:
             if count % self._core.config.slice_rows == 0:
                 self._core.let_others_in()
 
-    def _follow_restart(self, bucket: Bucket, rowkey: bytes, theirs: Get) -> None:
-        """Remove the expired scopes that a restart has ended, unless the join removes all their rows anyway."""
+    def _follow_restart(self, bucket: Bucket, rowkey: bytes, theirs: Get, their_rows: Scan) -> None:
+        """Keep a scope that is alive. Remove the expired ones that a restart has ended, unless the join does that."""
         if (restart := expiry.read_restart(rowkey)) is None:
             return
         if (known := bucket.peek(rowkey)) is not None and known == theirs(rowkey):
             return
+        if restart.first_removal and known is None and theirs(rowkey) is not None:
+            with suppress(RowDamaged, UnsupportedByMember):
+                if self.renewed.keep(bucket, restart, theirs, their_rows):
+                    self.on_written()
         last = min(restart.last, self._core.hybrid.now_us())
         for scope in bucket.deadlines.scopes_within(restart.scope):
             if restart.first <= (at := bucket.deadlines.first_of([scope])) <= last:
@@ -118,6 +123,10 @@ class Leftovers:
 
 def _restarts_among(keys: list[bytes]) -> list[bytes]:
     return keys_between(keys, 0, RESTARTS, RESTARTS + b"\xff", len(keys))
+
+
+def _rows_among(rows: dict[bytes, bytes], prefix: bytes) -> Iterator[Row]:
+    return (row for row in rows.items() if row[0].startswith(prefix))
 
 
 def _live_rows(bucket: Bucket, scope: bytes) -> Iterator[Row]:
