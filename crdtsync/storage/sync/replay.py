@@ -30,8 +30,8 @@ from crdtsync.storage.identity import Identity
 from crdtsync.storage.retired import add_entries
 from crdtsync.storage.sync.hand_backs import HandBacks
 from crdtsync.storage.sync.replay_folds import is_late_reset
-from crdtsync.storage.sync.replay_notes import DELTAS, Entry, ReplayNotes, hash_of
-from crdtsync.storage.sync.rescue_file import rescue_name
+from crdtsync.storage.sync.replay_notes import DELTAS, Entry, ReplayNotes
+from crdtsync.storage.sync.rescue_file import rescue_name, rescue_names
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.sync.validate import ValidatedChunk
 
@@ -73,10 +73,14 @@ class Replay:
         """
         core = self._core
         core.wal.check_usable()
-        rows = [row for part in parts for row in self._rows_of(part)]
-        cells = ((key, row_cell(image)) for key, image in rows if image[0] == CELL)
-        sent = {(cell[0], key): cell[2:5] for key, cell in cells if self.is_own(cell[0])}
-        registers = {hash_of(key) for key, image in rows if image[0] == LATEST}
+        sent: dict[tuple[int, bytes], Entry] = {}
+        registers: list[bytes] = []
+        for part in parts:
+            for key, image in self._rows_of(part):
+                if image[0] == LATEST:
+                    registers.append(key)
+                elif image[0] == CELL and self.is_own((cell := row_cell(image))[0]):
+                    sent[cell[0], key] = cell[2:5]
         with core.lock, core.errors:
             held, notes = core.named.get(bucket), self.notes(bucket)
             writing = () if core.own_actor is None else (core.own_actor,)
@@ -191,7 +195,7 @@ class Replay:
     def rescue_files(self) -> int:
         """Return the number of rescue files, which the servers show to their operators."""
         with suppress(OSError):  # out of file descriptors, for example; the last count stands
-            self._rescue_files = sum(name.startswith("rescue-") and "." not in name for name in self._core.disk.list())
+            self._rescue_files = len(rescue_names(self._core.disk.list()))
         return self._rescue_files
 
     def notes(self, bucket: str) -> ReplayNotes:

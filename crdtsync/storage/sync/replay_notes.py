@@ -68,12 +68,12 @@ class ReplayNotes:
         """Replace the entries of each (actor, row key), in one WAL record. The caller has read them with `get`."""
         self._put((at[0], _key(*at), b"".join(ENTRY.pack(*one) for one in entries)) for at, entries in notes.items())
 
-    def add_registers(self, actor: int, base: int, hashes: set[int]) -> int:
+    def add_registers(self, actor: int, base: int, rowkeys: list[bytes]) -> int:
         """Note the registers in a delta for a server that has the actor's events up to `base`. Count the new ones."""
         noted = self._noted.get(actor, set())
-        if new := hashes - noted:
+        if new := set(map(hash_of, rowkeys)) - noted:
             key = _head(actor) + REGISTERS + b"%x\0v" % self._last_seq(actor)
-            self._put([(actor, key, struct.pack(f">{len(new) + 1}Q", base, *sorted(new)))])
+            self._put([(actor, key, struct.pack(f">{len(new) + 1}Q", base, *new))])
         if actor == self._core.own_actor:
             noted |= new
             self._noted = {actor: noted}

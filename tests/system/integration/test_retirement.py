@@ -12,7 +12,7 @@ from tests.system.integration.released import Released, unpack_release
 from tests.system.integration.waiting import until
 
 SECONDS = 60.0
-SMALL = {"retire_after": 4, "segment_bytes": 8 << 20}
+SMALL = {"retire_after": 4, "cells_kept": 1, "segment_bytes": 8 << 20}
 
 
 def opened(path: Path, *join: str) -> crdtsync.Node:
