@@ -304,12 +304,12 @@ class Flow(Table):
     withheld: list[str] = []  # the fields of new columns, which it does not write until the file says what they are
     cleared: list[str] = []  # those about which the file has said that
     is_model: bool = False  # a flow with schema = "whole" names its system in `table_like`
-    is_widened: bool = False  # it has `all_columns` by default
-    reads_files: bool = False  # its columns are those of files, whose values no database has checked
     may_differ: bool | list[str] = False  # the fields in which its system may differ from the records; True: all
     is_saga: bool = False  # it makes the calls of the saga that is its entity; see `stages/sagas/`
     starts_sagas: bool = False  # it reads the entity of a saga, so a new record has to be told from an old one
     follow_drops: bool = False  # with `table_like`: its table loses what its model drops, and the data is saved
+    is_widened: bool = False  # it has `all_columns` by default
+    reads_files: bool = False  # its columns are those of files, whose values no database has checked
     takes_column_types: bool = False  # a field without a `type` has that of its column; see `config/implied.py`
 
     def tolerates(self, name: str) -> bool:
@@ -644,9 +644,9 @@ class HubConfig:
     sagas: dict[str, Saga] = field(default_factory=dict)  # its entities and flows include theirs
     stated_policies: set[tuple[str, str]] = field(default_factory=set)  # (entity, field) for each `merge` in the file
     widened_flows: set[str] = field(default_factory=set)  # that have `all_columns`, although the file does not say so
-    implied_starts: set[tuple[str, str]] = field(default_factory=set)  # (entity, field) for each sum without `start`
     sites: Sites | None = field(default=None, repr=False)
     without_settings: dict[str, str] = field(default_factory=dict)  # by system, why; see `config/elsewhere.py`
+    implied_starts: set[tuple[str, str]] = field(default_factory=set)  # (entity, field) for each sum without `start`
 
     def __repr__(self) -> str:
         return f"HubConfig({str(self.path)!r})"

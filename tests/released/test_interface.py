@@ -15,7 +15,31 @@ from tests.released.objects import ATTRIBUTE, incompatibility, live_objects
 from tests.released.schemas import accepted
 from tests.released.snapshot import FOLDER
 
-RELEASES = {path.stem: json.loads(path.read_text()) for path in sorted(FOLDER.glob("*.json"))}
+# The defaults that the changelog names as changed, in a signature and in the hub file.  The new value is pinned instead.
+NEW_DEFAULTS = {
+    "existing='overwrite'": "existing='ask'",
+    "explicit_deletes_share=0,": "explicit_deletes_share=0.5,",
+    "guard_triggers=None": "guard_triggers=True",
+}
+NEW_DEFAULTS_OF_KEYS = {
+    "flows.existing": ("default='overwrite'", "default='ask'"),
+    "flows.explicit_deletes_share": ("default=0.0", "default=0.5"),
+    "systems.*.guard_triggers": ("default=null", "default=true"),
+}
+
+
+def with_new_defaults(text: str) -> Any:
+    for old, new in NEW_DEFAULTS.items():
+        text = text.replace(old, new)
+    release = json.loads(text)
+    keys = release.get("hub file", {})
+    for key in keys.keys() & NEW_DEFAULTS_OF_KEYS.keys():
+        old, new = NEW_DEFAULTS_OF_KEYS[key]
+        keys[key] = [new if fact == old else fact for fact in keys[key]]
+    return release
+
+
+RELEASES = {path.stem: with_new_defaults(path.read_text()) for path in sorted(FOLDER.glob("*.json"))}
 SECTIONS = [(version, name) for version in RELEASES for name in RELEASES[version] if name not in ("python", "required")]
 
 
