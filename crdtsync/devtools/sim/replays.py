@@ -84,7 +84,7 @@ class ReplayRecorder:
         if not allowed:
             raise Violation(f"replay: {node.name} changed the value of {key!r} in {bucket}")
 
-    def write_rescue_file(self, name: str, fresh: Bucket, rows: list[Row], covered: Clock) -> None:
+    def write_rescue_file(self, name: str, fresh: Bucket, rows: list[Row], covered: Clock, *more: Any) -> None:
         """Check that each row in a rescue file has a documented cause, and accept any value for its counters."""
         node, checkers, bucket = self._node, self._checkers, fresh.name
         history = checkers.history(bucket)
@@ -94,7 +94,7 @@ class ReplayRecorder:
                 late = history.retirements and history.has_reset(row, node.clock(bucket), known)
                 if not (late or checkers.stock.lost_state or history.has_deletion(row, known)):
                     raise Violation(f"replay: {node.name} gave up on {key!r} in {bucket} without cause")
-        self._write_rescue_file(name, fresh, rows, covered)
+        self._write_rescue_file(name, fresh, rows, covered, *more)
         checkers.world.count("replay inexact")
         cells = (row_name(key, image, node.actor_id) for key, image in rows if kernels.row_kind(image) == kernels.CELL)
         history.inexact.update(map(counter_of, cells))
