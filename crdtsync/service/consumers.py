@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.access import ANONYMOUS, READ, VIEW_CLUSTER
 from crdtsync.access.policy import EVERYTHING, Scope
-from crdtsync.datatypes import cursor
+from crdtsync.datatypes import cursor, import_receipts
 from crdtsync.datatypes.cursor import Cursor
 from crdtsync.errors import BadRequest, InvalidToken, ServerBusy, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET, Operation
@@ -35,15 +35,18 @@ if TYPE_CHECKING:
     from crdtsync.service.workers import Workers
 
 CHANGE_BYTES = 512  # bytes of a response budgeted for the names in one change
+SYSTEM_VERBS = {verb.name: verb for verb in (*cursor.VERBS, *import_receipts.VERBS)}
 
 
 class FeedOperations(Operations):
-    """Also decodes cursor operations. Cursors are the only system rows that callers may write."""
+    """Also decodes the operations on cursors and on imports' receipts, the only system rows that callers may write."""
 
     def _untyped(self, message: pb.Operation) -> Operation:
-        verb = next((verb for verb in cursor.VERBS if verb.name == message.verb), None)
+        verb = SYSTEM_VERBS.get(message.verb)
         if verb is None:
             return super()._untyped(message)
+        if verb in import_receipts.VERBS:
+            return verb, self._places.every(message.place), self._arguments(message)
         if message.place.type != cursor.NAME or message.place.path:
             raise BadRequest(f"{verb.name} takes a place of type cursor, without a path.")
         return verb, cursor.place_of(message.place.key), self._readers[verb.takes](message)

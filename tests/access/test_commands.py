@@ -135,15 +135,15 @@ def test_verify_takes_its_earlier_output_as_anchors(site: Site, tmp_path: Path) 
         assert site.by("root", "audit", "verify", "--anchors", str(anchors)).code == code
 
 
-def test_an_import_of_amounts_needs_the_keys_of_its_receipt(site: Site, tmp_path: Path) -> None:
+def test_an_import_of_amounts_needs_only_to_write_its_counters(site: Site, tmp_path: Path) -> None:
     (tmp_path / "f.csv").write_text("key,type,value\nsold:1,gcounter,3\n")
     grant = ("access", "user", "add", "loader")
-    assert site.by("root", *grant, "--read", "sold:", "--write", "sold:").code == 0
+    assert site.by("root", *grant, "--write", "sold:").code == 0
     token = site.by("root", "access", "token", "create", "loader", "--expires", "1h").out
     (tmp_path / "token").write_text(token)
     load = ("import", str(tmp_path / "f.csv"), "--token-file", str(tmp_path / "token"))
-    assert "may not read '~import/" in site.by("op", *load).err
-    assert site.by("root", *grant, "--read", "~import/", "--write", "~import/").code == 0
     assert [site.by("op", *load).code for _ in range(2)] == [0, 5]
     assert site.by("root", "get", "sold:1", "--type", "gcounter").out == "3\n"
+    (tmp_path / "f.csv").write_text("key,type,value\nbought:1,gcounter,3\n")
+    assert "may not write 'bought:1'" in site.by("op", *load).err
     assert site.by("root", "access", "token", "revoke", token).code == 0

@@ -19,7 +19,6 @@ from crdtsync.client.raw_writes import place_of
 from crdtsync.datatypes.registry import BY_NAME
 from tests.cli.conftest import Run
 from tests.cli.running import Done, Process
-from tests.cli.test_import_export import items
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 SILENT_SUCCESS = Done(0, "", "")
@@ -175,7 +174,7 @@ def test_extension_types_survive_export_and_import(
     for container in (copy, copy.map("map")):
         container.ledger("ledger").post("order,1", -3)
         container.rankedregister("rankedregister").set("stale", rank=(2, NOON))
-    assert items(copy) == items(bucket)
+    assert list(copy.items()) == list(bucket.items())
 
 
 @pytest.mark.parametrize("form", ["ndjson", "csv"])

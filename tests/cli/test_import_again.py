@@ -10,9 +10,14 @@ import pytest
 
 import crdtsync
 from crdtsync.cli.commands.import_ import lines_of
-from crdtsync.errors import FileInUse
+from crdtsync.datatypes import import_receipts
+from crdtsync.datatypes.registry import everything_under
+from crdtsync.errors import FileInUse, InvalidValue
 from crdtsync.files.dump import importer, receipts
 from crdtsync.files.dump.checkpoint import ImportPosition
+from crdtsync.node.light import upkeep
+from crdtsync.rows import values
+from crdtsync.service import consumers
 from tests.cli.running import PATIENCE, call
 from tests.cli.test_import_export import UnseekableFile, lose_second_reply, source_of
 
@@ -71,8 +76,43 @@ def test_other_amounts_and_other_keys_are_added(stock):
     assert [stock.load(amounts).code for amounts in ([0, 0, 1, 2], [0, 0, 1, 3])] == [0, 0]
     assert stock.load([0, 0, 1, 2], "--key-prefix=other:").code == 0
     assert (stock.levels(), stock.levels("other:")) == ([0, 0, 2, 5], [0, 0, 1, 2])
-    assert stock.run("export", "--to", str(stock.folder / "all")).code == 0
-    assert receipts.PREFIX not in (stock.folder / "all").read_text()
+
+
+def test_a_receipt_is_no_key_and_outlasts_the_sweep_of_uploads(stock, monkeypatch):
+    monkeypatch.setattr(upkeep, "RECEIPT_MS", -1000)
+    assert stock.load(SEVEN).code == 0
+    keys = [f"k{row}" for row in range(7)]
+    assert list(stock.node.keys()) == keys
+    sweep = upkeep.UploadUpkeep(stock.node.local, None)
+    bucket = stock.node.local.store.core.named["default"]
+    assert sweep.needed(bucket)
+    sweep.run(bucket)
+    assert stock.load(SEVEN).code == 5
+
+
+@pytest.mark.parametrize("file", ["stock.csv", "stock.csv.gz"])
+@pytest.mark.parametrize("amounts", [[5, 6], SEVEN])
+def test_a_file_is_imported_anew_once_all_its_counters_are_deleted(stock, amounts, file):
+    assert stock.load(amounts, file=file).code == 0
+    for row in range(len(amounts) - 1):
+        stock.node.delete(f"k{row}")
+    assert stock.load(amounts, file=file).code == 5 and stock.levels() == amounts[-1:]
+    stock.node.delete_prefix("k")
+    done = stock.load(amounts, "--resume", str(stock.folder / "position"), file=file)
+    assert done.code == 0 and f"{len(amounts)} written" in done.err
+    assert stock.load(amounts, file=file).code == 5 and stock.levels() == amounts
+
+
+@pytest.mark.parametrize("state", [None, [1, b""], [-1, b"", True], [1, bytes(33), True]])
+def test_a_malformed_receipt_is_refused(stock, state):
+    arguments = [values.encode(each) for each in (b"id", [0, b"", False], state)]
+    with crdtsync.connect(stock.address) as client, pytest.raises(InvalidValue, match="receipt"):
+        client.bucket("default").write(import_receipts.REPLACE, everything_under("k"), arguments)
+
+
+def test_a_node_without_receipts_is_refused_before_any_amount(stock, monkeypatch):
+    monkeypatch.delitem(consumers.SYSTEM_VERBS, import_receipts.FIND.name)
+    assert "Upgrade that node" in stock.load(SEVEN).err and stock.levels() == []
 
 
 @pytest.mark.parametrize("kind", sorted(receipts.COUNTER_TYPES))
@@ -83,6 +123,9 @@ def test_every_counter_type_is_protected_in_a_pipe(stock, monkeypatch, kind):
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(UnseekableFile(line)))
         assert stock.run("import", "-").code == code
     assert getattr(stock.node, kind)("k").value == Decimal(5)
+    stock.node.delete("k")
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(UnseekableFile(line)))
+    assert stock.run("import", "-").code == 0 and getattr(stock.node, kind)("k").value == Decimal(5)
 
 
 def test_an_interrupted_import_is_finished_at_another_node_and_only_once(stock):
@@ -110,14 +153,14 @@ def test_another_file_does_not_continue_an_interrupted_import(stock, other):
     stock.interrupt(SEVEN)
     done = stock.load(other)
     assert done.code == 5 and "it differs" in done.err and stock.levels() == SEVEN[:4]
-    assert stock.run("delete", done.err.split("'")[-2]).code == 0 and stock.load(other).code == 0
+    assert "--repeated restart" in done.err and stock.load(other, "--repeated=restart").code == 0
     assert sum(stock.levels()) == 10 + sum(other)
 
 
 def test_an_interrupted_import_is_not_continued_after_its_counters_were_deleted(stock):
     stock.interrupt(SEVEN)
     stock.node.delete_prefix("k")
-    assert (stock.load(SEVEN).code, stock.load(SEVEN, "--repeated=add").code) == (5, 0)
+    assert stock.load(SEVEN).code == 0
     assert stock.levels() == SEVEN
 
 
@@ -125,7 +168,6 @@ def test_an_interrupted_import_is_not_continued_after_its_counters_were_deleted(
 def test_a_position_of_an_earlier_release_goes_on_unless_its_run_was_ahead_of_it(stock, is_ahead):
     position = stock.folder / "position"
     assert stock.load([1, 2], "--resume", str(position)).code == 0
-    stock.node.delete_prefix(receipts.PREFIX)
     saved = json.loads(position.read_text())
     del saved["receipt"], saved["tally"]
     position.write_text(json.dumps(saved | {"id": "import-1", "batch": 1}))

@@ -30,7 +30,6 @@ from crdtsync.cli.commands.import_ import OPEN_LINES_MAX, lines_of
 from crdtsync.client.objects import Object
 from crdtsync.errors import FileInUse, FileThere, InvalidValue, Unavailable
 from crdtsync.files import text as text_module
-from crdtsync.files.dump import receipts
 from crdtsync.files.dump.checkpoint import ExportPosition, ImportPosition, exclusive_use, save
 from crdtsync.files.dump.export_file import partial_of, resume_export, write_export
 from crdtsync.files.dump.formats import Line, from_cell, from_ndjson, to_cell, to_csv, to_ndjson
@@ -78,16 +77,8 @@ def source_of(data: bytes, **options: Any) -> Source:
     return Source(io.BytesIO(data), "f", Options(**options))
 
 
-def items(bucket: Any) -> list[Any]:
-    return [item for item in bucket.items() if not item.key.startswith(receipts.PREFIX)]
-
-
-def keys(run: Run) -> list[str]:
-    return [key for key in run("keys").out.splitlines() if not key.startswith(receipts.PREFIX)]
-
-
 def objects(bucket: Any) -> list[tuple[str, str, str]]:
-    return [(item.key, item.type, repr(item.value)) for item in items(bucket)]
+    return [(item.key, item.type, repr(item.value)) for item in bucket.items()]
 
 
 def lose_second_reply(patch: pytest.MonkeyPatch) -> None:
@@ -358,7 +349,7 @@ def test_killed_import_resumes_exactly_where_it_stopped(run: Run, served: Proces
         assert not bucket.pncounter(f"k{FED:06d}").exists
         done = run("import", str(file), "--resume", str(position))
         assert done.code == 0, done.err
-        assert [item.value for item in items(bucket)] == list(range(1, COUNT + 1))
+        assert [item.value for item in bucket.items()] == list(range(1, COUNT + 1))
         again = run("import", str(file), "--resume", str(position))
         assert again.code == 0 and "Imported 0 objects" in again.err
         with file.open("a") as more:
@@ -398,7 +389,7 @@ def test_resume_detects_a_replaced_input_file(run: Run, tmp_path: Path) -> None:
     del kept["start"]  # as older versions wrote it
     position.write_text(json.dumps(kept))
     file.write_text(old + "d,gcounter,1\n")
-    assert run("import", str(file), "--resume", str(position)).code == 0 and keys(run) == ["a", "b", "d"]
+    assert run("import", str(file), "--resume", str(position)).code == 0 and run("keys").out == "a\nb\nd\n"
     assert json.loads(position.read_text())["start"] == zlib.crc32(file.read_bytes())
 
 
@@ -480,12 +471,12 @@ def test_partially_written_row_is_left_for_the_next_run(
             file.write_bytes(complete + half.encode()[:end])
             done = run("import", str(file), *arguments, "--growing")
             assert done.code == 0 and f"line {complete.count(10) + 1}: " in done.err, done.err
-        assert [item.value for item in items(bucket)] == [1]
+        assert [item.value for item in bucket.items()] == [1]
         done = run("import", str(file), *arguments)
         assert done.code == 5 and "--growing" in done.err and ("--finished" in done.err) == (half[-1] != "\n")
         file.write_bytes(complete + (half + rest).encode())
         assert run("import", str(file), *arguments).code == 0
-        assert [item.value for item in items(bucket)] == [1, read]
+        assert [item.value for item in bucket.items()] == [1, read]
 
 
 def test_unclosed_quote_in_a_growing_file_is_reported(run: Run, tmp_path: Path) -> None:
@@ -527,7 +518,7 @@ def test_complete_file_needs_no_trailing_newline(run: Run, tmp_path: Path, form:
     file.write_text(f"{text}\r\n" + text.splitlines()[-1].replace("a", "b", 1) + "\n{")
     done = run("import", str(file), "--resume", position)
     assert done.code == 5 and "Imported 1 object " in done.err and f"line {text.count(chr(10)) + 3}: " in done.err
-    assert keys(run) == ["a", "b"]
+    assert run("keys").out == "a\nb\n"
 
 
 def test_last_line_that_grows_after_import_is_reported(run: Run, tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ import openpyxl
 import pytest
 
 import crdtsync
-from crdtsync.files.dump import importer, receipts
+from crdtsync.files.dump import importer
 from tests.cli.conftest import Run
 from tests.cli.running import Done, Process, command
 from tests.cli.test_import_export import lose_second_reply
@@ -41,8 +41,7 @@ class Store:
         return self.run("import", str(self.folder / name), *options)
 
     def data(self, suffix: str = "") -> dict[str, Any]:
-        items = self.client.bucket(self.bucket.name + suffix).items()
-        return {item.key: item.value for item in items if not item.key.startswith(receipts.PREFIX)}
+        return {item.key: item.value for item in self.client.bucket(self.bucket.name + suffix).items()}
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -80,9 +81,10 @@ def parse_delimiter(ctx: click.Context, param: click.Parameter, text: str) -> st
 @click.option("--duplicates", type=click.Choice(("error", "first", "last", "merge")), default="error",
               help="What to do if rows have the same key: stop with an error, use the first, use the last, or merge "
               "them all in order.")  # fmt: skip
-@click.option("--repeated", type=click.Choice(("error", "skip", "add")), default="error",
+@click.option("--repeated", type=click.Choice(("error", "skip", "add", "restart")), default="error",
               help="What to do if an earlier import has added the file's amounts to the counters: stop with an error, "
-              "import all but those amounts, or add them again.")  # fmt: skip
+              "import all but those amounts, or add them again. Only restart does not continue an interrupted "
+              "import.")  # fmt: skip
 @click.option("--skip-keyless", is_flag=True, help="Skip rows whose --key-column is empty.")
 @click.option("--encoding", default="", metavar="NAME", callback=parse_encoding,
               help="Text encoding, such as windows-1252 or utf-16.  [default: UTF-8]")  # fmt: skip
@@ -234,6 +236,8 @@ def run_import(
     from crdtsync.client.sync.connection import connection_of
     from crdtsync.files.dump.checkpoint import save
     from crdtsync.files.dump.importer import Importer
+    from crdtsync.files.dump.receipts import AlreadyImported, are_deleted
+    from crdtsync.files.dump.summary import Summary
 
     with remote.one_client() as client:
         position = start_position(resume, client.name, bucket, connection_of(client).batch_bytes_max, reading)
@@ -247,7 +251,14 @@ def run_import(
         total = stream.seek(0, os.SEEK_END) if stream.seekable() and source.table.plain else None
         with Progress("Importing", "Imported", total, position.end) as progress:
             save_position = (lambda at: save(resume, at)) if resume is not None else (lambda at: None)
-            Importer(client, position, save_position, progress.update, repeated).run(lines_of(source, position))
+            importer = partial(Importer, client, position, save_position, progress.update)
+            try:
+                importer(repeated).run(lines_of(source, position))
+            except AlreadyImported:
+                if not (stream.seekable() and are_deleted(client.bucket(bucket), source.lines(position.mark))):
+                    raise
+                source.summary = Summary()
+                importer("deleted").run(lines_of(source, position))
 
 
 def take_over(client: Client, position: ImportPosition, resume: Path | None) -> None:

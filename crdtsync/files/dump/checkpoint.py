@@ -11,7 +11,7 @@ from typing import TypeVar
 import msgspec
 
 from crdtsync.errors import FileInUse, InvalidValue
-from crdtsync.files.dump.receipts import Tally
+from crdtsync.files.dump.receipts import Claim, Tally
 from crdtsync.files.table import Mark
 from crdtsync.storage.util.atomic_file import check_folder
 from crdtsync.support import portable
@@ -34,7 +34,7 @@ class ImportPosition(msgspec.Struct, forbid_unknown_fields=True):
     crc: int = 0  # CRC-32 of that row, to recognize the file
     start: int | None = None  # `checksum` of the completed part; None in files from older versions
     reading: str = ""  # a digest of what else decides the objects of a table; see `import_.reading_of`
-    receipt: str = ""  # the key of its receipt, from the first amount on
+    receipt: Claim | None = None  # from the first amount on
     tally: Tally = msgspec.field(default_factory=Tally)  # the amounts completed
     # Releases up to 0.7.0 had no receipts, and sent each batch under the request id ID-BATCH-PIECE.
     id: str = ""

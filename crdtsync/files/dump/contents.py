@@ -18,7 +18,6 @@ from crdtsync.client.objects import DEADLINE, SETS, Object, ScanPage, handle, ha
 from crdtsync.datatypes.decimalcounter import EXACT
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import InvalidValue, ValueTooLarge
-from crdtsync.files.dump import receipts
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
@@ -41,12 +40,12 @@ class Contents:
         self._has_deadlines = False  # whether the current page may have deadlines
 
     def of(self, page: ScanPage) -> Iterator[Object]:
-        """Return the objects of one page of a listing, except the receipts of imports.
+        """Return the objects of one page of a listing.
 
         Raises ValueTooLarge for an MV-Register or a dump that exceeds the maximum response size.
         """
         self._has_deadlines = page.deadlines
-        return self._slots([((), [item]) for item in page.items if not item.key.startswith(receipts.PREFIX)])
+        return self._slots([((), [item]) for item in page.items])
 
     def _slots(self, slots: list[Slot]) -> Iterator[Object]:
         """Yield the objects in some keys, or in some fields of a map."""

@@ -66,10 +66,11 @@ class Importer:
 
     def _claim_receipt(self, batch: list[Line]) -> None:
         """The position gets it before any amount is added, or a resumed run would take it for another import's."""
-        if amounts := [line.object for line in batch if is_amount(line.object)]:
-            key = claim(self._bucket, amounts, self._repeated)
-            self._receipts = Receipts(self._bucket, key, Tally())
-            self.position, self._unsaved = replace(self.position, receipt=key), True
+        if amounts := [line for line in batch if is_amount(line.object)]:
+            with _reporting_another_run():
+                claimed = claim(self._bucket, amounts, self._repeated)
+            self._receipts = Receipts(self._bucket, claimed, Tally())
+            self.position, self._unsaved = replace(self.position, receipt=claimed), True
             self.save()
 
     def save(self) -> None:
@@ -90,8 +91,6 @@ class Importer:
                 if receipts:
                     receipts.advance()
         except Misuse as error:
-            if receipts:
-                receipts.withdraw_if_empty()
             raise _with_its_line(error, piece) from None
 
     def _write(self, batch: list[Line]) -> None:
@@ -112,7 +111,7 @@ class Importer:
 
 @contextlib.contextmanager
 def _reporting_another_run() -> Iterator[None]:
-    """Explain the failure of a batch that `Receipts.advance` has written to."""
+    """Explain the failure of a write that replaces a receipt."""
     try:
         yield
     except KeyError:
