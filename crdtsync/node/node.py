@@ -8,6 +8,7 @@ import threading
 import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
+from functools import partial
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Unpack
 
@@ -20,6 +21,7 @@ from crdtsync.handles.bulk import BulkCalls
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo
 from crdtsync.membership.records import counted
 from crdtsync.membership.workers import is_worker
+from crdtsync.node import purging
 from crdtsync.node.backups import Backups
 from crdtsync.node.bucket import Bucket
 from crdtsync.node.calls import Answering, Handler
@@ -142,6 +144,7 @@ class Node(TypedAccessors, BulkCalls):
         from crdtsync.node.network import Network
 
         self._network = Network(self.local, self.sessions, transport, self.tls, self._machine)
+        self._network.calls.answer(purging.CALL, partial(purging.purge, self, self._resources.path))
         self._network.start(while_waiting, progress)
 
     def _query_source(self) -> QuerySource:

@@ -47,7 +47,7 @@ def test_the_log_the_table_and_the_query_index_lose_every_version(shop, tmp_path
 
 
 @pytest.mark.long
-def test_every_node_of_the_hub_is_awaited_and_one_without_a_hub_is_named(shop, hub, tmp_path):
+def test_every_member_is_purged_with_or_without_a_hub(shop, hub, tmp_path, monkeypatch):
     site = shop()
     config = site.config({})
     with (
@@ -59,10 +59,11 @@ def test_every_node_of_the_hub_is_awaited_and_one_without_a_hub_is_named(shop, h
         site.delivers(1, 2, 3)
         b.wait_for(a.token(), 30)
         assert holders(tmp_path / "b")
-        assert own_row(site) == ("manual", "The node b runs no hub. Run `crdtsync compact` there.")
-        b.wait_for(a.token(), 30)
-        b.compact()
-        assert holders(tmp_path / "b") == []
+        with monkeypatch.context() as patch:
+            patch.setattr(b, "compact", lambda: 1 / 0)
+            status, detail = own_row(site)
+        assert status == "manual" and "The node b runs no hub" in detail
+        assert own_row(site)[0] == "erased" and holders(tmp_path / "b") == []
 
         hub(config, node=b).stop()
         until(lambda: site.store.rows.get(state.HEARTBEATS + "b"))

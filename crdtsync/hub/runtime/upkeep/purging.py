@@ -1,36 +1,33 @@
-"""Rewrites this node's files after an erasure, so that they have nothing left of the record."""
+"""Has this node rewrite its files after an erasure, and also the members that run no hub."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from pathlib import Path
+from contextlib import suppress
 
-from crdtsync.errors import TableFailed
+from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store.logs import purges
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps
 
+CALL = "~purge"  # every node answers it; see node/purging.py
+CALL_SECONDS = 3600.0
+
 
 def purge(store: State, worker: Worker) -> Steps[None]:
     """The worker ends when nothing is due."""
-    if id := purges.due(store):
-        began, left = store.clock.monotonic(), []
-        try:
-            store.node.compact()
-        except TableFailed as error:  # as on Windows.  Other errors, such as a full disk, are retried
-            left.append(f"On {store.writer}: {error.message} {error.hint}")
-        purges.answer(store, id, [*left, *_files_set_aside(store)])
-        worker.succeeded()
-        yield store.clock.monotonic() - began  # a series of erasures leaves the disk half of its time
-    else:
+    if not (request := purges.due(store)):
         worker.stop()
+        return
+    began = store.clock.monotonic()
+    for node in purges.unanswered_without_hub(store, request) if request["by"] == store.writer else ():
+        with suppress(CrdtsyncError):  # `hub forget` then names the node
+            _purge(store, request["id"], node, store.node.token())
+    _purge(store, request["id"], store.writer, "")  # last, since its answer ends the wait of `hub forget`
+    worker.succeeded()
+    yield store.clock.monotonic() - began  # a series of erasures leaves the disk half of its time
 
 
-def _files_set_aside(store: State) -> Iterator[str]:
-    """They may be the only copy of other data, so a person has to decide."""
-    if store.node.rescue.names():
-        yield f"The rescue files of {store.writer} may have the record. See `crdtsync rescue show`."
-    if path := store.node.status(count_lag=False)["path"]:
-        for file in sorted(Path(path).glob("**/*.damaged")):
-            yield f"The file {file} on {store.writer} may have the record. Delete it."
+def _purge(store: State, id: str, node: str, token: str) -> None:
+    left = store.node.call(node, CALL, token.encode(), timeout=CALL_SECONDS)
+    purges.answer(store, node, id, left.decode().splitlines())
