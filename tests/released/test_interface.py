@@ -15,7 +15,7 @@ from tests.released.objects import ATTRIBUTE, incompatibility, live_objects
 from tests.released.schemas import accepted
 from tests.released.snapshot import FOLDER
 
-# The defaults that the changelog names as changed, in a signature and in the hub file.  The new value is pinned instead.
+# The changelog names these changed defaults, of a signature and of the hub file.  The new value is pinned instead.
 NEW_DEFAULTS = {
     "existing='overwrite'": "existing='ask'",
     "explicit_deletes_share=0,": "explicit_deletes_share=0.5,",
