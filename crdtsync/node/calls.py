@@ -118,8 +118,6 @@ class Calls:
             raise self._local.refused(error) from error.__cause__
 
     def _check(self, name: str, request: bytes, timeout: float) -> None:
-        if self._local.config.is_edge:
-            raise MembershipMisuse("An edge node cannot call a member.", hint="Use a member.")
         keys.check_name(name, "A handler's name", keys.BUCKET_MAX)
         if not isinstance(request, bytes):
             raise Misuse(f"The request of the call {name!r} is a {type(request).__name__}; it must be bytes.")
@@ -136,6 +134,8 @@ class Calls:
             raise _described(type(error), self._store.node, name, error.message) from error.__cause__
 
     def _call_other(self, member: str, name: str, request: bytes, timeout: float) -> bytes:
+        if self._local.config.is_edge:
+            raise MembershipMisuse("An edge node cannot call a member.", hint="Use a member.")
         members, node = self._store.identity.members(), self._store.node
         theirs, mine = members.get(member), members.get(node)
         if theirs is None or theirs.state != MEMBER:
