@@ -94,7 +94,7 @@ def test_a_row_that_is_not_committed_yet_is_not_overwritten(hub, office, branch)
 def test_old_rows_and_equal_new_rows_are_one_record(hub, office, till):
     office.create().add("Ada")
     till.create().add("Ada Lovelace")
-    text = hub_file(office, till, entity="")
+    text = hub_file(office, till, entity="ask_above = 1")
     running = ready(hub(text))
     until_names([office, till], "Ada")
     running.stop()

@@ -11,10 +11,12 @@ LAMP = ("1", "Lamp", 10)
 
 
 @pytest.fixture
-def pair(site):
+def pair(site, request):
+    """Its parameter has further keys of the entity."""
     erp, branch = site.database("erp"), site.database("branch")
     execute(erp, f"INSERT INTO items VALUES {LAMP}")
-    site.start(flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0"))
+    flows = flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0")
+    site.start(flows, entities=f"[entities.items]\n{getattr(request, 'param', '')}\n")
     return erp, branch
 
 
@@ -33,12 +35,20 @@ def lose_the_echo(site, database, statements, *, is_answered):
     site.network.after_call = hook
 
 
-@pytest.mark.parametrize("is_answered", [True, False])
+@pytest.mark.parametrize(("pair", "is_answered"), [("", True), ('key_clash = "merge"', False)], indirect=["pair"])
 def test_an_edit_of_a_row_that_the_hub_has_just_created_is_kept(site, pair, is_answered):
     erp, branch = pair
     lose_the_echo(site, branch, [(branch, "UPDATE items SET price = 80 WHERE id = '2'")], is_answered=is_answered)
     execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 90)")
     site.until(lambda: rows(erp) == rows(branch) == [LAMP, ("2", "Desk", 80)] and not site.status())
+
+
+def test_without_the_answer_that_row_may_be_another_so_a_person_decides(site, pair):
+    erp, branch = pair
+    lose_the_echo(site, branch, [(branch, "UPDATE items SET price = 80 WHERE id = '2'")], is_answered=False)
+    execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 90)")
+    site.until(lambda: "until a person decides" in " ".join(site.status()))
+    assert (rows(erp), rows(branch)) == ([LAMP, ("2", "Desk", 90)], [LAMP, ("2", "Desk", 80)])
 
 
 @pytest.mark.long

@@ -132,8 +132,12 @@ def test_a_new_reference_to_local_ids_waits_for_the_hub_file(database, connect, 
     running = hub((tmp_path / "hub.toml").read_text().replace("new_tables = true", ""))
     has(target, "SELECT * FROM item", [])
     source.run("ALTER TABLE item ADD parent INT REFERENCES item")
-    until(lambda: "add it to `foreign_keys` in [entities.item]" in warnings_of(running))
+    source.run("INSERT INTO item VALUES (1, 'Lamp', 1)")
+    until(lambda: 'Add foreign_keys.parent = "item" to [entities.item]' in " ".join(status_of(running)["problems"]))
     assert target.rows("SELECT parent FROM item") is None
+    running.stop()
+    hub(running.config.written.text.replace("[entities.item]", '[entities.item]\nforeign_keys.parent = "item"'))
+    has(target, "SELECT name FROM item WHERE parent = id", [("Lamp",)])
 
 
 def test_a_handwritten_flow_gets_only_the_columns_that_it_maps(database, hub):
