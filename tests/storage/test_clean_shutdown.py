@@ -190,7 +190,7 @@ def test_unwritable_state_file_causes_a_verification(
 
     make_closed_store(tmp_path)
     with monkeypatch.context() as patched:
-        patched.setattr(Path, "write_bytes", full)
+        patched.setattr(clean_shutdown, "open_private", full)
         open_store(tmp_path).close()
     assert "verifies the table" in caplog.text
     assert open_verifies(tmp_path, verified)
