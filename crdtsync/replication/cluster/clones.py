@@ -20,6 +20,7 @@ from crdtsync.replication.context import Context, log
 from crdtsync.replication.links.handshake import Handshake
 from crdtsync.replication.messages import Announce, Credit, Message
 from crdtsync.replication.peers import PUSHES_KEPT, Link, Peer
+from crdtsync.replication.validate import NUMBER_MAX
 
 REASON = "it was cloned or rolled back together with its memory"
 
@@ -32,8 +33,9 @@ class Clones:
 
     def on_link_ready(self, link: Link) -> None:
         """Repeat the last acknowledgement, ahead of the first heartbeat."""
-        if link.peer is not None and link.peer.last_push:
-            self.ctx.send(link, Credit(transfer=link.peer.last_push, push=True, number=0, window=1))
+        peer = link.peer
+        if peer is not None and peer.last_push:
+            self.ctx.send(link, Credit(transfer=peer.last_push, push=True, number=_tag(peer.instance), window=1))
 
     def check(self, peer: Peer, message: Message) -> None:
         """Look at a message up to a link's first heartbeat. If it shows another history, all links are closed."""
@@ -45,7 +47,7 @@ class Clones:
 
     def _is_foreign(self, peer: Peer, message: Message) -> bool:
         store, sent = self.ctx.store, peer.pushes_sent
-        if isinstance(message, Credit) and message.push:
+        if isinstance(message, Credit) and message.push and message.number == _tag(store.identity.instance):
             return message.transfer not in sent and (len(sent) < PUSHES_KEPT or message.transfer > sent[0])
         if not isinstance(message, Announce) or message.node != peer.node:
             return False
@@ -70,3 +72,8 @@ class Clones:
     def _confirmed(self, bucket: str, own: int) -> int:
         """Return the last own event that a peer is known to have from this history."""
         return max(peer.clock.get(bucket, {}).get(own, 0) for peer in self.ctx.peers.values())
+
+
+def _tag(instance: int) -> int:
+    """Return what marks a repeated acknowledgement as meant for one incarnation. Any other has the number 0."""
+    return 1 + instance % NUMBER_MAX
