@@ -193,7 +193,9 @@ class Deadlines:
         if not old.notices:
             return
         self._read_notices()
-        unreported = {_name(scope) for scope in chain(old.listed, *old.changed.values())}
+        names = {_name(scope) for scopes in self.changed.values() for scope in scopes}
+        hidden = (scope for scope in old.listed if _name(scope) in names and old.is_listed(scope))
+        unreported = {_name(scope) for scope in chain(hidden, *old.changed.values())}
         for rowkey in self.changed.keys() & old.notices.keys():
             self.changed[rowkey] = {it: clock for it, clock in self.changed[rowkey].items() if _name(it) in unreported}
             if not self.changed[rowkey]:
