@@ -97,7 +97,9 @@ class GarbageCollector:
         names = frozenset(ctx.replica.placement().holders(bucket)) - {ctx.store.node}
         peers = [ctx.peers.get(name) for name in names]
         heard_ms = min(map(ctx.clock_passed_ms, names), default=sys.maxsize)
-        lead_ms = max([0, *(-peer.skew_ms for peer in peers if peer is not None and peer.link is not None)])
+        linked = ((peer.skew_ms, peer.last_announce) for peer in peers if peer is not None and peer.link is not None)
+        own_ms = ctx.store.hybrid.offset_ms
+        lead_ms = max([0, *(own_ms - skew_ms - (last.clock_offset_ms if last else 0) for skew_ms, last in linked)])
         is_alone = not names and not ctx.replica.leases.any_on(bucket)
         stable = {} if is_alone else ctx.store.buckets.expand(bucket, ctx.replica.frontiers.get(bucket, {}))
         return Holders(names, is_alone, 1000 * heard_ms, 1000 * lead_ms, stable)
