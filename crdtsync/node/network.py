@@ -143,6 +143,8 @@ class Network:
             self._sync_first(progress)
         elif isinstance(self.rounds, EdgeRounds) and progress is None:
             self._catch_up(self.rounds)
+        elif not self._config.is_edge:
+            self._compare_clocks(self._engine)
         if self.bootstrap is not None:
             with while_waiting():
                 while not self._await(lambda: self.bootstrap is None or self.state != states.JOINING, SIGNAL_POLL):
@@ -194,6 +196,12 @@ class Network:
         self._local.wait_durable()
         role.update(self._store, synced=True)
         self.first_sync = False
+
+    def _compare_clocks(self, engine: Engine) -> None:
+        """Give a member that starts again DIAL_WAIT to learn the cluster's time, before it dates its first write."""
+        until, timekeeper = self._clock.monotonic() + DIAL_WAIT, engine.heartbeats.timekeeper
+        while self._local.start_gate.is_closed and not timekeeper.has_compared and self._clock.monotonic() < until:
+            self.machine.sleep(CATCH_UP_POLL)
 
     def _catch_up(self, rounds: EdgeRounds) -> None:
         """Wait until an edge node has what its servers have, so that its first reads are current.

@@ -64,7 +64,7 @@ def test_of_two_members_the_one_whose_clock_has_changed_gives_way(time, error, w
         cluster._skews[wrong] = cluster.node(wrong).time_source.skew = error
         if how == "restart":
             cluster.kill(wrong)
-            cluster.start(wrong)
+            assert errors(time, cluster.start(wrong)) == [0]
         for restarted in "", "a", "b":
             if restarted:
                 cluster.kill(restarted)
