@@ -94,7 +94,7 @@ class SubscriptionFeed(StreamingResponse):
             subscription.close()
 
     async def _events(self) -> AsyncIterator[bytes]:
-        yield event("heartbeat", {"now_ms": now_ms()})
+        yield event("heartbeat", {"now_ms": now_ms(self._call)})
         try:
             for wanted in self._body.subscriptions:
                 if refusal := self._subscribe(wanted):
@@ -133,7 +133,7 @@ class SubscriptionFeed(StreamingResponse):
                     sent = True
                     yield chunk
             if beat:
-                yield event("heartbeat", {"now_ms": now_ms()})
+                yield event("heartbeat", {"now_ms": now_ms(self._call)})
                 due = time.monotonic() + self._body.heartbeat
             if any(each.busy for each in self._open.values()):
                 await asyncio.sleep(0 if sent else RETRY_SECONDS)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from functools import partial
 from itertools import pairwise
 from typing import Annotated, Any
@@ -91,9 +90,9 @@ def sender_for(call: Call, device: str) -> bytes:
     return sender_of(call.who, check_name(device, "The device id", REQUEST_MAX).decode())
 
 
-def now_ms() -> int:
+def now_ms(call: Call) -> int:
     """Return the time by which clients set their offset."""
-    return time.time_ns() // 1_000_000
+    return call.node.local.store.hybrid.now_us() // 1000
 
 
 @routes.post("/sync/upload", WRITE, per_key=True)
@@ -117,7 +116,7 @@ def upload_writes(call: Call, body: Upload) -> Uploaded:
             call.guard.wrote(call.principal, bucket.name, write.operations[0][1].name)
     applied = intake.applied()
     call.node.local.wait_durable()
-    return Uploaded(applied, now_ms(), [_outcome(each) for each in outcomes])
+    return Uploaded(applied, now_ms(call), [_outcome(each) for each in outcomes])
 
 
 def _outcome(outcome: Outcome) -> WriteOutcome:
