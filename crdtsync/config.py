@@ -168,8 +168,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     # removes (retires) them; 0: never
     cells_kept: int = 32  # retired runs whose own totals a counter keeps; beyond that number the cluster adds them up
     # (folds them), which keeps reads fast
-    max_clock_skew_warn: float = 1.0  # s of difference from a peer's clock above which the node counts and logs the
-    # difference
+    max_clock_skew_warn: float = 1.0  # s of difference from a peer's clock above which the node logs the
+    # difference, and goes by the cluster's time if its own clock is the wrong one
     max_clock_skew_alarm: float = 60.0  # s of difference from a peer's clock above which status() shows an alarm
     fan_out: int = 3  # number of peers to which a node pushes its writes if the cluster is larger than full_mesh_max
     full_mesh_max: int = 8  # cluster size up to which every node pushes to every other node
