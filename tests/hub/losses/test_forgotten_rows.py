@@ -122,7 +122,8 @@ def test_a_restored_hub_asks_about_a_new_row_that_differs_if_no_log_has_its_crea
 def test_two_databases_that_show_a_restored_hub_an_old_value_do_not_outvote_an_edit(site, price):
     erp, branch, depot = (site.database(name, NAMED) for name in ("erp", "branch", "depot"))
     flows = FLOWS + flow("depot", extra="verify_every = 0")
-    site.start(flows)
+    entities = '[entities.items]\nkey_clash = "merge"\n'  # or the question is about the whole row
+    site.start(flows, entities=entities)
     backup = site.cluster.backup("a")
     site.wait(5)
     execute(erp, f"INSERT INTO items VALUES ('1', 'Lamp', {price}, 'red')")
@@ -133,7 +134,7 @@ def test_two_databases_that_show_a_restored_hub_an_old_value_do_not_outvote_an_e
         execute(database, f"UPDATE items SET {change}")
         site.wait(1)
     depot.go_down()
-    site.start(flows)
+    site.start(flows, entities=entities)
     site.wait(4)
     depot.come_up()
     site.wait(30)

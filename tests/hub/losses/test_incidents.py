@@ -117,7 +117,8 @@ def test_the_total_of_two_restored_databases_is_shown_as_it_will_be(site, side):
 )
 @pytest.mark.parametrize("delay", [0, 0.3, 0.7])  # which decides whether the verifier or the delivery wakes first
 def test_the_question_about_a_returned_row_lapses_once_that_is_deleted_or_created_again(site, system, statement, delay):
-    erp, branch = start_pair(site)
+    """By default, a new row under the key of the returned one is another row, and the question stays."""
+    erp, branch = start_pair(site, PUBLIC + 'key_clash = "merge"\n')
     site.wait(delay)
     backup = erp.back_up()
     execute(erp, "DELETE FROM items WHERE id = '2'")
