@@ -67,6 +67,7 @@ class SessionListener(Protocol):
 class Host(Protocol):
     """What a node needs from its surroundings. `cluster.Cluster` implements and documents it."""
 
+    lapses: Counter[str]
     world: World
     plan: Plan
     checkers: Checkers
@@ -549,6 +550,8 @@ class SimNode:
         self.world.note(self.name, f"{event} {details}")
         if event == "below_floor":
             self.cluster.check_behind_horizon(self, details["node"])
+        elif event == "edge_expired":
+            self.cluster.lapses[details["node"]] += 1
         elif event == "replayed":
             self.world.count("bucket replayed")
             self.replays[details["bucket"]] += 1

@@ -135,6 +135,12 @@ class Leases:
                     found.append((name, bucket))
         return found
 
+    def awaited(self, bucket: str) -> list[str]:
+        """Return the edge nodes for which a bucket's tombstones are kept."""
+        standings = self._standings.get(bucket, {})
+        leased = (name for name, lease in self.table.items() if _covers_bucket(lease, bucket))
+        return [name for name in leased if name not in standings or not standings[name].stuck]
+
     def any_on(self, bucket: str) -> bool:
         """Return whether some edge node has a lease on a bucket, which need not exist. Any thread may call this."""
         return any(_covers_bucket(lease, bucket) for lease in list(self.table.values()))
