@@ -36,6 +36,7 @@ class LeftoverAudit:
     def __init__(self) -> None:
         # By node, the endings that it lacks, each with the deadline and the contents that it last hid for that key.
         self._awaited: defaultdict[SimReplica, dict[Ending, tuple[int, set[Dot]]]] = defaultdict(dict)
+        self._replays: dict[SimReplica, int] = {}  # as of each node's last step
 
     def note(self, writer: SimReplica, bucket: str, scopes: Iterable[bytes], txn: Txn) -> None:
         """Record that a transaction has ended these expired scopes."""
@@ -50,6 +51,8 @@ class LeftoverAudit:
         `accepts` says whether the node may write to a bucket. If not, it has to wait for the author's removal.
         """
         awaited, now = self._awaited[node], node.store.core.hybrid.now_us()
+        replays = node.store.counters["replays"]
+        has_replayed, self._replays[node] = replays > self._replays.get(node, 0), replays
         for ending, (at, hidden) in list(awaited.items()):
             bucket, scope, (actor, seq), _ = ending
             awaited[ending] = 0, set()
@@ -57,7 +60,9 @@ class LeftoverAudit:
                 continue
             if held.clock.get(node.store.core.actors.index.get(actor, -1), 0) >= seq:
                 del awaited[ending]
-                if hidden and at <= now and accepts(bucket) and hidden & _contents(node, ending):
+                # A replay keeps unsent rows together with their deadline, if that hides nothing else.
+                is_replayed = has_replayed and held.deadlines.first_of([scope]) == at
+                if hidden and at <= now and accepts(bucket) and hidden & _contents(node, ending) and not is_replayed:
                     raise Violation(f"expiry: {node.name} keeps expired rows of {scope!r} in {bucket}, which has ended")
             elif (at := held.deadlines.first_of([scope])) <= min(now, ending.at) and accepts(bucket):
                 awaited[ending] = at, _contents(node, ending)
