@@ -70,23 +70,35 @@ class BoundedCounter(Handle):
     def commit(self, id: str) -> None:
         """Make a reservation final. Call this on the node that made it; repeating it within an hour is harmless.
 
-        Raises ReservationEnded if it has expired or was released, and ReservationElsewhere on another node.
+        Raises ReservationEnded if it has expired or was released, and ReservationElsewhere on another node. Just after
+        a start it waits up to two seconds for the node to catch up, and then raises RightsElsewhere.
         """
+        retry_insufficient(lambda: self._commit(id), None)
+
+    def _commit(self, id: str) -> None:
         self._write(bounded.COMMIT, self._place, self._encode(id))
 
     def release(self, id: str) -> None:
         """Give a reservation back. Does nothing if it does not exist.
 
         Raises ReservationEnded after a commit, and ReservationElsewhere on a node other than the one that made it.
+        It waits as `commit` does.
         """
+        retry_insufficient(lambda: self._release(id), None)
+
+    def _release(self, id: str) -> None:
         self._write(bounded.RELEASE, self._place, self._encode(id))
 
     def reclaim(self, node: str) -> int:
         """Take over the rights of a node that was evicted or has left, and return their amount.
 
         Call this on one node only, and only once `node` is permanently down: whatever it spent without replicating can
-        be spent again. Raises MembershipMisuse while it is a member, and BatchMisuse inside a batch.
+        be spent again. Raises MembershipMisuse while it is a member, and BatchMisuse inside a batch. It waits as
+        `commit` does.
         """
+        return retry_insufficient(lambda: self._reclaim(node), None)
+
+    def _reclaim(self, node: str) -> int:
         amount: int = self._backend.call(bounded.RECLAIM, self._place, self._encode(node))
         return amount
 

@@ -112,24 +112,33 @@ class AsyncBoundedCounter(AsyncHandle):
     __slots__ = ()
     KIND = BoundedCounter
     increment = awaited(BoundedCounter.increment)
-    commit = awaited(BoundedCounter.commit)
-    release = awaited(BoundedCounter.release)
-    reclaim = awaited(BoundedCounter.reclaim)
 
     @documented_as(BoundedCounter.decrement)
     async def decrement(self, n: int = 1, *, timeout: Duration | None = None) -> None:
-        await self._take(timeout, BoundedCounter._decrement, n)
+        await self._retried(timeout, BoundedCounter._decrement, n)
 
     @documented_as(BoundedCounter.reserve)
     async def reserve(
         self, n: int = 1, *, ttl: Duration = RESERVATION_TTL, id: str | None = None, timeout: Duration | None = None
     ) -> AsyncReservation:
         id = new_id(id)
-        await self._take(timeout, BoundedCounter._reserve, id, n, ttl)
+        await self._retried(timeout, BoundedCounter._reserve, id, n, ttl)
         return AsyncReservation(self, id)
 
-    async def _take(self, timeout: Duration | None, verb: Callable[..., None], *arguments: Any) -> None:
-        await retry_insufficient_async(
+    @documented_as(BoundedCounter.commit)
+    async def commit(self, id: str) -> None:
+        await self._retried(None, BoundedCounter._commit, id)
+
+    @documented_as(BoundedCounter.release)
+    async def release(self, id: str) -> None:
+        await self._retried(None, BoundedCounter._release, id)
+
+    @documented_as(BoundedCounter.reclaim)
+    async def reclaim(self, node: str) -> int:
+        return int(await self._retried(None, BoundedCounter._reclaim, node))
+
+    async def _retried(self, timeout: Duration | None, verb: Callable[..., Any], *arguments: Any) -> Any:
+        return await retry_insufficient_async(
             lambda: self._run(verb, *arguments), self._bucket._checked(seconds_to_wait, timeout)
         )
 
