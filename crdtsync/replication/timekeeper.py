@@ -127,6 +127,10 @@ class Timekeeper:
         if ctx.settings.is_edge:
             return
         own = Reading(parent_of(ctx.store.node), 0, self._clock.offset_ms, self.trust())
+        if self._is_only_machine(own.machine):  # nobody could ever end a correction that it took from a former member
+            self._correct(0)
+            self._is_confirmed, self._is_shared = True, False
+            return
         linked = [each for link, each in self._readings.items() if link.state == states.READY]
         leads = Counter(({each.machine: each.lead_ms for each in linked} | {own.machine: 0}).values())
         votes = {
@@ -136,8 +140,7 @@ class Timekeeper:
         best = max([own, *linked], key=lambda it: (votes[it.lead_ms], it.trust, -it.lead_ms - it.offset_ms))
         self._correct(best.lead_ms if votes[best.lead_ms] > 1 else best.lead_ms + best.offset_ms)
         self._is_shared = votes[0] > 1
-        if self._is_shared or self._is_only_machine(own.machine):
-            self._is_confirmed = True
+        self._is_confirmed |= self._is_shared
 
     def _is_only_machine(self, machine: str) -> bool:
         ctx = self.ctx

@@ -91,6 +91,16 @@ def test_a_majority_corrects_the_founder(time, spokes):
         assert errors(time, *map(cluster.node, "abc")) == [0, 0, 0]
 
 
+def test_the_last_member_drops_the_wrong_time_of_a_founder_that_has_left(time):
+    with SimulatedCluster(time, ["a", "b"], skews={"a": HOUR}) as cluster:
+        b = cluster.node("b")
+        assert errors(time, b) == [HOUR]
+        cluster.stop("a")
+        b.evict("a", force=True)
+        time.sleep(10)
+        assert errors(time, b) == [0]
+
+
 def test_a_clock_that_is_set_right_needs_no_correction_even_while_cut_off(time):
     with SimulatedCluster(time, ["a", "b"], skews={"b": -YEAR}) as cluster:
         cluster.partition(["a"])
