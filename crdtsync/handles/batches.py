@@ -28,6 +28,7 @@ from crdtsync.errors import BatchMisuse, BatchTooLarge, CrdtsyncError
 from crdtsync.handles.backoff import retry_insufficient
 from crdtsync.handles.records import FAST
 from crdtsync.kernels import BatchState, fast_enter, fast_exit
+from crdtsync.rows import request_ids
 from crdtsync.rows.keys import REQUEST_MAX, Place, check_name
 from crdtsync.rows.txn import ELEMENT, ELEMENTS, Verb
 
@@ -188,6 +189,7 @@ class BatchScope:
                 check_request_id(request_id)
             except CrdtsyncError as error:
                 raise writer.refused(error) from None
+            self._request_id = request_ids.chosen(request_id)
         self._batch: Batch | None = None
         # (operations, bytes, bucket) of the outer batch that this one joined
         self._before: tuple[int, int, str | None] | None = None

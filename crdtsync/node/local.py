@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from msgspec.msgpack import encode
 
 from crdtsync.config import Config
-from crdtsync.errors import CrdtsyncError, MembershipMisuse, StartingOver
+from crdtsync.errors import BatchMisuse, CrdtsyncError, MembershipMisuse, StartingOver
 from crdtsync.handles.batches import CURRENT, Operation
 from crdtsync.handles.records import FAST
 from crdtsync.kernels import Places, write_batch, write_request
@@ -27,6 +27,7 @@ from crdtsync.node.operations import OperationRunner
 from crdtsync.node.sessions import Sessions
 from crdtsync.node.start_gate import StartGate
 from crdtsync.replication.peers import JOINING, LEAVING, LEFT, MEMBER, STARTING_OVER, SUPERSEDED
+from crdtsync.rows import request_ids
 from crdtsync.rows.keys import Place, check_bucket
 from crdtsync.rows.txn import BoundedTxn
 from crdtsync.storage.deadlines import Unexpired
@@ -203,6 +204,10 @@ class LocalReplica:
 
         if request_id is None:
             return self.change(bucket, run, wait)
+        request_id, store = request_ids.unpinned(request_id)
+        if store not in (0, self.store.core.store_id):
+            text = f"Only the node of the first attempt knows this request id, and {self.store.node} is another."
+            raise self.refused(BatchMisuse(text, hint="Repeat the write at the node that the OutcomeUnknown names."))
         request = Request(request_id, digest_of(FAST.expanded(operations)))
         if operations and receipts.is_replicated(self.store, request_id):
             return self._once_in_cluster(bucket, request, run, wait)

@@ -18,6 +18,11 @@ def generated(id: str) -> tuple[str, int] | None:
     return found and (found[1], int(found[2], 16))
 
 
+def chosen(id: str) -> str:
+    """Return a caller's id in a form that cannot be taken for a generated one, as an ObjectId with a number would."""
+    return f"{id}#" if _GENERATED(id) else id
+
+
 def pinned(id: str, store: int) -> str:
     """Return an id with the store that may have applied it, if only that store would know it."""
     return f"{id}@{store:x}" if store and generated(id) else id

@@ -27,6 +27,11 @@ def pair(open_node: Callable[..., Node], **settings: object) -> tuple[Node, Node
     return first, open_node("b", name="b", listen="127.0.0.1:0", join=[first.address], **settings)
 
 
+def generated(node: Node, number: int, client: str = CLIENT) -> str:
+    """Return the id that an OutcomeUnknown has if a client has sent a write to this node."""
+    return request_ids.pinned(f"{client}-{number}", node.local.store.core.store_id)
+
+
 def test_a_chosen_id_outlasts_the_nodes_table_and_keeps_its_result() -> None:
     with crdtsync.open(None, requests_kept=2) as node:
         add = [(pncounter.ADD_AND_GET, top("n", pncounter.CODE), 5)]
@@ -49,25 +54,28 @@ def test_a_large_batch_of_records_has_its_receipt() -> None:
 def test_a_generated_id_that_was_evicted_is_refused_even_after_a_restart(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path, requests_kept=2) as node:
         for number in range(1, 5):
-            sell(node, f"{CLIENT}-{number}")
+            sell(node, generated(node, number))
     with crdtsync.open(tmp_path, requests_kept=2) as node, crdtsync.serve(node) as server:
         with crdtsync.connect(server.address) as client:
             for writer in (node, client):
                 with pytest.raises(BatchMisuse, match="too late"):
-                    sell(writer, f"{CLIENT}-2")
-        assert [sell(node, id).repeated for id in (f"{CLIENT}-4", f"{CLIENT}-5", f"{'cd' * 12}-1")] == [1, 0, 0]
+                    sell(writer, generated(node, 2))
+        ids = generated(node, 4), generated(node, 5), generated(node, 1, "cd" * 12)
+        assert [sell(node, id).repeated for id in ids] == [1, 0, 0]
         assert node.pncounter("stock").value == -6
 
 
 def test_the_id_of_an_unknown_outcome_goes_only_to_its_node(open_node: Callable[..., Node]) -> None:
     first, second = pair(open_node)
-    sell(first, f"{CLIENT}-1")
-    id = request_ids.pinned(f"{CLIENT}-1", first.local.store.core.store_id)
+    id = generated(first, 1)
+    sell(first, id)
+    with pytest.raises(BatchMisuse, match="b is another"):
+        sell(second, id)
 
     def repeat(*addresses: str) -> bool:
         with crdtsync.connect(list(addresses), attempts=3) as client, client.batch(request_id=id) as batch:
             client.pncounter("stock").decrement()
-            client.orset("orders").add(f"{CLIENT}-1")
+            client.orset("orders").add(id)
         return batch.repeated
 
     with crdtsync.serve(first) as right, crdtsync.serve(second) as wrong:
@@ -76,6 +84,12 @@ def test_the_id_of_an_unknown_outcome_goes_only_to_its_node(open_node: Callable[
         assert repeat(wrong.address, right.address)
     second.wait_for(first.token(), 20)
     assert second.pncounter("stock").value == -1
+
+
+def test_a_chosen_id_that_looks_generated_is_kept_like_any_other() -> None:
+    order = "507f1f77bcf86cd799439011"
+    with crdtsync.open(None, requests_kept=1) as node:
+        assert [sell(node, f"{order}-{line}").repeated for line in (2, 3, 1, 2)] == [False, False, False, True]
 
 
 @pytest.mark.parametrize("resets", [False, True])

@@ -20,6 +20,7 @@ from crdtsync.errors import (
     Unreachable,
     WaitTimeout,
 )
+from crdtsync.rows import request_ids
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 from crdtsync.transport.pb import data_pb2 as pb
@@ -174,4 +175,8 @@ class WriteStreamState:
 
     def unanswered(self) -> list[tuple[str, int]]:
         """Return (request id, number of operations) of the waiting batches."""
-        return [(batch.request_id, batch.operations) for batch in self.waiting]
+        return [(self._pinned(batch.request_id), batch.operations) for batch in self.waiting]
+
+    def _pinned(self, id: str) -> str:
+        sent = self._caller.unsettled.find(id)
+        return id if sent is None else request_ids.pinned(id, sent.store)

@@ -16,7 +16,7 @@ from crdtsync.handles.backoff import retry_insufficient
 from crdtsync.handles.batches import DEFAULT_BUCKET, Batch, check_request_id
 from crdtsync.handles.removal import remove_in_steps
 from crdtsync.node import Bucket
-from crdtsync.rows import jsonform
+from crdtsync.rows import jsonform, request_ids
 from crdtsync.web.api.operations import PUT, UPDATE, Action, KeyAction, check_type, operations_of
 from crdtsync.web.api.places import After, BucketName, Fields, TypeName, catch_up
 from crdtsync.web.context import Call
@@ -124,7 +124,9 @@ def _request_id(call: Call, once: str) -> str | None:
     if not once:
         return None
     check_request_id(once)
-    return once if call.principal.login is None else hashlib.sha256(f"{call.who}\0{once}".encode()).hexdigest()
+    if call.principal.login is None:
+        return request_ids.chosen(once)
+    return hashlib.sha256(f"{call.who}\0{once}".encode()).hexdigest()
 
 
 def _returns_data(action: Action) -> bool:
