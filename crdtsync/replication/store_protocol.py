@@ -212,6 +212,12 @@ class Rebase(Protocol):
         """Rewrite the live registers that `actors` wrote at or below `stamp_floor`. Return how many."""
 
 
+class Backups(Protocol):
+    """Knows which events have left the node in backups, and may so have reached a peer without a message."""
+
+    def last_event(self, bucket: str, actor: int) -> int: ...  # 0 if none has since the store was opened
+
+
 class Collector(Protocol):
     """Garbage-collects tombstones."""
 
@@ -281,6 +287,8 @@ class ReplicaStore(Protocol):
     def rebase(self) -> Rebase: ...
     @property
     def holdings(self) -> LocalCopies: ...
+    @property
+    def backups(self) -> Backups: ...
     @property
     def gc(self) -> Collector: ...
     @property

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple, NoReturn
 
-from crdtsync.clocks.vector import Clock
+from crdtsync.clocks.vector import Clock, join
 from crdtsync.errors import BackupExpired, Closed, CrdtsyncError, RowDamaged, StoreDamaged, WaitTimeout
 from crdtsync.kernels import LOG_KEY, pairs_take, row_log_dots
 from crdtsync.membership.records import MemberRecord
@@ -190,6 +190,11 @@ class BackupSource:
 
     def __init__(self, core: Core, checkpointer: Checkpointer) -> None:
         self._core, self._checkpointer = core, checkpointer
+        self._taken: dict[str, Clock] = {}  # by bucket, the events of the snapshots since the store was opened
+
+    def last_event(self, bucket: str, actor: int) -> int:
+        """Return an actor's last event that a backup made since the store was opened may have, or 0."""
+        return self._taken.get(bucket, {}).get(actor, 0)
 
     def snapshot(self) -> BackupSnapshot:
         """Return the current state, which includes every write that returned before this call.
@@ -217,6 +222,8 @@ class BackupSource:
             core.readers.add_backup(taken)
         try:
             taken.begin()
+            with core.lock:
+                self._taken |= {each.name: join(self._taken.get(each.name, {}), each.clock) for each in taken.buckets}
         except BaseException:
             taken.close()
             raise
