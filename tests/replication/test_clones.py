@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from copy import copy
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 
+from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
+from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.kernels import row_cell_value
 from crdtsync.node.rescue import Rescue
 from crdtsync.storage.store import Store
@@ -156,3 +159,18 @@ def test_a_link_that_breaks_with_pushes_in_flight_is_no_sign_of_a_clone() -> Non
     cluster.until(cluster.equal)
     assert len(set_of(a)) == 21
     assert not any(node.engine.ctx.counters["clones_detected"] for node in cluster.up())
+
+
+def test_writes_that_reach_a_peer_in_a_backup_are_no_sign_of_a_clone(tmp_path: Path) -> None:
+    with SimulatedCluster(VirtualTime(1), ["a", "b"]) as cluster:
+        b = cluster.node("b")
+        cluster.stop("a")
+        cluster.partition(["a"])
+        b.pncounter("sold").increment(10)
+        b.backup(tmp_path / "backup")
+        b.pncounter("sold").increment(100)
+        a = cluster.start("a")
+        a.restore(tmp_path / "backup")
+        cluster.heal()
+        assert cluster.time.run_until(cluster.is_converged, 60, every=0.1)
+        assert (a.get("sold"), b.rescue.names()) == (110, [])

@@ -53,8 +53,12 @@ class Clones:
             return False
         own = store.identity.actor()
         theirs = ((each.bucket, each.clock[own]) for each in message.buckets if own and own in each.clock)
-        is_ahead = any(seq > self.ctx.sent_until.get((bucket, own), 0) for bucket, seq in theirs)
+        is_ahead = any(seq > self._last_given_out(bucket, own) for bucket, seq in theirs)
         return is_ahead or message.answers > self.ctx.announce_seq
+
+    def _last_given_out(self, bucket: str, own: int) -> int:
+        """Return the last own event that has left this process: in a message, or in a backup that a peer can merge."""
+        return max(self.ctx.sent_until.get((bucket, own), 0), self.ctx.store.backups.last_event(bucket, own))
 
     def _separate(self) -> None:
         ctx, store = self.ctx, self.ctx.store
