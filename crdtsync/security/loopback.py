@@ -12,7 +12,7 @@ from ipaddress import ip_address
 
 from crdtsync.config import Config, is_loopback, split_address
 from crdtsync.support.portable import socket_owners
-from crdtsync.support.portable.socket_owners import ROOT, Address, own_user
+from crdtsync.support.portable.socket_owners import ROOT, Address, Socket, own_user
 
 EVERY_INTERFACE = ("0.0.0.0", "::")
 TRUST_PORT = "If that is the right node, use TLS on both sides, or trust the port with insecure=True or --insecure."
@@ -43,6 +43,13 @@ def distrust_caller(caller: Address, listener: Address) -> str:
     return f"This port is for the node's own user, and the caller is {user or 'not known to be that user'}."
 
 
+def _may_get_our_data(found: Socket) -> bool:
+    """A connection of a port's former user can outlast that use, and then concerns only the user at its other end."""
+    if not found.remote[1] or found.user in (own_user(), ROOT):
+        return True
+    return socket_owners.user_of(found.remote, found.local) == own_user()
+
+
 def distrust_listener(address: str) -> str:
     """Return why a loopback address is not known to lead to a trusted user, or "".  Any other address gives "".
 
@@ -53,7 +60,7 @@ def distrust_listener(address: str) -> str:
         return ""
     host, port = parts
     try:
-        found = socket_owners.sockets_at(port)
+        found = list(filter(_may_get_our_data, socket_owners.sockets_at(port)))
     except OSError as error:
         return f"The system cannot say who listens at {address}: {error.strerror}."
     wildcards = {each.user for each in found if each.local[0] in EVERY_INTERFACE}

@@ -185,6 +185,18 @@ def test_localhost_is_refused_if_another_user_has_one_of_its_addresses(enter):
     assert not loopback.distrust_listener(f"127.0.0.1:{port}")
 
 
+@pytest.mark.parametrize("caller_is_ours", [False, True])
+def test_a_connection_of_a_ports_former_user_counts_only_if_it_is_with_us(enter, caller_is_ours):
+    with socket.create_server(("127.0.0.1", 0)) as former:
+        address = former.getsockname()
+        caller = enter(socket.create_connection(address))
+        enter(give_away(former.accept()[0]))
+    if not caller_is_ours:
+        give_away(caller)
+    enter(socket.create_server(address))
+    assert bool(loopback.distrust_listener(f"127.0.0.1:{address[1]}")) == caller_is_ours
+
+
 # -- gRPC clients
 
 
