@@ -308,7 +308,7 @@ class Flow(Table):
     is_saga: bool = False  # it makes the calls of the saga that is its entity; see `stages/sagas/`
     starts_sagas: bool = False  # it reads the entity of a saga, so a new record has to be told from an old one
     follow_drops: bool = False  # with `table_like`: its table loses what its model drops, and the data is saved
-    is_widened: bool = False  # it has `all_columns` by default
+    expects_listed: bool = False  # it has `all_columns` by default, and each listed field still needs a column
     reads_files: bool = False  # its columns are those of files, whose values no database has checked
     takes_column_types: bool = False  # a field without a `type` has that of its column; see `config/implied.py`
 
@@ -347,6 +347,11 @@ class Flow(Table):
     def copies_table(self) -> bool:
         """Whether it is about a database's table as it is, so that whatever the table can hold is a valid value."""
         return (self.all_columns and not self.reads_files) or bool(self.table_like) or self.is_model or self.is_keyless
+
+    @property
+    def follows_table(self) -> bool:
+        """Whether its table alone says which fields there are, whichever the entity lists."""
+        return self.all_columns and not self.expects_listed
 
     @property
     def is_keyless(self) -> bool:

@@ -2,7 +2,10 @@
 
 import pytest
 
+from crdtsync.errors import ConfigError
+from crdtsync.hub import parse
 from crdtsync.hub.operations import views
+from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -119,3 +122,34 @@ def test_an_entity_that_has_run_with_only_its_listed_fields_keeps_them(hub, data
             has(copy, STOCK, [("a", None, quantity)])
     hub(file(LISTED, "all_columns = true", erp="in", copy="out"))
     has(copy, STOCK, [("a", "Secret", 3)])
+
+
+def test_a_new_copy_gets_a_listed_field_that_its_model_lacks(hub, database, tmp_path):
+    database("erp", ("a", "Lamp", 1))
+    database("shop", ("a", "Lamp", 7))
+    text = file('fields.sold = { type = "integer" }', erp="in", shop="in", copy="out")
+    text = text.replace('system = "shop"', 'system = "shop"\nmap = { sold = "quantity" }')
+    hub(text.replace('system = "copy"', 'system = "copy"\ntable_like = "erp"'))
+    copy = SQLite(tmp_path / "copy.db")
+    until(lambda: copy.run("SELECT 1 FROM sqlite_master WHERE name = 'stock'"))
+    has(copy, "SELECT * FROM stock", [("a", "Lamp", 1, 7)])
+
+
+def test_a_listed_field_needs_a_column_unless_the_hub_follows_the_schema(database, tmp_path):
+    def errors(text):
+        (path := tmp_path / "hub.toml").write_text(text)
+        return " ".join(row["message"] for row in check(path) if row["level"] == "error")
+
+    database("erp")
+    text = file('fields.price = { type = "decimal" }', erp="both", copy="both") + 'table_like = "erp"\n'
+    assert "no column for the field 'price'" in errors(text)
+    assert errors(text + 'schema = "whole"') == ""
+
+
+def test_an_api_without_a_map_carries_the_listed_fields_unless_they_only_describe_columns():
+    api = '[systems.crm]\ntype = "http"\nurl = "https://crm.example"\n'
+    api += '[[flows]]\nsystem = "crm"\nentity = "stock"\ndirection = "both"\nformat = "rest"\npath = "stock"\n'
+    text = file('fields.name = "lww"', erp="both")
+    assert not parse(text + api).flows[-1].all_columns
+    with pytest.raises(ConfigError, match="would carry only `name`"):
+        parse(text.replace('entity = "stock"', 'entity = "*"\nnew_tables = true') + api)

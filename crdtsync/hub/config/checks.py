@@ -236,7 +236,7 @@ def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
         yield (*keys, "where"), "`where` cannot select what is written to a resource that the hub also reads."
     if flow.all_columns and flow.map:
         yield (*keys, "all_columns"), "A `map` chooses the columns. Remove it, or `all_columns`."
-    lists_some = fields and any(other.all_columns for other in config.flows_about(flow.entity))  # as `init` writes it
+    lists_some = fields and any(each.follows_table for each in config.flows_about(flow.entity))  # as `init` writes it
     if lists_some and getattr(flow.options, "is_rest", False) and not (flow.map or flow.all_columns or flow.transform):
         message = f"This flow would carry only `{'`, `'.join(fields)}`, since {flow.entity} lists no other fields."
         yield keys, f'{message} Name those of the API in a `map`, as in map = {{ name = "full_name" }}.'

@@ -61,7 +61,7 @@ FILLED_IN = (
     "foreign_keys",
     "keeps_json_text",
     "is_model",
-    "is_widened",
+    "expects_listed",
     "reads_files",
     "has_local_ids",
     "match_fields",

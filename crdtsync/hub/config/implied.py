@@ -1,7 +1,7 @@
 """The defaults that depend on the rest of the file.
 
 Three of them decide what the records hold: `all_columns` of a flow, `start` of a counter, and the `type` that a field
-takes from its column.  So an entity that has run with the other value keeps it until its file names one.
+takes from its column.  Where the default would change its records, an entity keeps the value that it has run with.
 """
 
 from __future__ import annotations
@@ -28,8 +28,10 @@ def take_all_columns(config: HubConfig, stated: Collection[str]) -> None:
     for flows in grouped((flow for flow in config.flows if _has_columns(config, flow)), lambda f: f.entity).values():
         is_limited = any(flow.name in stated and not flow.all_columns for flow in flows)
         if not is_limited and any(flow.inbound for flow in flows):
+            # Where the hub follows migrations, a listed field only describes a column, and may outlast it.
+            follows_schema = any(f.schema == "whole" or f.follow_drops or f.system in config.followed for f in flows)
             for flow in (flow for flow in flows if not flow.all_columns):
-                flow.all_columns = flow.is_widened = True
+                flow.all_columns, flow.expects_listed = True, not follows_schema
                 flow.reads_files = config.systems[flow.system].type == "files"
                 config.widened_flows.add(flow.name)
 

@@ -120,7 +120,7 @@ def _action(config: HubConfig, flow: Flow) -> Mistakes:
 def _fields_for_conditions(config: HubConfig, entity: Entity) -> set[str] | None:
     """A text without its quotes would be read as a missing field, so a column counts only if the entity lists it."""
     flows = config.flows_about(entity.name)
-    if entity.fields and any(flow.is_widened for flow in flows):
+    if entity.fields and any(flow.expects_listed for flow in flows):
         return {*entity.fields, *(name for flow in flows for name in (*map(column_of, flow.key_paths), *flow.map))}
     return field_names(config, entity)
 

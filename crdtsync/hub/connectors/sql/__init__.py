@@ -125,8 +125,9 @@ def transforms_out(flow: Flow) -> bool:
 
 def unmapped_fields(flow: Flow) -> list[str]:
     """The fields of the entity that a flow without a map reads or writes under their own names."""
-    follows_table = flow.all_columns and (flow.table_like or not flow.is_widened)
-    if flow.map or flow.movements or flow.transform or flow.transform_out or follows_table:
+    if flow.follows_table or (flow.all_columns and flow.table_like):  # the hub adds what a copy lacks
+        return []
+    if flow.map or flow.movements or flow.transform or flow.transform_out:
         return []
     return [name for name in flow.fields if flow.inbound or _writes(flow, name)]
 
@@ -155,7 +156,7 @@ def field_problems(flow: Flow, columns: Collection[str], add_column: Callable[[s
     if flow.inbound and fields and left_out:
         message = (
             f"The flow leaves out these columns of {table}: {', '.join(left_out)}. It reads only the fields that "
-            f"[entities.{flow.entity}.fields] lists. List them there, or name the wanted ones in a `map`."
+            f"[entities.{flow.entity}.fields] lists. Set all_columns = true, or name the wanted ones in a `map`."
         )
         yield Problem(message, flow, "resource", warning=True)
 

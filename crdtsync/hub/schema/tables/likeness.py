@@ -65,7 +65,7 @@ class Likeness:
         copied = [replace(column, name=names[column.name]) for column in typed]
         columns = {column.name: self._as_written(column, key) for column in copied}
         columns |= {name: Column(name, "text", nullable=False) for name in key if name not in columns}
-        for field in (*self.flow.map, *self.model_flow.map, *(() if self.flow.all_columns else self.flow.fields)):
+        for field in (*self.flow.map, *self.model_flow.map, *(() if self.flow.follows_table else self.flow.fields)):
             if (name := self._column_for(field)) and name not in columns:
                 columns[name] = _column_of_field(name, self.flow.fields.get(field, Field()))
         keys = [tuple(names[name] for name in each) for each in self.model.keys if set(each) <= names.keys()]
