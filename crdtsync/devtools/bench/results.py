@@ -134,7 +134,7 @@ def save(run: Run, path: Path) -> None:
     """Write a run as indented JSON."""
     path.parent.mkdir(parents=True, exist_ok=True)
     text = msgspec.json.format(msgspec.json.encode(run), indent=1) + b"\n"
-    write_atomically(path, True, lambda file: file.write(text), rights=0o644)
+    write_atomically(path, True, lambda file: file.write(text))
 
 
 def load(path: Path) -> Run:

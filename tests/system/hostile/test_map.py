@@ -119,7 +119,7 @@ OPERATORS = {  # files, directories, settings, certificates, logs
     "control characters on the terminal": ["cli/test_data.py::test_control_characters_in_keys_and_values_are_escaped"],
     "import files": [
         "cli/test_import_export.py::test_invalid_line_is_reported_and_its_batch_is_not_written",
-        "cli/test_import_export.py::test_invalid_utf8_is_rejected",
+        "cli/test_import_export.py::test_text_that_is_not_utf8_is_refused_before_the_first_batch",
         "cli/test_import_export.py::test_invalid_csv_is_rejected",
     ],
     "export over a file": ["cli/test_import_export.py::test_export_does_not_overwrite_without_force"],
