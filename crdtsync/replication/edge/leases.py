@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import msgspec
 
+from crdtsync.clocks.hybrid import NOTICEABLE_MS
 from crdtsync.clocks.stability import stable
 from crdtsync.clocks.vector import Clock, covers
 from crdtsync.membership.leases import FILE, Lease
@@ -20,6 +21,7 @@ from crdtsync.membership.placement import RESERVED, matches
 from crdtsync.replication.store_protocol import ReplicaStore
 
 STUCK_AFTER_MIN = 3600.0  # seconds that even a short lease allows for one transfer, during which nothing is counted
+SWEEP_GAP_MAX = 60.0  # seconds between two sweeps, beyond which the server itself was not running
 
 
 class Standing:
@@ -50,6 +52,8 @@ class Leases:
         self.table: dict[str, Lease] = self._file.read()
         self._saved = dict(self.table)
         self._standings: dict[str, dict[str, Standing]] = {}  # bucket -> edge node; built on first use
+        self._swept_at = self._running = 0.0  # monotonic time of the last sweep, and the same without pauses
+        self._boot_ms = float("inf")  # wall time less monotonic time, which is constant unless the wall clock jumps
 
     # -- granting and ending
     def grant(self, name: str, lease: Lease) -> None:
@@ -66,6 +70,14 @@ class Leases:
         lease = self.table.get(name)
         if lease is not None and not 0 < lease.expires_ms <= wall_ms + lease.length_ms:
             self.table[name] = msgspec.structs.replace(lease, expires_ms=wall_ms + lease.length_ms, actor=actor)
+
+    def follow_clock(self, now: float, wall_ms: int) -> None:
+        """Move the expiry times along with a wall clock that has been set forward, so that no lease ends early."""
+        before, self._boot_ms = self._boot_ms, wall_ms - 1000 * now
+        if (jump_ms := self._boot_ms - before) > NOTICEABLE_MS:
+            for name, lease in list(self.table.items()):
+                if lease.expires_ms:
+                    self.table[name] = msgspec.structs.replace(lease, expires_ms=lease.expires_ms + int(jump_ms))
 
     def note_rescue_files(self, name: str, count: int) -> bool:
         """Record how many rescue files an edge node has. Return whether that is more than before."""
@@ -124,6 +136,9 @@ class Leases:
 
     def note_stuck(self, now: float) -> list[tuple[str, str]]:
         """Stop waiting for edge nodes that stay linked but take nothing. Return the new (name, bucket) pairs."""
+        # No device could take anything while the server was suspended, so that time does not count.
+        self._running += min(now - self._swept_at, SWEEP_GAP_MAX)
+        self._swept_at, now = now, self._running
         found = []
         for bucket, standings in self._standings.items():
             lagging = self._lagging(standings, self._store.buckets.synced_clock(bucket))
@@ -134,12 +149,6 @@ class Leases:
                     standing.stuck = True
                     found.append((name, bucket))
         return found
-
-    def awaited(self, bucket: str) -> list[str]:
-        """Return the edge nodes for which a bucket's tombstones are kept."""
-        standings = self._standings.get(bucket, {})
-        leased = (name for name, lease in self.table.items() if _covers_bucket(lease, bucket))
-        return [name for name in leased if name not in standings or not standings[name].stuck]
 
     def any_on(self, bucket: str) -> bool:
         """Return whether some edge node has a lease on a bucket, which need not exist. Any thread may call this."""

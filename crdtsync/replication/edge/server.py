@@ -346,6 +346,7 @@ class EdgeServer:
             self._sweep_device(device, refusal)
         if any(device.ahead for device in self.devices.values()):  # every member must answer that it lacks the events
             self._seek(name for name in ctx.replica.roster().counted if name != ctx.store.node)
+        self.leases.follow_clock(ctx.now, ctx.wall_ms)
         for name in [name for name in self.leases.table if name not in self.named]:
             self.leases.unlinked(name, ctx.wall_ms)
             if self.leases.table[name].expires_ms <= ctx.wall_ms:

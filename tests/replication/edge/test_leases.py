@@ -131,6 +131,30 @@ def test_a_linked_device_that_takes_nothing_delays_collection_only_for_its_lease
     assert fleet.agree("b", device) and device.engine.sync_progress()["blocked"] == {}
 
 
+def test_the_time_for_which_a_server_was_suspended_is_not_held_against_a_linked_device() -> None:
+    fleet = Fleet(1)
+    fleet.device("d", lease=20.0).sync()
+    server = fleet.servers[0]
+    write(server, "b", add, "s", "unsent")
+    server.store.flush()
+    table = server.engine.ctx.replica.leases
+    assert table.limit("b", server.store.buckets.synced_clock("b")) is not None
+    woken = fleet.now + 2 * leases.STUCK_AFTER_MIN
+    assert table.note_stuck(fleet.now) == table.note_stuck(woken) == []
+    assert ("d", "b") in [pair for second in range(3600) for pair in table.note_stuck(woken + second)]
+
+
+def test_a_lease_keeps_its_length_when_the_servers_clock_jumps_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
+    fleet = Fleet(1)
+    offline_device(fleet, lease=60.0)
+    server = fleet.servers[0]
+    fleet.run(30)
+    monkeypatch.setattr("tests.replication.cluster.WALL_START", fleet.wall_ms() + 86_400_000)
+    fleet.run(20)
+    assert tombstones(server, "b") == 1
+    fleet.until(lambda: tombstones(server, "b") == 0, 25)
+
+
 @pytest.mark.parametrize(
     ("server", "device", "seconds"),
     [
