@@ -51,7 +51,7 @@ class Cluster:
         self.totals: Counter[str] = Counter()  # totals of the nodes' own counters
         self.nodes: dict[str, SimNode] = {}
         self.evicted: set[str] = set()  # nodes that were ever evicted, or that joined through such a node
-        self.lapses: Counter[str] = Counter()  # how often the lease of each edge node has run out
+        self.regained: dict[str, int] = {}  # when an edge node whose lease ran out got another, in µs; 0 until then
         self.asked_to_leave: set[str] = set()  # nodes that were asked to leave or proposed for eviction
         self.rejoining: set[str] = set()  # nodes still in a full resync caused by a duplicated join request
         self.placer = Placer(world, plan, self.nodes)
@@ -533,7 +533,7 @@ class Cluster:
         actor, seq = renewal.event
         is_lost = all(node.replica.clock(bucket).get(actor, 0) < seq for node in self.members())
         is_evicted = not self.evicted.isdisjoint((renewal.node.identity, removal.node.identity))
-        is_unleased = renewal.node.edge and removal.leased.get(renewal.node.identity) != renewal.lapses
+        is_unleased = renewal.node.edge and removal.leased.get(renewal.node.identity, removal.at) >= removal.at
         return is_lost or is_evicted or is_unleased or bool(self.state_losses)
 
     def close(self) -> None:

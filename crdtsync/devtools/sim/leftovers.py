@@ -60,9 +60,10 @@ class LeftoverAudit:
                 continue
             if held.clock.get(node.store.core.actors.index.get(actor, -1), 0) >= seq:
                 del awaited[ending]
+                if not (hidden and at <= now and accepts(bucket) and hidden & (contents := _contents(node, ending))):
+                    continue
                 # A replay keeps unsent rows together with their deadline, if that hides nothing else.
-                is_replayed = has_replayed and held.deadlines.first_of([scope]) == at
-                if hidden and at <= now and accepts(bucket) and hidden & _contents(node, ending) and not is_replayed:
+                if not (has_replayed and held.deadlines.first_of([scope]) == at and contents <= hidden):
                     raise Violation(f"expiry: {node.name} keeps expired rows of {scope!r} in {bucket}, which has ended")
             elif (at := held.deadlines.first_of([scope])) <= min(now, ending.at) and accepts(bucket):
                 awaited[ending] = at, _contents(node, ending)

@@ -67,7 +67,7 @@ class SessionListener(Protocol):
 class Host(Protocol):
     """What a node needs from its surroundings. `cluster.Cluster` implements and documents it."""
 
-    lapses: Counter[str]
+    regained: dict[str, int]
     world: World
     plan: Plan
     checkers: Checkers
@@ -551,7 +551,9 @@ class SimNode:
         if event == "below_floor":
             self.cluster.check_behind_horizon(self, details["node"])
         elif event == "edge_expired":
-            self.cluster.lapses[details["node"]] += 1
+            self.cluster.regained[details["node"]] = 0
+        elif event == "edge_up" and self.cluster.regained.get(details["node"]) == 0:
+            self.cluster.regained[details["node"]] = self.store.core.hybrid.now_us()
         elif event == "replayed":
             self.world.count("bucket replayed")
             self.replays[details["bucket"]] += 1

@@ -2,7 +2,7 @@
 
 A renewal is in time unless the clock of every member that holds the bucket has passed the deadline. The background
 removal of an expired key must not be concurrent with one. A client's deletion, and a write where the key was hidden,
-may remove the contents. So may the background job if the renewer was evicted, or was without a lease in between.
+may remove the contents. So may the background job if the renewer was evicted, or lacked a lease after the deadline.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ class Renewal(NamedTuple):
     at: int
     contents: set[Dot]
     times: dict[str, int]  # the latest time that each node's clock had shown, in microseconds
-    lapses: int  # how often the node's lease had run out
 
 
 class Removal(NamedTuple):
@@ -38,7 +37,7 @@ class Removal(NamedTuple):
     at: int
     contents: set[Dot]
     holders: Collection[str]
-    leased: dict[str, int]  # the edge nodes that one of those waited for, and how often their leases had run out
+    leased: dict[str, int]  # the edge nodes with a lease at one of those, and when they had regained it, or 0
 
 
 class RenewalAudit:
@@ -64,8 +63,7 @@ def renewal_in(txn: Txn, scope: bytes, node: SimNode, nodes: Iterable[SimNode]) 
     if (deadline := expiry.deadline_of(image)) is None:
         return None
     times = {each.identity: 1000 * each.latest_wall_ms for each in sorted(nodes, key=lambda it: it.latest_wall_ms)}
-    lapses = node.cluster.lapses[node.identity]
-    return Renewal(node, dots_of(node, [image]).pop(), deadline.at, contents_of(txn, scope, node), times, lapses)
+    return Renewal(node, dots_of(node, [image]).pop(), deadline.at, contents_of(txn, scope, node), times)
 
 
 def contents_of(txn: Txn, scope: bytes, node: SimNode) -> set[Dot]:

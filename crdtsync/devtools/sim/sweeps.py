@@ -93,13 +93,13 @@ class Sweeps:
             removed = (before for rowkey, before, _ in recording.changes if rowkey.startswith(scope))
             if _is_reaped(txn, scope, due) and (contents := dots_of(node, removed)):
                 self._cluster.world.count("expired key removed")
-                removal = Removal(node, seen, due[scope], contents, holders, self._leased(holders, held.name))
+                removal = Removal(node, seen, due[scope], contents, holders, self._leased(holders))
                 self._audit.removals[held.name, scope].append(removal)
 
-    def _leased(self, holders: set[str], bucket: str) -> dict[str, int]:
+    def _leased(self, holders: set[str]) -> dict[str, int]:
         servers = (node for node in self._cluster.nodes.values() if node.up and node.identity in holders)
-        names = (name for server in servers for name in server.member.ctx.replica.leases.awaited(bucket))
-        return {name: self._cluster.lapses[name] for name in names}
+        names = (name for server in servers for name in server.member.ctx.replica.leases.table)
+        return {name: self._cluster.regained.get(name, 0) for name in names}
 
 
 def _is_reaped(txn: Txn, scope: bytes, due: dict[bytes, int]) -> bool:

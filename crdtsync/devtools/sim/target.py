@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Protocol
 
 from crdtsync.devtools.sim.checkers import Checkers
@@ -17,7 +16,7 @@ from crdtsync.storage.idempotency_table import Request
 class Target(Protocol):
     """What a workload needs from the cluster. `cluster.Cluster` implements and documents it."""
 
-    lapses: Counter[str]
+    regained: dict[str, int]
     world: World
     plan: Plan
     checkers: Checkers
