@@ -106,14 +106,14 @@ def _has_only_removed(rival: Rival) -> bool:
 def _place_created_row(places: Places, route: Route, key: str, renamer: _Side, other: _Side) -> None:
     """Note a row that the other side has created under the record's former key.  The rename knew of no row.
 
-    A successor may have sent whatever it has planned.  A node that is cut off sends nothing, so it needs a result.
+    A node may have sent whatever it has planned, and failed before the answer.  A move that finds no row creates one.
     """
-    former, is_successor = other.rival.former_key, other.rival.is_successor
+    former = other.rival.former_key
     if route.two_way:
         before, link = (side.links.get(route.link_prefix, NO_LINK) for side in (renamer, other))
-        is_created = (link.may_exist if is_successor else link.known.get(EXISTS) is True) and not before.may_exist
+        is_created = link.may_exist and not before.may_exist
     else:
-        is_created = is_successor and route.places in other.rival.freed
+        is_created = other.rival.is_successor and route.places in other.rival.freed
     if is_created and key != former and not (places.get(key).location or places.get(former).records):
         if planned := places.get(former).awaits:
             places.abandon_move(planned)
