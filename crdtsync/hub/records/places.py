@@ -319,6 +319,17 @@ def drop_places(store: State, name: str) -> None:
     store.rows.delete_all(list(store.bucket.keys(f"{state.PLACES}{name}/")))
 
 
+def present_key(work: Work, entity: str, key: str) -> str | None:
+    """Follow the renames of the record that has had a key.  Return None if it has been deleted."""
+    passed = set[str]()
+    while not (merged := work.record(entity, key).merged).exists:
+        if merged.moved is None or key in passed:  # a parked record points back
+            return None
+        passed.add(key)
+        key = merged.moved.key
+    return key
+
+
 def may_have_row(work: Work, route: Route, record: Record) -> bool:
     """Whether a one-way flow has yet to deliver a record's last change.
 

@@ -5,6 +5,7 @@ from itertools import permutations
 import pytest
 
 from crdtsync.devtools.hub_sim.systems.replication import Replication
+from crdtsync.hub import Unavailable
 from tests.hub.losses.site import execute, flow, rows
 from tests.hub.losses.test_forgotten_rows import COUNTED, LAMP, NUMBERED
 
@@ -106,14 +107,51 @@ def test_a_row_counts_once_if_its_key_has_changed_before_it_was_copied(site, ord
     takeover.check(1110, key=2)
 
 
-def test_a_row_counts_once_if_the_successor_has_changed_its_key_once_more(site):
+@in_every_order
+def test_a_row_counts_once_if_the_successor_has_changed_its_key_once_more(site, order):
     takeover = Takeover(site)
     takeover.sync(takeover.erp, LAMP, "UPDATE items SET id = 2")
     takeover.fail()
     execute(takeover.erp, "UPDATE items SET id = 3")
     execute(takeover.branch, add(1000))
-    takeover.catch_up(["original", "node", "copy"])
+    takeover.catch_up(order)
     takeover.check(1010, key=3)
+
+
+@in_every_order
+@pytest.mark.parametrize("lacks", ["request", "answer", "echo"])
+def test_a_row_follows_the_successors_change_of_key_however_far_its_copying_had_got(site, lacks, order):
+    takeover = Takeover(site)
+
+    def break_off(call):
+        if call.server is takeover.branch and call.commits:
+            takeover.branch.go_down()
+            if lacks != "echo":
+                raise Unavailable("The connection was lost.")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(site.network, "before_call" if lacks == "request" else "after_call", break_off)
+        execute(takeover.erp, LAMP)
+        site.until(lambda: not takeover.branch.is_up)
+        site.wait(1)
+    takeover.fail()
+    execute(takeover.erp, "UPDATE items SET id = 3")
+    execute(takeover.branch, add(1000))
+    takeover.catch_up(order)
+    takeover.check(10 if lacks == "request" else 1010, key=3)
+
+
+@pytest.mark.parametrize("order", [("original", "copy", "node"), ("original", "node", "copy")], ids="-".join)
+def test_only_the_copy_of_a_keys_last_row_follows_the_successors_change_of_that_key(site, order):
+    takeover = Takeover(site)
+    for statement in ("INSERT INTO items VALUES (1, 'Desk', 90, 'oak')", "DELETE FROM items", LAMP):
+        takeover.sync(takeover.erp, statement)
+    takeover.fail()
+    execute(takeover.erp, "UPDATE items SET id = 3")
+    execute(takeover.branch, add(1000))
+    takeover.catch_up(order)
+    assert rows(takeover.erp) == rows(takeover.branch) == [(3, "Lamp", 1010, "red")]
+    assert not site.conflicts()
 
 
 def test_the_copy_of_an_earlier_row_under_the_new_key_adds_nothing_to_a_renamed_record(site):

@@ -5,8 +5,7 @@ from __future__ import annotations
 from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
 from crdtsync.hub.records.claims import Claims
-from crdtsync.hub.records.places import Places
-from crdtsync.hub.records.work import Work
+from crdtsync.hub.records.places import Places, present_key
 from crdtsync.hub.recovery import waits
 from crdtsync.hub.safety.verification.passes import Job, Pass
 from crdtsync.hub.tasks.steps import Steps
@@ -82,7 +81,7 @@ class TargetPass(Pass):
         route, refused = self._side.route, self.repairs.refused_writes() if extras else set()
         for key in refused.intersection(extras) if route.moves_rows and self._flow.repair else ():
             with self._job.pipeline.work() as work:
-                work.atomic, places, present = True, Places(work, route), _present_key(work, self._flow.entity, key)
+                work.atomic, places, present = True, Places(work, route), present_key(work, self._flow.entity, key)
                 if present is None or present == key or places.is_moving(key) or places.is_moving(present):
                     continue
                 if self._comparison.unlisted([present]):
@@ -120,17 +119,6 @@ class TargetPass(Pass):
                 uncertain.append(each)
         self.repairs.deliver([each for each in uncertain if self._may_repair(each)])
         self._deliver_again(certain)
-
-
-def _present_key(work: Work, entity: str, key: str) -> str | None:
-    """Follow the renames of the record that has had a key.  Return None if it has been deleted."""
-    passed = set[str]()
-    while not (merged := work.record(entity, key).merged).exists:
-        if merged.moved is None or key in passed:  # a parked record points back
-            return None
-        passed.add(key)
-        key = merged.moved.key
-    return key
 
 
 def _is_extra(mismatch: Mismatch) -> bool:

@@ -27,12 +27,12 @@ from crdtsync.hub.records.key_requests import (
     withdraw_request,
 )
 from crdtsync.hub.records.merged import is_parking_key, parking_key
-from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.places import Places, present_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.unmerged import is_merged, new_edits
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits import aliases
-from crdtsync.hub.stages.edits.overlaps import note_survivor
+from crdtsync.hub.stages.edits.overlaps import is_news, note_survivor
 from crdtsync.hub.stages.merge.renaming import Renamer
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import moves, observation, pending_writes
@@ -121,6 +121,24 @@ class KeyChanges:
         self.note_departure(work, old_key, arrival)
         work.flush(atomic=True)
         return True
+
+    def place_forgotten_row(self, work: Work, arrival: Arrival, key: str) -> None:
+        """Take the echo of a forgotten insert for the row of the record that has left its key since.
+
+        The rename knew of no row.  So the row would be deleted with its edits, only because its log was read second.
+        """
+        places, route = Places(work, self._route), self._route
+        if not (route.exact and route.two_way and route.moves_rows and work.entity(self._entity).layout.moves_records):
+            return
+        if (present := present_key(work, self._entity, key)) is None or present == key:
+            return
+        left, link = self._link(work, key), self._link(work, present)
+        has_row = left.may_exist or link.may_exist or link.known or places.is_moving(key) or places.is_moving(present)
+        is_older = work.record(self._entity, present).merged.time_of(EXISTS) <= arrival.time
+        if is_older and not has_row and is_news(route, left, arrival):
+            work.flush()
+            places.relocate(present, key)
+            work.flush(atomic=True)
 
     def _is_deleted(self, work: Work, key: str) -> bool:
         """Return whether a record is deleted, and no insertion of this system's is waiting to be merged."""

@@ -50,6 +50,8 @@ class KeyReader:
             return self._placed(work, keys)
         if self._is_about_an_earlier_row(work, reading.key, reading.arrival):
             return Located([])
+        if event.own and reading.arrival.origin.follows_failure and event.type == "insert":
+            self._changes.place_forgotten_row(work, reading.arrival, reading.key)
         if self.is_ordinary(work, reading):
             return Located([reading.key])
         old_key = reading.old_key and Spellings(work, self._route).key_of(reading.old_key)
