@@ -15,6 +15,7 @@ from collections import Counter
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
+from crdtsync.clocks.hybrid import NOTICEABLE_MS
 from crdtsync.membership.workers import parent_of
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import Context, log
@@ -30,10 +31,11 @@ TIME_MAX_MS = 2**47  # the year 6429; a later time would leave no room for times
 class Trust:
     """What a member knows of its own wall clock."""
 
-    WRONG = -1  # it is being corrected, has gone back since the last start, or has yet to join the cluster
+    WRONG = -1  # it has a correction that is unconfirmed, has gone back since the last start, or has yet to join
     UNCONFIRMED = 0  # the node has started, or the clock has jumped, since it last agreed with another
-    CONFIRMED = 1  # it has run steadily since it agreed with another, or since it was the cluster's only one
-    SHARED = 2  # it agrees with that of a linked member
+    CORRECTED = 1  # it is wrong, but has run steadily since its corrected time agreed with another member's
+    CONFIRMED = 2  # it has run steadily since it agreed with another, or since it was the cluster's only one
+    SHARED = 3  # it agrees with that of a linked member
 
 
 class Reading(NamedTuple):
@@ -67,9 +69,12 @@ class Timekeeper:
     def trust(self) -> int:
         """Return what this member says of its wall clock."""
         ctx = self.ctx
-        if self._clock.offset_ms or ctx.state == states.JOINING:
+        is_steady = self._is_confirmed and not self._has_jumped()
+        if ctx.state == states.JOINING:
             return Trust.WRONG
-        if self._is_confirmed and not self._has_jumped():
+        if self._clock.offset_ms:
+            return Trust.CORRECTED if is_steady else Trust.WRONG
+        if is_steady:
             return Trust.SHARED if self._is_shared else Trust.CONFIRMED
         return Trust.WRONG if ctx.store.identity.start > ctx.wall_ms + self._tolerance_ms else Trust.UNCONFIRMED
 
@@ -138,9 +143,13 @@ class Timekeeper:
             for lead in {0, *(each.lead_ms for each in linked)}
         }
         best = max([own, *linked], key=lambda it: (votes[it.lead_ms], it.trust, -it.lead_ms - it.offset_ms))
-        self._correct(best.lead_ms if votes[best.lead_ms] > 1 else best.lead_ms + best.offset_ms)
+        # Two wall clocks that roughly agree end a correction, or members could keep a time that no machine has.
+        near_ms = max(self._tolerance_ms, min(abs(best.offset_ms) / 2, NOTICEABLE_MS))
+        is_seconded = sum(count for lead, count in leads.items() if abs(lead - best.lead_ms) <= near_ms) > 1
+        self._correct(best.lead_ms if is_seconded else best.lead_ms + best.offset_ms)
         self._is_shared = votes[0] > 1
-        self._is_confirmed |= self._is_shared
+        gaps = (each.lead_ms + each.offset_ms - self._clock.offset_ms for each in linked)
+        self._is_confirmed |= self._is_shared or any(abs(gap) <= self._tolerance_ms for gap in gaps)
 
     def _is_only_machine(self, machine: str) -> bool:
         ctx = self.ctx

@@ -74,6 +74,25 @@ def test_of_two_members_the_one_whose_clock_has_changed_gives_way(time, error, w
 
 
 @pytest.mark.parametrize("error", [HOUR, -YEAR])
+@pytest.mark.parametrize("standing", [-2 * HOUR, 2 * HOUR])
+def test_a_corrected_member_does_not_follow_a_clock_that_jumps(time, error, standing):
+    with SimulatedCluster(time, ["a", "b"], skews={"b": standing}) as cluster:
+        time.sleep(10)
+        cluster.node("a").time_source.skew = error
+        time.sleep(20)
+        assert errors(time, *map(cluster.node, "ab")) == [0, 0]
+
+
+@pytest.mark.parametrize("rest", [0, 5, -5])
+def test_a_founders_wrong_time_ends_when_its_clock_is_set_about_right(time, rest):
+    with SimulatedCluster(time, ["a", "b"], skews={"a": HOUR}) as cluster:
+        time.sleep(10)
+        cluster.node("a").time_source.skew = rest
+        time.sleep(20)
+        assert errors(time, *map(cluster.node, "ab")) in ([0, 0], [rest, rest])
+
+
+@pytest.mark.parametrize("error", [HOUR, -YEAR])
 def test_after_a_power_cut_a_wrong_clock_does_not_win_by_starting_first(time, error):
     with SimulatedCluster(time, ["a", "b"]) as cluster:
         cluster.kill("a"), cluster.kill("b")
