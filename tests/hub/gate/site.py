@@ -45,7 +45,11 @@ class Site:
     def start(self, erp="", shop="", directions=("in", "out"), more="", name="item"):
         """`erp` and `shop` are keys of their flows, whose names end in `name`."""
         self.stop()
-        text = f'[entities.item]\nresource = "item"\n{self.entity}\n' + _system("erp", self.erp) + _system("shop", self.shop)
+        text = (
+            f'[entities.item]\nresource = "item"\n{self.entity}\n'
+            + _system("erp", self.erp)
+            + _system("shop", self.shop)
+        )
         for system, keys, direction in zip(("erp", "shop"), (erp, shop), directions, strict=True):
             text += f'[[flows]]\nname = "{system}.{name}"\nsystem = "{system}"\nentity = "item"\n'
             text += f'direction = "{direction}"\nlatency_max = 0\n{keys}\n'
