@@ -137,7 +137,7 @@ def test_another_table_of_the_target_waits_whatever_the_file_says(site, copied):
     copied[1].run(
         "CREATE TABLE staff (id INTEGER PRIMARY KEY, email text, city text)", "INSERT INTO staff VALUES (1, 'x', 'y')"
     )
-    site.edit('\nexisting = "ask"', '\nresource = "staff"')
+    site.edit('\nschema = "whole"', '\nschema = "whole"\nexisting = "overwrite"\nresource = "staff"')
     found = site.start(answer="hub")
     assert kinds(found) == ["existing"]
     assert counted(found) == {("b", "staff", "change"): 1, ("b", "staff", "create"): 29}
