@@ -164,14 +164,15 @@ def test_initial_values_follow_the_order_of_the_systems_and_nulls_give_way(hub, 
 
 
 @pytest.mark.parametrize("late", ["a", "b"])
-def test_different_initial_values_of_a_manual_field_wait_for_a_person(hub, systems, late):
-    text = '[entities.item.fields]\nx = "manual"' + system("a") + system("b")
+@pytest.mark.parametrize(("keys", "kind"), [("", "creation"), ('key_clash = "merge"', "manual")])
+def test_different_initial_values_of_a_manual_field_wait_for_a_person(hub, systems, late, keys, kind):
+    text = f'[entities.item]\n{keys}\nfields.x = "manual"' + system("a") + system("b")
     for name in "ab":
         systems[name].put("K", x=name)
     ready(hub(text + flow("b" if late == "a" else "a", "both"))).stop()
     running = ready(hub(text + flow("a", "both") + flow("b", "both")))
     settle(running, systems)
-    assert [conflict["kind"] for conflict in rows(running, state.OPEN_CONFLICTS)] == ["manual"]
+    assert [conflict["kind"] for conflict in rows(running, state.OPEN_CONFLICTS)] == [kind]
     assert (systems["a"].get("K", "x"), systems["b"].get("K", "x")) == ("a", "b")
 
 

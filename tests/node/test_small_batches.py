@@ -11,6 +11,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import BatchMisuse, Closed, CounterOverflow
+from crdtsync.rows import request_ids
 from tests.storage.helpers import bucket_of, check_invariants, open_store, state_of
 
 
@@ -33,13 +34,14 @@ def write(node: crdtsync.Node, rng: random.Random) -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_fast_and_slow_path_write_the_same_rows_and_events(open_node: Any, seed: int) -> None:
-    """A batch with a request id always takes the slow path. An id of the generated form gets no row."""
+    """A batch with a request id always takes the slow path. An id that a client has generated gets no row."""
     found = []
     for slow in (False, True):
         node, rng, seen = open_node(f"n{slow:d}"), random.Random(seed), []
         store = node.local.store
         for number in range(40):
-            with node.batch(request_id=f"{0:024x}-{number:x}" if slow else None) as batch:
+            generated = request_ids.pinned(f"{0:024x}-{number:x}", store.core.store_id)
+            with node.batch(request_id=generated if slow else None) as batch:
                 write(node, rng)
             assert not batch.repeated and batch.token == node.token()
             if rng.random() < 0.3:
