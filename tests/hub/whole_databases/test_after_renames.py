@@ -7,6 +7,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config.added import followed_in
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql import references
+from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.rules.migrations.holds import load_holds
 from crdtsync.hub.runtime.plan import plan
@@ -141,7 +142,12 @@ def test_a_key_that_gets_another_column_in_the_file_is_a_question_and_loses_no_r
     site.start()
     assert "give the entity a new name" in answer(site, "source", 2)["reason"]
     answer(site, "source")
-    source.run("UPDATE item SET v = 1 WHERE id = 1")
+    source.run("UPDATE item SET v = 1 WHERE id = 1")  # before the hub has compared the rows under their new keys
+    store = site.running.pipeline.state
+    until(lambda: list(views.conflict_log(store, status="open")))
+    (question,) = views.conflict_log(store, status="open")
+    assert question["kind"] == "creation"
+    actions.resolve(store, question["id"], by="test", reason="edited", side="main", wait=0)
     has(target, "SELECT * FROM item", [(1, 7, 1), (2, 2, 0)])
     ends_well(site)
 
