@@ -84,7 +84,6 @@ SECTIONS = {
         "demo": "Run a demo that replays real data while nodes fail.",
         "bench": "Benchmark crdtsync and other systems on this machine.",
         "simulate": "Run deterministic cluster simulations with fault injection.",
-        "maelstrom": "Run as a node under the Maelstrom test harness.",
         "completion": "Print a shell completion script.",
         "version": "Print the versions of crdtsync, its kernels and Python.",
     },

@@ -1,1 +1,1 @@
-"""Tools for developers and evaluators: simulator, benchmarks, demos and the Maelstrom adapter."""
+"""Tools for developers and evaluators: simulators, benchmarks and demos."""

@@ -1,11 +1,10 @@
-"""Fuzz targets for input from outside the cluster: files, replies to clients, certificates, HTTP and Maelstrom.
+"""Fuzz targets for input from outside the cluster: files, replies to clients, certificates and HTTP.
 
 Each target takes bytes and suppresses the typed errors that are expected, so any exception is a failure.
 """
 
 from __future__ import annotations
 
-import base64
 import io
 import json
 import os
@@ -17,7 +16,6 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import grpc
 import msgspec
@@ -29,9 +27,6 @@ from crdtsync.backup.reader import Backup
 from crdtsync.client.core import decode, failures
 from crdtsync.daemon.settings.sources import gather, problems
 from crdtsync.daemon.settings.table import settings
-from crdtsync.devtools.maelstrom import lines
-from crdtsync.devtools.maelstrom.program import Program
-from crdtsync.devtools.maelstrom.workloads import WORKLOADS
 from crdtsync.errors import (
     BackupDamaged,
     BackupMismatch,
@@ -52,8 +47,6 @@ from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
 from crdtsync.web.metrics.server import MetricsServer
 from tests.security.support import authority, node_pair
-
-from . import seeds
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "backup-v1"
 
@@ -323,7 +316,7 @@ def _replies() -> list[bytes]:
     return [bytes([REPLIES.index(type(each))]) + each.SerializeToString() for each in made]
 
 
-# ---- HTTP and Maelstrom ----------------------------------------------------------------------------------------------
+# ---- HTTP ------------------------------------------------------------------------------------------------------------
 
 
 @cache
@@ -355,61 +348,6 @@ def _requests() -> list[bytes]:
     ]  # fmt: skip
 
 
-class NullListener:
-    """A transport listener that ignores all events."""
-
-    def link_up(self, *_: Any) -> None: ...
-    def link_down(self, *_: Any) -> None: ...
-    def connect_failed(self, *_: Any) -> None: ...
-    def message(self, *_: Any) -> None: ...
-
-
-@cache
-def _program() -> Program:
-    program = Program("echo", io.BytesIO())
-    program.node = crdtsync.open(None)
-    _kept.append(program.node)
-    addresses = lines.Addresses(["n1", "n2"])
-    program.transport = lines.LineTransport(program.node.config, program.wire.send, addresses, "n1")
-    program.transport.events, program.transport._started = NullListener(), True  # type: ignore[assignment]
-    return program
-
-
-def maelstrom(data: bytes) -> None:
-    """Feed Maelstrom messages to an initialised node. The input's length selects the workload."""
-    program, out = _program(), io.BytesIO()
-    program.workload = sorted(WORKLOADS)[len(data) % len(WORKLOADS)]
-    program._opening = mock.Mock()
-    program.wire._out = out
-    with mock.patch("crdtsync.devtools.maelstrom.program.log"):
-        for line in data.splitlines(keepends=True):
-            program.take(line)
-    for line in out.getvalue().splitlines():
-        assert msgspec.json.decode(line)["body"].get("code") != 13, line  # Maelstrom's code for a crash
-    for name in list(program.transport._lines)[:-8]:  # type: ignore[union-attr]
-        program.transport._forget(program.transport._lines[name])  # type: ignore[union-attr]
-
-
-def _lines() -> list[bytes]:
-    bodies: list[dict[str, Any]] = [
-        {"type": "echo", "echo": [1]}, {"type": "add", "element": 5}, {"type": "add", "delta": -3}, {"type": "read"},
-        {"type": "broadcast", "message": {"a": 1}}, {"type": "generate"}, {"type": "topology", "topology": {}},
-        {"type": "init", "node_id": "n1", "node_ids": ["n1", "n2"]},
-        {"type": "crdtsync", "line": "x", "kind": "open", "ack": 0},
-        {"type": "crdtsync", "line": "x", "kind": "end", "ack": 0},
-    ]  # fmt: skip
-    frames = [
-        {**bodies[-2], "kind": "frame", "seq": 1, "frame": base64.b64encode(frame).decode()}
-        for frame in seeds.harvest().frames[:20]
-    ]
-    each = [
-        json.dumps({"src": "n2", "dest": "n1", "body": {**body, "msg_id": 1}}).encode() + b"\n"
-        for body in (*bodies, *frames)
-    ]
-    opened = each[len(bodies) - 2]
-    return [*each, *(opened + one for one in each[-len(frames) :])]
-
-
 OUTSIDE: dict[str, tuple[Callable[[bytes], None], Callable[[], list[bytes]], float]] = {
     "backup": (backup, backups, 0.05),
     "ndjson": (ndjson, _ndjsons, 1.0),
@@ -422,5 +360,4 @@ OUTSIDE: dict[str, tuple[Callable[[bytes], None], Callable[[], list[bytes]], flo
     "identity": (identity, _identities, 1.0),
     "reply": (reply, _replies, 1.0),
     "http": (http, _requests, 0.2),
-    "maelstrom": (maelstrom, _lines, 0.2),
 }
