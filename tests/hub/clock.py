@@ -34,11 +34,11 @@ class PresentClock:
     def sleep(self, seconds):
         (time if self.virtual is None else self.virtual).sleep(seconds)
 
-    def until(self, condition, seconds):
+    def until(self, condition, seconds, *, every=0, what=""):
         if self.virtual is None:
-            waiting.until(condition, seconds)
+            waiting.until(condition, seconds, every=every, what=what)
         else:
-            assert self.virtual.run_until(condition, seconds, LOOK_SECONDS), f"not within {seconds} virtual seconds"
+            assert self.virtual.run_until(condition, seconds, every or LOOK_SECONDS), waiting.failure(seconds, what)
 
     def stall(self, *names):
         """From now on, these tasks and no others get no step, as in a call that hangs."""

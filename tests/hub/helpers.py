@@ -13,9 +13,9 @@ from crdtsync.hub.store.logs.event_log import EventLog
 from tests.hub.clock import clock
 
 
-def until(condition, seconds=20):
-    """Let the hub work until the condition holds."""
-    clock.until(condition, seconds)
+def until(condition, seconds=20, *, every=0, what=""):
+    """Let the hub work until the condition holds.  It is `waiting.until` on the test's clock."""
+    clock.until(condition, seconds, every=every, what=what)
 
 
 def system(name, kind="Log", extra=""):
