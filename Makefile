@@ -175,7 +175,7 @@ long-%: export ALL_CASES := 1
 LONG_MARKS := long or not long
 # Left out are load tests of real processes, which the pure kernels only slow, and tests that use no kernels.
 NOT_PURE := browser cli client daemon deploy hub security web test_style.py test_typing.py \
-	$(addprefix devtools/,bench demo hub_sim maelstrom) $(addprefix system/,floods integration nemesis power) \
+	$(addprefix devtools/,bench demo hub_sim) $(addprefix system/,floods integration nemesis power) \
 	$(addprefix system/model/,edges placement retirement test_model.py)
 ON_PURE := tests $(NOT_PURE:%=--ignore tests/%)
 else
