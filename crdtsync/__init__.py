@@ -11,7 +11,6 @@ Names are imported on first use, so that a program that is only a client does no
 
 from __future__ import annotations
 
-import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
@@ -19,8 +18,6 @@ from crdtsync import errors
 from crdtsync.errors import CrdtsyncError
 
 if TYPE_CHECKING:
-    from importlib.machinery import ModuleSpec
-
     from crdtsync import aio as aio
     from crdtsync.client import Client, connect
     from crdtsync.client.shared import SharedStore
@@ -134,17 +131,3 @@ if not TYPE_CHECKING:  # a type checker would take it to mean that every name ex
 
 def __dir__() -> list[str]:
     return sorted({*globals(), *__all__, "aio"})
-
-
-class _OldPaths:
-    """Finds the modules that have moved. As the last finder, it loads their table only when an import would fail."""
-
-    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        if not name.startswith("crdtsync."):
-            return None
-        from crdtsync.support.moved import MovedModules
-
-        return MovedModules().find_spec(name)
-
-
-sys.meta_path.append(_OldPaths())

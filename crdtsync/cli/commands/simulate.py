@@ -12,9 +12,8 @@ import click
 def command(arguments: tuple[str, ...]) -> int:
     """Run deterministic cluster simulations with fault injection.
 
-    It runs the production code in one process, in virtual time, on simulated networks and disks, as does
-    `python -m crdtsync.sim`. `--hub` simulates the hub instead. `--help` and `--hub --help` list the options, and
-    docs/design/testing.md has examples.
+    It runs the production code in one process, in virtual time, on simulated networks and disks. `--hub` simulates
+    the hub instead. `--help` and `--hub --help` list the options, and docs/design/testing.md has examples.
     """
     if "--hub" in arguments:
         from crdtsync.devtools.hub_sim import command as hub_command

@@ -1,8 +1,8 @@
 """The deterministic simulator: the production store and engine on a simulated network, disk and clock.
 
-    python -m crdtsync.sim --seed N [--trace]       one run, optionally with its trace
-    python -m crdtsync.sim --seeds A..B --jobs 2    many runs and a table of their faults; --report DIR saves it
-    python -m crdtsync.sim --fleet                  3 servers with up to 250 edge nodes, and their traffic
+    crdtsync simulate --seed N [--trace]       one run, optionally with its trace
+    crdtsync simulate --seeds A..B --jobs 2    many runs and a table of their faults; --report DIR saves it
+    crdtsync simulate --fleet                  3 servers with up to 250 edge nodes, and their traffic
 
 `run(seed)` draws a `Plan` (which faults occur, and how often) from the seed and runs a cluster under it, checking
 invariants after every step. It then stops the faults and waits for the replicas to converge.

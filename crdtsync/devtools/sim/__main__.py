@@ -22,7 +22,7 @@ from crdtsync.devtools.sim.study import Study, study
 SAVE_EVERY = 60.0  # seconds between saves of a running campaign's report
 
 
-def main(arguments: list[str] | None = None, name: str = "python -m crdtsync.sim") -> int:
+def main(arguments: list[str] | None = None, name: str = "python -m crdtsync.devtools.sim") -> int:
     """Run the command and return 0 if every run passes, else 1. `name` is the program name in the help text."""
     parser = argparse.ArgumentParser(
         prog=name,

@@ -119,6 +119,6 @@ def test_invalid_arguments_are_named_in_the_error(arguments: list[str], named: s
 @pytest.mark.long
 def test_module_entry_point_runs_seeds_in_parallel() -> None:
     """Under `python -m` the module is `__main__`, so worker processes cannot import its contents by that name."""
-    args = [sys.executable, "-m", "crdtsync.sim", "--seeds", "0..1", "--jobs", "2", "--without", "power"]
+    args = [sys.executable, "-m", "crdtsync.devtools.sim", "--seeds", "0..1", "--jobs", "2", "--without", "power"]
     done = subprocess.run(args, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0 and "seeds 0 to 1: " in done.stdout, done.stderr
