@@ -57,10 +57,12 @@ class RecoveringFinder:
         ordinary = self._ordinary
         if not self._route.exact or (gap := open_gap(work.state, self._route.flow.name)) is None:
             return ordinary.find(work, record, snapshot, arrival)
+        # A restore logs no deletions, so only a load can look like an application that deletes a row and inserts it.
         follows_deletion = self._route.link_prefix + record.key in work.before_deletion
-        if (sighting := ordinary.prepare(work, record, snapshot, arrival)) is None:
+        is_entered = not gap.may_have_gone_back or (follows_deletion and not gap.loaded_at)
+        if (sighting := ordinary.prepare(work, record, snapshot, arrival, is_entered=is_entered)) is None:
             return False
-        _note_doubts(sighting, gap, follows_deletion=follows_deletion)
+        _note_doubts(sighting, gap)
         restated = dict(sighting.link.restated)
         row = None
         if ordinary.has_rivals(record):
@@ -93,12 +95,10 @@ class RecoveringFinder:
         return echoes.take_forgotten_writes(route, record, sighting.snapshot, arrival.version)
 
 
-def _note_doubts(sighting: Sighting, gap: OpenGap, *, follows_deletion: bool) -> None:
-    """Withdraw what the ordinary steps take for granted.  `follows_deletion`: the page has deleted the row before."""
+def _note_doubts(sighting: Sighting, gap: OpenGap) -> None:
+    """Withdraw what the ordinary steps take for granted."""
     sighting.may_be_filled_in = True
     sighting.is_next_state = not (gap.has_unknown_writes or gap.may_have_gone_back)
     sighting.are_all_rows_linked = not (gap.at_takeover or gap.may_have_gone_back)
     if gap.may_have_gone_back:  # nobody has entered the rows that a restore or a load has brought
         sighting.is_missed = False
-        # A restore logs no deletions, so only a load can look like an application that deletes a row and inserts it.
-        sighting.is_reinserted &= follows_deletion and not gap.loaded_at

@@ -1,12 +1,16 @@
 """Nightly work asks at most once, and an older dump changes nothing elsewhere before a person has answered."""
 
+import threading
 from functools import partial
 
 import pytest
 
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.operations import remembered, views
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.operations.why import why
 from crdtsync.hub.recovery import loads, rounds
 from crdtsync.hub.recovery.source import SourceRecovery
 from crdtsync.hub.safety.verification.source_pass import SourcePass
@@ -271,6 +275,30 @@ def test_new_writes_flow_beside_an_older_dump_and_outlast_the_answer(shop):
     shop.answer("hub")
     has(shop.office, "SELECT name, price FROM item WHERE id IN (1, 2, 21) ORDER BY id", [("Desk", 50), ("Mat", 3)])
     until(lambda: ["Newcomer" in str(letter) for letter in views.dead_letters(shop.store)] == [True])
+
+
+def test_a_dump_that_is_read_late_undoes_no_change_from_elsewhere(shop, monkeypatch):
+    """MariaDB logs each loaded row as an insert under a known key, which is also how an application replaces a row."""
+    shop = shop("mariadb").begin(20, two_way=True, serial=True)
+    load = dump_and_work(shop, "database")
+    shop.stop()
+    load()
+    shop.branch.run("DELETE FROM item WHERE id = 5", "UPDATE item SET price = 66 WHERE id = 6")
+    later, connector = shop.branch.run(ITEMS), connector_class("mariadb")
+    office, stream, merged = next(iter(shop.running.config.systems)), connector.stream, threading.Event()
+
+    def late_stream(self, position):
+        if self.system.name == office and not merged.is_set():
+            raise Unavailable("The log cannot be read yet.")
+        return stream(self, position)
+
+    monkeypatch.setattr(connector, "stream", late_stream)
+    shop.start()
+    until(lambda: why(shop.store, "item:5")["state"] == "deleted")
+    merged.set()
+    shop.answer("hub")
+    shop.await_equal()
+    assert shop.branch.run(ITEMS) == later
 
 
 def test_an_older_dump_is_found_if_the_hub_was_stopped_since_it_was_taken(shop):

@@ -122,12 +122,17 @@ class EditFinder:
 
     # -- step 1
 
-    def prepare(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Sighting | None:
-        """Return what is left to compare, or None if the snapshot can have no edit."""
+    def prepare(
+        self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival, *, is_entered: bool = True
+    ) -> Sighting | None:
+        """Return what is left to compare, or None if the snapshot can have no edit.
+
+        `is_entered`: an insert comes from the application, and not from a load or a restore.
+        """
         if self.removals is not None and self.removals.take(work, record, snapshot, arrival):
             return None
         prefix = self._route.link_prefix
-        is_reinserted = self._reinsertions.take_back_deletion(work, record, snapshot, arrival)
+        is_reinserted = self._reinsertions.take_back_deletion(work, record, snapshot, arrival, is_entered=is_entered)
         link = work.link(record, prefix)
         if arrival.origin.replaced and (replaced := arrival.origin.replaced.get(prefix + record.key)):
             if (rest := slow_reads.after_writes(snapshot, replaced, link.known)) is None:

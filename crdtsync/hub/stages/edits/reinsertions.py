@@ -42,8 +42,13 @@ class Reinsertions:
         self._competes = has_rivals and passes_deletions_on
         self._deletes_locally = has_rivals and not route.flow.deletes
 
-    def take_back_deletion(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
-        """Call it before the link takes a snapshot.  Returns whether `repeat_edits` has to follow."""
+    def take_back_deletion(
+        self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival, *, is_entered: bool
+    ) -> bool:
+        """Call it before the link takes a snapshot.  Returns whether `repeat_edits` has to follow.
+
+        A row that a load or a restore has brought is not `is_entered`, and wins against nothing.
+        """
         link, row_key, is_own = work.link(record, self._prefix), self._prefix + record.key, arrival.event.own
         if not snapshot[EXISTS]:
             if link.exists and not (self._rules.history or is_own):
@@ -53,11 +58,11 @@ class Reinsertions:
         if is_own:  # the hub's upsert of a row that was just deleted must not undo the deletion
             return False
         if earlier is None:
-            if not self._replaces_row(link, arrival):
+            if not (is_entered and self._replaces_row(link, arrival)):
                 return False
             earlier = link.pack(self._rules.policies)
             observation.observe(link, self._rules, {EXISTS: False}, arrival.version, arrival.time)
-        competes = self._competes and arrival.origin.kind == "stream" and not link.known.get(EXISTS)
+        competes = is_entered and self._competes and arrival.origin.kind == "stream" and not link.known.get(EXISTS)
         if competes and record.merged.version and not record.merged.exists:
             return False  # another system has deleted the record, so this row creates it again
         restored = record.links[self._prefix] = Link.unpack(earlier)
