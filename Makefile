@@ -181,7 +181,7 @@ ON_PURE := tests $(NOT_PURE:%=--ignore tests/%)
 else
 LONG_MARKS := long or fault_matrix
 # The direct callers of the kernels.
-ON_PURE := $(addprefix tests/,clocks datatypes handles membership released rows service storage transport) \
+ON_PURE := $(addprefix tests/,clocks datatypes handles membership rows service storage transport) \
 	tests/node/test_batches.py tests/node/test_fast_paths.py tests/redis/test_bad_input.py tests/redis/test_store.py
 endif
 

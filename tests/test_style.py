@@ -109,8 +109,6 @@ ARROWS = {
     "devtools.bench": PUBLIC | {"listener", "storage", "hub"},  # measures the store alone, too
     "doctor": PUBLIC | {"daemon", "storage", "transport", "web.settings"},
     "__main__": {"cli"},
-    "ops": {"cli", "daemon", "devtools", "web"},  # re-exports of released import paths
-    "sim": {"devtools.sim"},  # likewise
 }
 # A folder of the hub imports only those before it, also under `TYPE_CHECKING` and in functions.
 # The modules at the top, which define a connector, belong to the first.
@@ -319,7 +317,7 @@ def test_no_module_is_forgotten() -> None:
         name = dotted(path)
         used = name in known or f"crdtsync.{name}" in text
         entry = path.name in ("__init__.py", "__main__.py") or path.parent.name == "commands"
-        assert used or entry or covered(name, {"ops", "sim"}), f"nobody imports {path}"
+        assert used or entry, f"nobody imports {path}"
 
 
 def test_nothing_depends_on_the_standard_executor() -> None:
