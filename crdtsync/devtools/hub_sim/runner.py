@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from crdtsync.devtools.hub_sim.hosts import FAILOVER_AFTER, NAMES, Hosts, draw_faults
 from crdtsync.devtools.hub_sim.plan import FAULTS_MIN, WRITES_MIN, Action, Plan
-from crdtsync.devtools.hub_sim.scenario import HOST_FAULTS, Scenario, Violation
+from crdtsync.devtools.hub_sim.scenario import HOST_FAULTS, Scenario
 from crdtsync.devtools.hub_sim.scenarios import ROTATION, SCENARIOS
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.waits import check_waits
 from crdtsync.devtools.hub_sim.watch import watching
 from crdtsync.devtools.hub_sim.world import World

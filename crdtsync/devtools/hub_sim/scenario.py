@@ -13,20 +13,14 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass
 from random import Random
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-
-if TYPE_CHECKING:
-    from crdtsync.devtools.hub_sim.world import World
-    from crdtsync.hub.store.state import State
+from crdtsync.devtools.hub_sim.world import World
+from crdtsync.hub.store.state import State
 
 NODE_FAULTS = ("kill", "kill in a call", "restart", "failed store commit", "freeze", "partition", "hub restore")
 HOST_FAULTS = (*NODE_FAULTS, "failed end of a page")  # the last matters only to renames, so a scenario draws it itself
-
-
-class Violation(AssertionError):
-    """A broken promise.  Its text starts with the name of the check and a colon, which shrinking preserves."""
 
 
 @dataclass

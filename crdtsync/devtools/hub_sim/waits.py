@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from crdtsync.devtools.hub_sim.scenario import Violation
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.tasks.lifecycle.conditions import Awaited
 from crdtsync.hub.tasks.lifecycle.waits import Waiting

@@ -13,7 +13,7 @@ from random import Random
 from types import SimpleNamespace
 from unittest import mock
 
-from crdtsync.devtools.hub_sim.scenario import Violation
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.commerce.customers import pairing, people, recognition

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from crdtsync.devtools.hub_sim.scenario import Violation
 from crdtsync.devtools.hub_sim.systems import Call, Change, Database, Network
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps, Task

@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.devtools.hub_sim.scenario import Violation
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.waits import check_waits
 from crdtsync.errors import WaitTimeout
 from crdtsync.hub.operations import actions

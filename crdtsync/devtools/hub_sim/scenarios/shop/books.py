@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
-from crdtsync.devtools.hub_sim.scenario import Violation
 from crdtsync.devtools.hub_sim.systems import Database
 from crdtsync.devtools.hub_sim.systems.journal import Row
 from crdtsync.devtools.hub_sim.systems.shop import Shop
+from crdtsync.devtools.hub_sim.violation import Violation
 
 OrderKey = tuple[str, int]  # the shop, and the order's number there
 Lines = dict[str, int]  # quantities by SKU

@@ -14,10 +14,11 @@ from random import Random
 from typing import Any, NamedTuple
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Violation
+from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft
 from crdtsync.devtools.hub_sim.scenarios.shop import base
 from crdtsync.devtools.hub_sim.scenarios.shop.base import ERP, ShopScenario
 from crdtsync.devtools.hub_sim.scenarios.tables.base import WITHOUT_RESTORE
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
 
 SHOP = "woo"

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Scenario, Violation
+from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Scenario
 from crdtsync.devtools.hub_sim.scenarios.tables.application import Write
 from crdtsync.devtools.hub_sim.scenarios.tables.copies import last_messages
 from crdtsync.devtools.hub_sim.scenarios.tables.history import (
@@ -24,6 +24,7 @@ from crdtsync.devtools.hub_sim.scenarios.tables.history import (
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, PARENTS, REFERENCE, SOURCE, Layout
 from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import letters, status, verify, views
 from crdtsync.hub.recovery.undated import UNDELETED

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 from itertools import groupby
 from typing import Any, NamedTuple
 
-from crdtsync.devtools.hub_sim.scenario import Violation
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import EDITED, Layout
 from crdtsync.devtools.hub_sim.systems import Database, Queue
+from crdtsync.devtools.hub_sim.violation import Violation
 
 Contents = frozenset[tuple[Any, ...]]
 

@@ -8,13 +8,14 @@ from random import Random
 from typing import Any
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Violation
+from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft
 from crdtsync.devtools.hub_sim.scenarios.tables import base
 from crdtsync.devtools.hub_sim.scenarios.tables.application import Write
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import RELATED, SOURCE, Layout
 from crdtsync.devtools.hub_sim.scenarios.tables.one_way import WAREHOUSE, draw_writes
 from crdtsync.devtools.hub_sim.systems import Database
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
 
 WRONG_ADDRESSES = [("wrong address", SOURCE), ("wrong address", WAREHOUSE)]

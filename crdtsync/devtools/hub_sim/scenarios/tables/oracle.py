@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.devtools.hub_sim.scenario import Violation
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, Step, present_rows, steps_by_tag
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import NOTE, REFERENCE, Layout
 from crdtsync.devtools.hub_sim.systems import Database
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
 
 UNREAD_SECONDS = 3  # for which a change may have waited in its log when the hub was backed up, as after an outage

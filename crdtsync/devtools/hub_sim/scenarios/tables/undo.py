@@ -7,12 +7,13 @@ from random import Random
 from typing import Any
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.scenario import Draft, Violation
+from crdtsync.devtools.hub_sim.scenario import Draft
 from crdtsync.devtools.hub_sim.scenarios.tables import base
 from crdtsync.devtools.hub_sim.scenarios.tables.application import RESERVED, Write
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, present_rows
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import NOTE, RELATED, SOURCE, Layout
 from crdtsync.devtools.hub_sim.scenarios.tables.two_way import BRANCH, draw_writes
+from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import Rejected, undo
 from crdtsync.hub.operations.selection import Selection
