@@ -51,7 +51,7 @@ from crdtsync.security.identity import EDGE, NODE, Identity
 
 if TYPE_CHECKING:
     from crdtsync.access.provider import Provider
-    from crdtsync.handles.batches import Operation
+    from crdtsync.handles.base import Operation
     from crdtsync.node.node import Node
 
 Run = Callable[..., Awaitable[Any]]

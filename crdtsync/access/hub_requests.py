@@ -15,7 +15,7 @@ from crdtsync.errors import CrdtsyncError
 from crdtsync.rows import values
 
 if TYPE_CHECKING:
-    from crdtsync.handles.batches import Operation
+    from crdtsync.handles.base import Operation
 
 COPY = "-copy"  # ends the id of a dead letter's copy, which exists while the letter is moved to its queue
 QUEUED = (  # the field that identifies a queue entry, the action, and the field with its target

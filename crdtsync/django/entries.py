@@ -18,8 +18,7 @@ from crdtsync.datatypes.entries import INCREMENT, REQUIRE
 from crdtsync.datatypes.registry import everything_under
 from crdtsync.django.plans import Exists, Plan, Read, Write
 from crdtsync.errors import ValueTooLarge
-from crdtsync.handles.base import Backend
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Backend, Operation
 from crdtsync.handles.key_calls import expiry_of
 from crdtsync.rows import keys, values
 from crdtsync.rows.amounts import check_step

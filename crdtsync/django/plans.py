@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from crdtsync.client.core import rpcs
 from crdtsync.client.sync.connection import Connection
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 from crdtsync.rows.keys import Place
 
 if TYPE_CHECKING:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from crdtsync.datatypes import expiry
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.errors import CrdtsyncError
-from crdtsync.handles.batches import Operation
 from crdtsync.kernels import HandleState, Writer
 from crdtsync.rows import times, values
 from crdtsync.rows.keys import Place
@@ -21,6 +20,7 @@ if TYPE_CHECKING:
 else:
     T = TypeVar("T")
 R = TypeVar("R")
+Operation = tuple[Verb, Place, Any]  # what a handle asks of its backend; the last part is the argument
 
 SLICE = 1000  # elements that an iteration fetches at a time
 

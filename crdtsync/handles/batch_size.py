@@ -6,7 +6,8 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import accumulate
 
-from crdtsync.handles.batches import OPERATION_BYTES, Operation
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import OPERATION_BYTES
 
 SHARE = 0.9  # of the limit that the advice uses, since the sizes are estimates
 

@@ -26,13 +26,13 @@ from weakref import ref
 from crdtsync.datatypes.registry import RECORDS
 from crdtsync.errors import BatchMisuse, BatchTooLarge, CrdtsyncError
 from crdtsync.handles.backoff import retry_insufficient
+from crdtsync.handles.base import Operation
 from crdtsync.handles.records import FAST
 from crdtsync.kernels import BatchState, fast_enter, fast_exit
 from crdtsync.rows import request_ids
 from crdtsync.rows.keys import REQUEST_MAX, Place, check_name
 from crdtsync.rows.txn import ELEMENT, ELEMENTS, Verb
 
-Operation = tuple[Verb, Place, Any]
 ASSIGN = RECORDS.assign
 DEFAULT_BUCKET = "default"
 OPERATION_BYTES = 64  # estimated size of an operation apart from its value; the store checks the real size

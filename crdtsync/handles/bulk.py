@@ -26,7 +26,7 @@ from crdtsync.rows.txn import Verb
 if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
-    from crdtsync.handles.batches import Operation
+    from crdtsync.handles.base import Operation
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
 
 T = TypeVar("T")

@@ -11,9 +11,8 @@ from crdtsync.datatypes.expiry import EXPIRE
 from crdtsync.datatypes.record import single
 from crdtsync.datatypes.registry import everything_under
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey, InvalidValue
-from crdtsync.handles.base import Backend, R, expiry_operations
+from crdtsync.handles.base import Backend, Operation, R, expiry_operations
 from crdtsync.handles.batch_size import fitting, size_of
-from crdtsync.handles.batches import Operation
 from crdtsync.handles.records import FAST, record_operations
 from crdtsync.handles.removal import KEYS_AT_ONCE, PrefixRemoval
 from crdtsync.kernels import batch_records, fast_key

@@ -4,20 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from enum import Enum
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.registry import RECORDS
 from crdtsync.errors import CrdtsyncError, InvalidKey, InvalidValue
+from crdtsync.handles.base import Backend, Operation
 from crdtsync.handles.conversion import dump_exactly, is_object, shown
 from crdtsync.kernels import FastRecords
 from crdtsync.rows import values
 from crdtsync.rows.keys import MAP, Place
 from crdtsync.rows.structs import fields_of
-
-if TYPE_CHECKING:
-    from crdtsync.handles.base import Backend
-    from crdtsync.handles.batches import Operation
 
 
 def _register_payload(backend: Backend, value: Any) -> bytes | None:

@@ -8,8 +8,7 @@ from contextlib import contextmanager
 from crdtsync.datatypes.registry import everything_under
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, removed_by
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey
-from crdtsync.handles.base import Backend
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Backend, Operation
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place, check_prefix
 

@@ -16,8 +16,7 @@ from crdtsync.rows import values
 from crdtsync.rows.keys import MAP, Place
 
 if TYPE_CHECKING:
-    from crdtsync.handles.base import Backend
-    from crdtsync.handles.batches import Operation
+    from crdtsync.handles.base import Backend, Operation
 
 Held = dict[str, Any]  # what a field holds now, as {type name: value}
 

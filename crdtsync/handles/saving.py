@@ -34,8 +34,7 @@ from crdtsync.rows.keys import MAP, Place, top
 from crdtsync.rows.times import Duration
 
 if TYPE_CHECKING:
-    from crdtsync.handles.base import Backend
-    from crdtsync.handles.batches import Operation
+    from crdtsync.handles.base import Backend, Operation
 
 
 class Lookup(NamedTuple):

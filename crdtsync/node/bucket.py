@@ -17,7 +17,8 @@ from crdtsync.datatypes.registry import DELETE, TYPES, everything_under, values_
 from crdtsync.datatypes.typeinfo import Reader
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey, InvalidValue
 from crdtsync.handles import Item, TypedAccessors
-from crdtsync.handles.batches import CURRENT, BatchScope, Operation, is_batched
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import CURRENT, BatchScope, is_batched
 from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_items, write_each
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.records import FAST

@@ -15,7 +15,8 @@ from msgspec.msgpack import encode
 
 from crdtsync.config import Config
 from crdtsync.errors import BatchMisuse, CrdtsyncError, MembershipMisuse, StartingOver
-from crdtsync.handles.batches import CURRENT, Operation
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import CURRENT
 from crdtsync.handles.records import FAST
 from crdtsync.kernels import Places, write_batch, write_request
 from crdtsync.node import receipts

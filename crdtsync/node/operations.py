@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.datatypes import bounded, expiry, ledger
 from crdtsync.datatypes.field_guard import FieldGuard
 from crdtsync.errors import CrdtsyncError
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 from crdtsync.handles.records import FAST
 from crdtsync.kernels import BY_FIELDS, row_covered
 from crdtsync.replication.peers import MEMBER

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.access import ANONYMOUS, RESERVED_BUCKETS, Principal
 from crdtsync.errors import JournalFailed, NotDurable
-from crdtsync.handles.batches import DEFAULT_BUCKET, Operation, check_request_id
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import DEFAULT_BUCKET, check_request_id
 from crdtsync.rows import txn, values
 from crdtsync.service.errors import Absent
 from crdtsync.service.interceptor import Interceptor

@@ -16,7 +16,8 @@ from crdtsync.access.policy import EVERYTHING, Scope
 from crdtsync.datatypes import cursor, import_receipts
 from crdtsync.datatypes.cursor import Cursor
 from crdtsync.errors import BadRequest, InvalidToken, ServerBusy, Unavailable
-from crdtsync.handles.batches import DEFAULT_BUCKET, Operation
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.handles.feed import BATCH_SIZE, ChangeBatch, ConsumerOptions
 from crdtsync.node.aio import WakeEvent, next_batch
 from crdtsync.node.consumer_lags import list_consumers

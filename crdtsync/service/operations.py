@@ -12,7 +12,8 @@ from crdtsync.config import ClusterSettings
 from crdtsync.datatypes import expiry, large_strings, lwwregister
 from crdtsync.datatypes.registry import BY_NAME, UNTYPED, VERBS
 from crdtsync.errors import BadRequest, BatchTooLarge, CrdtsyncError, ValueTooLarge
-from crdtsync.handles.batches import OPERATION_BYTES, Operation
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import OPERATION_BYTES
 from crdtsync.kernels import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE, operations_read
 from crdtsync.rows import txn, values
 from crdtsync.rows.amounts import STEP_MAX, check_step

@@ -15,7 +15,7 @@ import crdtsync
 from crdtsync import Node
 from crdtsync.datatypes.registry import BY_NAME, VERBS
 from crdtsync.errors import BatchMisuse, Closed, InvalidKey, WaitTimeout
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 from crdtsync.node.local import digest_of
 from crdtsync.rows.keys import top
 from crdtsync.storage.idempotency_table import DIGEST_BYTES

@@ -9,7 +9,7 @@ from crdtsync.client.core.effects import Steps
 from crdtsync.client.core.retry import Caller
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Item
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 

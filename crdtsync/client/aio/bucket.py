@@ -17,7 +17,8 @@ from crdtsync.datatypes.registry import DELETE, everything_under
 from crdtsync.datatypes.removal import DELETE_STEP
 from crdtsync.errors import BatchTooLarge, CrdtsyncError
 from crdtsync.handles import Item
-from crdtsync.handles.batches import CURRENT, Operation, is_batched
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import CURRENT, is_batched
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.removal import stepwise
 from crdtsync.query.live import AsyncLive

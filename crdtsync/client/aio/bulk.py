@@ -17,7 +17,7 @@ from crdtsync.datatypes.record import single
 from crdtsync.datatypes.registry import TYPES, everything_under
 from crdtsync.errors import BatchTooLarge, CrdtsyncError
 from crdtsync.handles import Item
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 from crdtsync.handles.bulk import ROWS, Backend, BulkCalls, column_of, operations_of, page_of
 from crdtsync.handles.key_calls import Records, expiry_of, places_of, updates_of
 from crdtsync.handles.removal import KEYS_AT_ONCE, PrefixRemoval

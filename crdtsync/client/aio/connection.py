@@ -14,7 +14,8 @@ from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.backoff import retry_insufficient_async
-from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope, Operation
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope
 
 T = TypeVar("T")
 

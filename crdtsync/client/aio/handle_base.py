@@ -14,8 +14,7 @@ from crdtsync.client.aio.backend import AsyncBackend
 from crdtsync.client.core import rpcs
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Backend, Handle
-from crdtsync.handles.base import R
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation, R
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 

@@ -12,7 +12,7 @@ from crdtsync.client.core.batching import RefusedBatch, WriteStreamState
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Instance
 from crdtsync.errors import BatchMisuse
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 
 
 class AsyncWriteStream(AsyncBucket):

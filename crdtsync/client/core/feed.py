@@ -9,7 +9,7 @@ from crdtsync.config import milliseconds
 from crdtsync.datatypes import cursor
 from crdtsync.datatypes.cursor import Cursor
 from crdtsync.errors import BadFrame, CrdtsyncError, Unreachable
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 from crdtsync.handles.feed import ChangeBatch, ConsumerInfo, ConsumerOptions, cursor_to_commit
 from crdtsync.rows import values
 from crdtsync.transport.pb import data_pb2 as pb

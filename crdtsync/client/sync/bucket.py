@@ -12,7 +12,8 @@ from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.datatypes.registry import DELETE, everything_under
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey
 from crdtsync.handles import Item, TypedAccessors
-from crdtsync.handles.batches import CURRENT, BatchScope, Operation, is_batched
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import CURRENT, BatchScope, is_batched
 from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_items, write_each
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.maps import H

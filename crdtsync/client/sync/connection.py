@@ -19,7 +19,7 @@ from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
 from crdtsync.client.core.rpcs import WriteResult
 from crdtsync.errors import CrdtsyncError
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 from crdtsync.rows.keys import Place
 
 T = TypeVar("T")

@@ -17,7 +17,8 @@ from crdtsync.client.core.nodes import Instance
 from crdtsync.client.sync.bucket import RemoteBucket
 from crdtsync.client.sync.connection import Connection, Pipeline
 from crdtsync.errors import BatchMisuse, Forked
-from crdtsync.handles.batches import BatchScope, Operation
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import BatchScope
 from crdtsync.handles.bulk import operations_of
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb

@@ -25,7 +25,7 @@ from crdtsync.rows.keys import MAP, SYSTEM, Place
 from crdtsync.rows.txn import BoundedTxn, Txn, Verb, arguments_of, first_live, put_value, rows_below, siblings
 
 if TYPE_CHECKING:
-    from crdtsync.handles.batches import Operation
+    from crdtsync.handles.base import Operation
     from crdtsync.node.light.collected import CollectedDeletions
     from crdtsync.node.local import LocalReplica
     from crdtsync.storage.txn import Txn as StoreTxn

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from crdtsync import errors
 from crdtsync.datatypes import uploads
 from crdtsync.datatypes.uploads import RECEIPTS, REFUSALS, Receipt, Refusal, Trace
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 from crdtsync.kernels import row_dead
 from crdtsync.node.light.collected import CollectedDeletions, NotLoaded
 from crdtsync.node.light.dated import DatedWrite

@@ -9,8 +9,7 @@ from msgspec import UNSET, Meta, Struct
 from crdtsync.datatypes import expiry, lwwregister
 from crdtsync.datatypes.registry import BY_NAME, DELETE, RECORDS, UNTYPED, VERBS
 from crdtsync.errors import FieldTypeError, InvalidValue
-from crdtsync.handles.base import expiry_operations
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation, expiry_operations
 from crdtsync.handles.records import field_operations, record_operations
 from crdtsync.node import Bucket
 from crdtsync.rows import jsonform, txn, values

@@ -13,7 +13,8 @@ from crdtsync.access import WRITE
 from crdtsync.datatypes.registry import BY_NAME, DELETE
 from crdtsync.datatypes.uploads import sender_of
 from crdtsync.errors import CrdtsyncError, FieldTypeError
-from crdtsync.handles.batches import DEFAULT_BUCKET, Operation
+from crdtsync.handles.base import Operation
+from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.handles.records import FAST
 from crdtsync.node import Bucket
 from crdtsync.node.light import REFUSING, Intake, Outcome, Write
