@@ -290,18 +290,24 @@ def test_the_hubs_folders_import_in_one_direction() -> None:
     ]
 
 
-def test_the_hubs_modules_have_no_import_cycle() -> None:
+def test_no_modules_import_each_other_in_a_cycle() -> None:
+    """Imports under `TYPE_CHECKING` and inside functions count too."""
+    paths = {dotted(path): path for path in modules() if path.name != "__main__.py"}
+
+    def module_of(name: str) -> str:
+        """A name in a package that is no module comes from that package's `__init__.py`."""
+        return name if name in paths or name.endswith("_native") else name.rpartition(".")[0]
+
+    graph = {me: {module_of(name) for kind, name in imports(path) if kind == "ours"} for me, path in paths.items()}
+    graph["hub"] = set()  # as in `hub_imports`, which follows its public names to their modules
+    for module, names in hub_imports().items():
+        graph[f"hub.{module}"] |= {f"hub.{name}" for name in names}
+    assert "node.query_source" in graph["node.node"]  # which only a function imports
     try:
-        TopologicalSorter(hub_imports()).prepare()
+        TopologicalSorter(graph).prepare()
     except CycleError as error:
         cycle = " imports ".join(reversed(error.args[1]))
         pytest.fail(f"{cycle}. Move the type down, or take a small protocol.")
-
-
-def test_the_redis_listeners_modules_have_no_import_cycle() -> None:
-    paths = (path for path in modules() if dotted(path).startswith("redis."))
-    graph = {dotted(path): {name for kind, name in imports(path) if kind == "ours"} for path in paths}
-    assert "redis.server" in list(TopologicalSorter(graph).static_order())
 
 
 def test_every_module_says_its_idea() -> None:

@@ -26,7 +26,7 @@ from crdtsync.errors import (
     WaitTimeout,
 )
 from crdtsync.handles import Item
-from crdtsync.handles.batches import Operation
+from crdtsync.handles.base import Operation
 from crdtsync.rows import request_ids
 from crdtsync.rows.keys import Place
 from crdtsync.transport.pb import data_pb2 as pb
