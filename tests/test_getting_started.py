@@ -10,7 +10,6 @@ import socket
 import subprocess
 import sys
 import sysconfig
-import time
 import urllib.request
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -18,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.running import call, environment
+from tests.system.integration import waiting
 
 pytestmark = pytest.mark.long
 
@@ -33,10 +33,7 @@ def free_port():
 
 
 def wait_for(read, is_right):
-    deadline = time.monotonic() + PATIENCE
-    while not is_right(found := read()):
-        assert time.monotonic() < deadline, found
-        time.sleep(0.3)
+    waiting.until(lambda: is_right(read()), PATIENCE, every=0.3, what=read)
 
 
 class Reader:

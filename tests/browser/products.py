@@ -1,9 +1,8 @@
-"""What the tests compare of a product, and how they wait for it."""
+"""What the tests compare of a product."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 PREFIX = "product:"
@@ -18,10 +17,3 @@ class Product(NamedTuple):
 def products_of(records: Iterable[tuple[str, Mapping[str, Any]]]) -> dict[str, Product]:
     """Return the products by SKU, from pairs of key and record."""
     return {key.removeprefix(PREFIX): Product(record.get("stock"), record.get("sold") or 0) for key, record in records}
-
-
-def eventually(read: Callable[[], Any], expected: Any = True) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while (found := read()) != expected and time.monotonic() < deadline:
-        time.sleep(0.1)
-    assert found == expected, f"{found} is not {expected}"

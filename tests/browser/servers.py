@@ -13,8 +13,9 @@ from urllib.request import Request, urlopen
 from crdtsync.devtools.demo.network import ProxyNetwork
 from crdtsync.devtools.ports import free_address
 from crdtsync.testing.identity_provider import IdentityProvider
-from tests.browser.products import PATIENCE, PREFIX, Product, eventually, products_of
+from tests.browser.products import PATIENCE, PREFIX, Product, products_of
 from tests.cli.running import READY, Process, call
+from tests.system.integration.waiting import eventually
 
 
 class Server:

@@ -24,9 +24,10 @@ from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.browser.devices import Browser, Till
 from tests.browser.journal import Journal, Kind
-from tests.browser.products import Product, eventually
+from tests.browser.products import Product
 from tests.browser.servers import Server, cluster
 from tests.cli.running import call
+from tests.system.integration.waiting import eventually
 
 pytestmark = pytest.mark.long
 

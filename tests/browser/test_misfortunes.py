@@ -10,8 +10,9 @@ from contextlib import closing
 import pytest
 
 from tests.browser.devices import Browser, Till
-from tests.browser.products import Product, eventually
+from tests.browser.products import Product
 from tests.browser.servers import cluster
+from tests.system.integration.waiting import eventually
 
 pytestmark = pytest.mark.long
 

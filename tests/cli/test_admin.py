@@ -10,8 +10,7 @@ import signal
 import subprocess
 import sys
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -30,6 +29,7 @@ from crdtsync.errors import BadFrame, Unreachable, WaitTimeout
 from crdtsync.transport.pb import admin_pb2 as admin
 from tests.cli.running import PATIENCE, Done, Process, call, command, environment, started
 from tests.node.test_rescue import put_counters
+from tests.system.integration.waiting import until
 
 SHORT_INTERVALS = ("--heartbeat-interval", "100ms", "--pull-interval", "100ms", "--collect-interval", "100ms")
 
@@ -64,13 +64,6 @@ def json_of(node: Process, *arguments: str) -> Any:
     return json.loads(done.out)
 
 
-def until(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.05)
-
-
 def states(node: Process) -> dict[str, str]:
     return {row["node"]: row["state"] for row in json_of(node, "members")}
 
@@ -78,7 +71,7 @@ def states(node: Process) -> dict[str, str]:
 @pytest.mark.long
 def test_status_has_text_and_json_output(first: Process, second: Process) -> None:
     assert run_on(second, "incr", "stock", "12").code == 0
-    until(lambda: json_of(first, "status")["peers"].get("beta", {}).get("lag") == {"default": 0})
+    until(lambda: json_of(first, "status")["peers"].get("beta", {}).get("lag") == {"default": 0}, PATIENCE)
     shown = run_on(first, "status")
     assert (shown.code, shown.err) == (0, "")
     rows = {line.split()[0]: line for line in shown.out.splitlines() if line}
@@ -125,10 +118,10 @@ def test_a_node_joins_leaves_and_stops(first: Process, second: Process, folder: 
         assert run_on(node, "leave").code == 2  # it is the only member
         joined = run_on(node, "join", first.addresses["peers"])
         assert joined == Done(0, "", "Node state: member.\n")
-        until(lambda: states(second).get("delta") == "member")
+        until(lambda: states(second).get("delta") == "member", PATIENCE)
         assert run_on(node, "incr", "from-delta").code == 0
         assert run_on(node, "leave").code == 0
-        until(lambda: states(second)["delta"] == "left")
+        until(lambda: states(second)["delta"] == "left", PATIENCE)
         assert run_on(second, "get", "from-delta", "--type", "pncounter").out == "1\n"
         refused = run_on(node, "incr", "late", "--timeout", "1")
         assert refused.code != 0 and refused.out == ""
@@ -155,7 +148,7 @@ def test_evicted_member_rejoins_with_a_rescue_file(first: Process, second: Proce
     peers = first.addresses["peers"]
     with started(folder / "c", "--name", "gamma", "--join", peers, *SHORT_INTERVALS) as node:
         assert run_on(node, "add", "tags", "seen").code == 0
-        until(lambda: run_on(first, "get", "tags").code == 0)
+        until(lambda: run_on(first, "get", "tags").code == 0, PATIENCE)
         assert node.end(signal.SIGKILL) == -signal.SIGKILL
     with crdtsync.open(folder / "c") as alone:  # writes that no peer receives
         alone.orset("tags").add(b"unheard")
@@ -163,9 +156,9 @@ def test_evicted_member_rejoins_with_a_rescue_file(first: Process, second: Proce
     assert run_on(first, "evict", "gamma").code == 2  # no terminal to confirm on
     assert run_on(first, "evict", "nobody", "--yes").code == 2
     assert run_on(first, "evict", "gamma", "--yes") == Done(0, "", "gamma was evicted.\n")
-    until(lambda: states(second)["gamma"] == "evicted")
+    until(lambda: states(second)["gamma"] == "evicted", PATIENCE)
     with started(folder / "c", "--join", peers, *SHORT_INTERVALS) as node:
-        until(lambda: states(second)["gamma"] == json_of(node, "status")["state"] == "member")
+        until(lambda: states(second)["gamma"] == json_of(node, "status")["state"] == "member", PATIENCE)
         (file,) = json_of(node, "rescue", "show")
         assert file["node"] == "other" and file["rows"] == 1 and "objects" not in file
         assert file["name"] in run_on(node, "rescue", "show").out
@@ -179,7 +172,7 @@ def test_evicted_member_rejoins_with_a_rescue_file(first: Process, second: Proce
         assert run_on(node, "rescue", "show") == Done(0, "", "There are no rescue files.\n")
         assert run_on(node, "rescue", "drop", file["name"], "--yes").code == 2
         assert node.end() == 0
-    until(lambda: run_on(first, "get", "tags", "--type", "orset").out == 'seen\n{"$bytes": "dW5oZWFyZA=="}\n')
+    until(lambda: run_on(first, "get", "tags", "--type", "orset").out == 'seen\n{"$bytes": "dW5oZWFyZA=="}\n', PATIENCE)
 
 
 @pytest.mark.long
@@ -187,7 +180,7 @@ def test_evict_from_a_minority_requires_force(folder: Path, tmp_path: Path) -> N
     with started(tmp_path / "x", "--name", "x", *SHORT_INTERVALS) as one:
         with started(tmp_path / "y", "--name", "y", "--join", one.addresses["peers"], *SHORT_INTERVALS) as other:
             other.end(signal.SIGKILL)
-        until(lambda: json_of(one, "status")["reachable"] == [])
+        until(lambda: json_of(one, "status")["reachable"] == [], PATIENCE)
         refused = run_on(one, "evict", "y", "--yes")
         assert refused.code == 1 and "force" in refused.err
         assert run_on(one, "evict", "y", "--yes", "--force").code == 0

@@ -8,7 +8,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 import zlib
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -38,6 +37,7 @@ from crdtsync.files.dump.source import Options, Source
 from crdtsync.files.table import Mark
 from tests.cli.conftest import Run
 from tests.cli.running import PATIENCE, Process, command, environment
+from tests.system.integration.waiting import until
 
 VALUES: list[Any] = [
     None, True, 1, 1.0, 2**70, -0.5, float("inf"), "text", "12", '"quoted"', "", "line\r\nbreak", "\r", b"\0\xff",
@@ -324,10 +324,8 @@ def interrupt_import(number: int, lines: list[bytes], fed: Callable[[], bool], *
     assert process.stdin is not None
     process.stdin.write(b"".join(lines))
     process.stdin.flush()
-    end = time.monotonic() + PATIENCE
-    while not fed():
-        assert process.poll() is None and time.monotonic() < end
-        time.sleep(0.01)
+    until(lambda: process.poll() is not None or fed(), PATIENCE)
+    assert fed()
     process.send_signal(number)
     process.wait(PATIENCE)
     _, err = process.communicate(timeout=PATIENCE)

@@ -7,7 +7,6 @@ import random
 import re
 import socket
 import threading
-import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
@@ -29,19 +28,11 @@ from crdtsync.errors import (
 )
 from crdtsync.node.engine_thread import EngineLoop
 from crdtsync.replication.sync.transfers import Transfers
+from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.slow
 
 DEADLINE = 30.0  # s
-
-
-def until(condition: Callable[[], Any], what: str = "") -> Any:
-    """Wait until a condition is truthy and return its value."""
-    deadline = time.monotonic() + DEADLINE
-    while not (value := condition()):
-        assert time.monotonic() < deadline, what or "the condition was never met"
-        time.sleep(0.005)
-    return value
 
 
 def converge(nodes: Iterable[Node]) -> None:
@@ -271,7 +262,7 @@ def test_tombstones_are_garbage_collected(cluster: Any) -> None:
     nodes[2].lwwregister("r").clear()
     converge(nodes)
     for node in nodes:
-        until(lambda node=node: node.local.store.buckets.get("default").scan(b"") == [], "tombstones remain")
+        until(lambda node=node: node.local.store.buckets.get("default").scan(b"") == [], what="tombstones remain")
     token = nodes[0].token()
     nodes[0].flag("f").enable()
     converge(nodes)
@@ -289,8 +280,8 @@ def test_a_token_survives_gc_on_members_that_saw_the_deletion(cluster: Any, open
     a.orset("s").add(1)
     token = a.token()
     a.orset("s").clear()
-    until(lambda: b.local.store.buckets.floor("default"), "nothing was collected")
-    until(lambda: a.local.store.buckets.floor("default"), "nothing was collected")
+    until(lambda: b.local.store.buckets.floor("default"), what="nothing was collected")
+    until(lambda: a.local.store.buckets.floor("default"), what="nothing was collected")
     for node in (a, b):
         with node.watch(after=token) as changes:
             change = changes.next(0)
@@ -555,7 +546,9 @@ def test_an_evicted_node_resyncs_and_keeps_its_unsent_writes(cluster: Any, open_
     a.evict("b", force=True)
     a.pncounter("c").increment(100)
     b = open_node("b", listen="127.0.0.1:0", join=[a.address])
-    until(lambda: b.status()["state"] == "member" and b.pncounter("c").value == 137, "the full resync did not finish")
+    until(
+        lambda: b.status()["state"] == "member" and b.pncounter("c").value == 137, what="the full resync did not finish"
+    )
     converge([a, b])
     assert (a.pncounter("c").value, a.orset("s").value, a.map("m").value) == (137, {"rescued"}, {"f": [1]})
     assert b.rescue.show() == []

@@ -21,8 +21,8 @@ from crdtsync.errors import BatchMisuse, ConsumerMisuse, InvalidToken, TokenTooO
 from crdtsync.node import consumer_lags, consumers
 from crdtsync.node import watcher as watching
 from crdtsync.testing import Cluster
-from tests.node.test_cluster import until
 from tests.node.test_watching import drain
+from tests.system.integration.waiting import until
 
 
 def collect(node: Node) -> None:
@@ -166,7 +166,7 @@ def test_a_consumer_moves_to_another_member_with_its_cursor(open_node: Any) -> N
     consumer.commit()
     a.delete(names[0])
     b.pncounter("k-new").increment()
-    until(lambda: b.local.store.buckets.floor("default"), "nothing was collected")
+    until(lambda: b.local.store.buckets.floor("default"), what="nothing was collected")
     batch = b.consumer("c", "k").next(0)
     assert not batch.snapshot
     assert {(change.key, change.deleted, change.node) for change in batch} == {
@@ -300,7 +300,7 @@ def test_a_started_snapshot_continues_on_a_member_that_could_stream():
         old.update_many({f"p:{number}": {"v": number} for number in range(6)})
         mirror(old, index)
         old.delete("p:0")
-        until(lambda: old.status()["counters"].get("rows_collected"), 30)
+        until(lambda: old.status()["counters"].get("rows_collected"), what=30)
         with crdtsync.open(None, join=old.address, **settings) as new:
             mirror(new, index, commit=False, batches=1)
             assert len(index) == 2

@@ -14,6 +14,7 @@ import pytest
 from crdtsync.node.engine_thread import LINK_HIGH, EngineLoop, Shortcut
 from crdtsync.replication.effects import Effect, Persist, Send
 from crdtsync.replication.messages import Bye, Credit
+from tests.system.integration.waiting import until
 
 LINK, DEADLINE = 1, 10.0  # s
 
@@ -48,13 +49,6 @@ def test_a_link_is_not_left_paused_when_the_engine_catches_up_first() -> None:
     assert loop.queues()["links_paused"] == 0
 
 
-def until(condition: Callable[[], object]) -> None:
-    end = time.monotonic() + DEADLINE
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.001)
-
-
 class Rig:
     """An engine loop with a shortcut. It is its own engine and driver, and the test's thread is the transport's."""
 
@@ -76,7 +70,7 @@ class Rig:
     def settle(self) -> None:
         """Wait until the engine thread is idle."""
         self.loop.call(lambda now, wall: None)
-        until(lambda: not self.loop._turn.locked())
+        until(lambda: not self.loop._turn.locked(), DEADLINE)
 
     def call_soon(self, call: Callable[[], None]) -> None:
         self.soon.append(call)
@@ -172,7 +166,7 @@ def test_answers_that_can_wait_leave_together(rig: Rig, cause: str) -> None:
 def test_a_light_message_does_not_overtake_a_queued_one(rig: Rig) -> None:
     with rig.loop._turn:  # the engine thread takes the first message from the inbox, and cannot handle it yet
         rig.deliver("heavy")
-        until(rig.loop._inbox.empty)
+        until(rig.loop._inbox.empty, DEADLINE)
     rig.deliver("a")
     rig.settle()
     assert [what for what, _ in rig.log] == ["heavy", "a"]
@@ -189,14 +183,14 @@ def test_the_transport_thread_does_not_wait_for_the_store(rig: Rig) -> None:
 def test_a_sync_and_the_messages_after_it_are_left_to_the_engine_thread(rig: Rig) -> None:
     rig.on_receive = lambda: rig.effects.extend([Persist(), Send(LINK, Bye(reason=""))])
     rig.deliver("a")
-    until(lambda: len(rig.log) == 3)
+    until(lambda: len(rig.log) == 3, DEADLINE)
     assert rig.log == [("a", True), (Persist, False), (Send, False)]
 
 
 def test_a_timer_set_on_the_transport_thread_wakes_the_engine_thread(rig: Rig) -> None:
     rig.on_receive = lambda: setattr(rig, "wakeup", time.monotonic())
     rig.deliver("a")
-    until(lambda: ("tick", False) in rig.log)
+    until(lambda: ("tick", False) in rig.log, DEADLINE)
     assert rig.log[0] == ("a", True)
 
 

@@ -17,8 +17,8 @@ from crdtsync import Change, Node, handles
 from crdtsync.errors import Closed, SignalMisuse
 from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.wal.journal import SyncPoint
-from tests.node.test_cluster import until
 from tests.storage.interrupting import interrupted
+from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -182,8 +182,8 @@ def test_a_signal_handler_may_close_the_node(open_node: Any, monkeypatch: pytest
     node.pncounter("c").increment()
     with node._store.lock:
         node.close()
-    until(lambda: node.closed, "not closed after the write")
-    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "still closing")
+    until(lambda: node.closed, what="not closed after the write")
+    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), what="still closing")
     again = open_node("a")
     assert again.pncounter("c").value == 1
     stop = again._network.stop
@@ -204,8 +204,8 @@ def test_a_finalizer_may_close_the_node_on_a_background_thread(
         owner, method = (node._store.wal, "prepare") if thread == "flusher" else (node._store, "checkpoint")
         monkeypatch.setattr(owner, method, node.close)
         node.pncounter("c").increment()
-    until(lambda: node.closed, "not closed")
-    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "still closing")
+    until(lambda: node.closed, what="not closed")
+    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), what="still closing")
     assert open_node("a").pncounter("c").value == (thread != "engine")
 
 
@@ -222,8 +222,8 @@ def test_a_signal_handler_may_close_the_node_during_a_sync_or_backup(
     else:
         with suppress(Closed):
             node.backup(tmp_path / "all.backup", progress=lambda done, total: node.close())
-    until(lambda: node.closed, "not closed after the call")
-    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "still closing")
+    until(lambda: node.closed, what="not closed after the call")
+    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), what="still closing")
     assert open_node("a").pncounter("c").value == 1
 
 

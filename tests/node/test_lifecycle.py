@@ -21,8 +21,8 @@ from crdtsync.config import make_config
 from crdtsync.errors import Closed, ConfigError, CrdtsyncError, Forked, StoreInUse
 from crdtsync.node.status import _text
 from crdtsync.rows import values
-from tests.node.test_cluster import until
 from tests.platforms.marks import needs
+from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -301,7 +301,7 @@ def test_an_open_cancelled_as_its_loop_ends_leaves_nothing_open(tmp_path: Path) 
         return True
 
     asyncio.run(main())
-    until(opens, "the node is still open")
+    until(opens, what="the node is still open")
 
 
 def test_status_describes_a_value_that_cannot_be_printed() -> None:
@@ -316,9 +316,8 @@ def test_close_completes_when_its_task_is_cancelled(open_node: Any) -> None:
     async def main() -> None:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
         busy = asyncio.create_task(asyncio.to_thread(release.wait, 20))
-        await asyncio.sleep(0.01)
         closing = asyncio.create_task(node.aio.close())
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(0)  # both tasks run up to their first wait
         closing.cancel()
         await asyncio.gather(closing, return_exceptions=True)
         release.set()

@@ -12,8 +12,9 @@ from crdtsync.errors import CrdtsyncError, DiskFull, MembershipMisuse
 from crdtsync.replication import peers as states
 from crdtsync.storage.sync.rescue_file import encode_rescue, rescue_name
 from tests.node.held_rescues import hold_rescue_files
-from tests.node.test_cluster import converge, until
+from tests.node.test_cluster import converge
 from tests.storage.helpers import add, bucket_of, increment, open_store, publish, pull, set_values
+from tests.system.integration.waiting import until
 
 NAME = rescue_name(1, 1)
 FAST_GC = {"collect_interval": 0.01, "max_clock_skew_warn": 0.01, "max_clock_skew_alarm": 0.02}  # drops marks early
@@ -110,7 +111,7 @@ def collect_all(node: Node) -> None:
     before = node.status()["counters"].get("rows_collected", 0)
     node.lwwregister("last").set(1)
     node.lwwregister("last").clear()
-    until(lambda: collected(node, before + 1), "nothing was collected")
+    until(lambda: collected(node, before + 1), what="nothing was collected")
 
 
 def test_two_replays_of_one_file_count_once(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -130,7 +131,7 @@ def test_two_replays_of_one_file_count_once(open_node: Any, monkeypatch: pytest.
     def held(*arguments: Any) -> None:
         if threading.current_thread() is second:
             arrived.set()
-            until(lambda: collected(node, 2), "the marks were not collected")
+            until(lambda: collected(node, 2), what="the marks were not collected")
         elif second.ident is None:
             second.start()
             arrived.wait(0.3)  # s; expected to time out
@@ -190,7 +191,7 @@ def evict_and_resync(open_node: Any, a: Node, alone: Any) -> Node:
     until(lambda: a.status()["reachable"] == [])
     a.evict("b", force=True)
     b = open_node("b", listen="127.0.0.1:0", join=[a.address])
-    until(lambda: b.status()["state"] == "member" and b.rescue.names(), "the full resync did not finish")
+    until(lambda: b.status()["state"] == "member" and b.rescue.names(), what="the full resync did not finish")
     return b
 
 

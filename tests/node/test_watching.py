@@ -17,6 +17,7 @@ from crdtsync.rows.txn import SLICE
 from tests.node.listeners import listener_count
 from tests.platforms.marks import needs
 from tests.storage.helpers import PART, add, open_store, publish
+from tests.system.integration.waiting import until_async
 
 
 def drain(watcher: Any) -> list[Change]:
@@ -274,8 +275,7 @@ def test_many_async_watchers_end_with_the_node(open_node: Any) -> None:
             await event.wait()
         node.flag("f").enable()
         await asyncio.sleep(0)
-        while any(watcher.pending for watcher in node.notifier.watchers):
-            await asyncio.sleep(0.001)
+        await until_async(lambda: not any(watcher.pending for watcher in node.notifier.watchers))
         await node.aio.close()
         return await asyncio.gather(*tasks)
 

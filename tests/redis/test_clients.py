@@ -96,7 +96,7 @@ def test_web_frameworks_at_two_sites(sites, site):
     python = installed("redis-frameworks") / "bin/python"
     if not python.exists():
         absent(f"Django and Flask-Session are not installed ({ADVICE})")
-    assert run(python, PROGRAMS / site, *sites) == "done\n"
+    assert run(python, PROGRAMS / site, *sites, PYTHONPATH=str(Path(__file__).parents[2])) == "done\n"
 
 
 @pytest.mark.long

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import queue
 import threading
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -14,13 +12,7 @@ from crdtsync.errors import JournalFailed, TableFailed
 from crdtsync.storage.background import BUSY_INTERVALS, Background
 from crdtsync.storage.table import lmdb_kv
 from tests.storage.helpers import add, bucket_of, check_invariants, increment, open_store, publish, pull, rows_of
-
-
-def wait_for(condition: Callable[[], bool], seconds: float = 20.0) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, "timed out waiting for the condition"
-        time.sleep(0.005)
+from tests.system.integration.waiting import until
 
 
 def test_writes_become_durable_and_reach_the_table(tmp_path: Path) -> None:
@@ -28,8 +20,8 @@ def test_writes_become_durable_and_reach_the_table(tmp_path: Path) -> None:
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: store.buckets.synced_clock("default") == {0: 1})
-    wait_for(lambda: bucket_of(store).rows == 1)
+    until(lambda: store.buckets.synced_clock("default") == {0: 1})
+    until(lambda: bucket_of(store).rows == 1)
     background.stop()
     background.stop()
     store.close()
@@ -44,8 +36,8 @@ def test_received_rows_become_durable_and_the_flusher_then_rests(tmp_path: Path,
     for number in range(5):
         peer.transact("default", lambda txn, number=number: add(txn, "s", number))
         pull(store, peer)
-        wait_for(lambda: store.buckets.synced_clock("default") == peer.buckets.clock("default"))
-    wait_for(lambda: not store.wal.is_polled and not store.wal.appended.up)
+        until(lambda: store.buckets.synced_clock("default") == peer.buckets.clock("default"))
+    until(lambda: not store.wal.is_polled and not store.wal.appended.up)
     background.stop()
     store.close()
     peer.close()
@@ -63,11 +55,11 @@ def test_a_local_write_does_not_wait_as_received_rows_do(tmp_path: Path, monkeyp
     receive(1)
     background = Background(store)
     background.start()
-    wait_for(lambda: store.wal.synced_record == store.wal.last_record)
+    until(lambda: store.wal.synced_record == store.wal.last_record)
     receive(2)
     assert store.wal.is_polled and not store.wal.appended.up
     store.transact("default", lambda txn: add(txn, "s", 3))
-    wait_for(lambda: store.wal.synced_record == store.wal.last_record)
+    until(lambda: store.wal.synced_record == store.wal.last_record)
     background.stop()
     store.close()
     peer.close()
@@ -82,7 +74,7 @@ def test_memory_is_released_when_writes_pause(tmp_path: Path, monkeypatch: pytes
     assert store.core.table.has_excess_memory() and rows_of(store) == rows  # reading opens a snapshot
     background = Background(store)
     background.start()
-    wait_for(lambda: not store.core.table.has_excess_memory())
+    until(lambda: not store.core.table.has_excess_memory())
     assert rows_of(store) == rows
     background.stop()
     store.close()
@@ -136,7 +128,7 @@ def test_failed_checkpoint_is_retried(tmp_path: Path) -> None:
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: bucket_of(store).rows == 1)
+    until(lambda: bucket_of(store).rows == 1)
     assert failures and store.counters["table_failed"] == 1
     background.stop()
     store.close()
@@ -155,7 +147,7 @@ def test_backup_expires_on_time_while_checkpoints_fail(tmp_path: Path, monkeypat
     store.transact("default", lambda txn: add(txn, "s", 1))
     background = Background(store)
     background.start()
-    wait_for(lambda: cut.closed)
+    until(lambda: cut.closed)
     assert store.counters["table_failed"] > 0
     background.stop()
     store.core.table.commit = commit  # type: ignore[method-assign]
@@ -174,7 +166,7 @@ def test_unexpected_error_is_counted_and_the_thread_survives(tmp_path: Path) -> 
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: bucket_of(store).rows == 1)
+    until(lambda: bucket_of(store).rows == 1)
     assert store.counters["background_failed"] == 1
     background.stop()
     store.close()
@@ -187,7 +179,7 @@ def test_failed_wal_rejects_writes_and_stop_still_works(tmp_path: Path) -> None:
     with store.lock:
         store.wal.journal.fail(OSError(5, "Input/output error"))
     store.wal.appended.set()
-    wait_for(lambda: store.counters["journal_failed"] > 0)
+    until(lambda: store.counters["journal_failed"] > 0)
     try:
         store.transact("default", lambda txn: add(txn, "s", 1))
         raise AssertionError("the write was accepted")
@@ -204,7 +196,7 @@ def test_durability_os_syncs_with_checkpoints_only(tmp_path: Path) -> None:
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: store.buckets.synced_clock("default") == {0: 1})
+    until(lambda: store.buckets.synced_clock("default") == {0: 1})
     background.stop()
     assert not cuts
     store.close()
@@ -239,7 +231,7 @@ def test_next_segment_is_preallocated_while_writes_continue(tmp_path: Path) -> N
     background.start()
     for number in range(300):
         store.transact("default", lambda txn, number=number: add(txn, "s", "x" * 300 + str(number)))
-    wait_for(lambda: store.wal.synced_record == store.wal.last_record and not store.wal.journal.wants_spare())
+    until(lambda: store.wal.synced_record == store.wal.last_record and not store.wal.journal.wants_spare())
     background.stop()
     store.abandon()
     assert (tmp_path / "s" / "journal" / "spare").exists() is False
@@ -355,6 +347,6 @@ def test_sync_is_retried_after_an_unexpected_error(tmp_path: Path, monkeypatch: 
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: store.wal.synced_record == store.wal.last_record, 30.0)
+    until(lambda: store.wal.synced_record == store.wal.last_record, 30.0)
     background.stop()
     store.close()

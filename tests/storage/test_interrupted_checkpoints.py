@@ -31,7 +31,7 @@ from tests.storage.helpers import (
     state_of,
 )
 from tests.storage.interrupting import Interrupted, interrupted, raising_signal
-from tests.storage.test_background import wait_for
+from tests.system.integration.waiting import until
 
 NAMES = ("a", "b")
 
@@ -112,7 +112,7 @@ def test_checkpoint_interrupted_in_its_final_lock_wait_wakes_the_next_one() -> N
     def meanwhile() -> list[str]:
         del disk.list  # type: ignore[method-assign]
         waiting.start()
-        wait_for(lambda: bool(store.core.changed._waiters))  # type: ignore[attr-defined]
+        until(lambda: bool(store.core.changed._waiters))  # type: ignore[attr-defined]
         holder.start()
         taken.wait()
         return disk.list()

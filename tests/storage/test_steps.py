@@ -38,7 +38,7 @@ from tests.storage.helpers import (
     state_of,
 )
 from tests.storage.interrupting import interrupted
-from tests.storage.test_background import wait_for
+from tests.system.integration.waiting import until
 
 DATABASES = ("a", "b", META, redo.REDO)
 ROWS = 150
@@ -238,7 +238,7 @@ def test_backup_waits_for_the_steps_of_a_checkpoint_that_follows_its_own(monkeyp
         if pending(table) == 2:
             monkeypatch.setattr(store.checkpointer, "checkpoint", lambda: False)  # its own has just ended
             backup.start()
-            wait_for(lambda: bool(store.core.changed._waiters or found))  # type: ignore[attr-defined]
+            until(lambda: bool(store.core.changed._waiters or found))  # type: ignore[attr-defined]
 
     table.before_commit = start_backup
     store.checkpoint()

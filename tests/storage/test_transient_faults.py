@@ -33,9 +33,9 @@ from tests.storage.helpers import (
     state_of,
 )
 from tests.storage.interrupting import Interrupted
-from tests.storage.test_background import wait_for
 from tests.storage.test_damage import damaged_pair, repair
 from tests.storage.test_wal_sync import SMALL, SlowDisk
+from tests.system.integration.waiting import until
 
 SEGMENT = 1 << 16
 
@@ -94,9 +94,9 @@ def test_flusher_survives_a_segment_creation_failure(tmp_path: Path, monkeypatch
     background.start()
     with no_new_files(monkeypatch, errno.EMFILE):
         store.transact("default", lambda txn: set_register(txn, "r", "x" * (SEGMENT // 2)))
-        wait_for(lambda: store.counters["journal_failed"] > 0)
+        until(lambda: store.counters["journal_failed"] > 0)
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: store.wal.synced_record == store.wal.last_record and not store.wal.journal.wants_spare())
+    until(lambda: store.wal.synced_record == store.wal.last_record and not store.wal.journal.wants_spare())
     background.stop()
     store.close()
 

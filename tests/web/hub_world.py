@@ -11,16 +11,12 @@ from crdtsync.hub.operations import description, views
 from crdtsync.hub.store.state import State
 from tests.hub import fakes
 from tests.hub.test_operations import FILE
-from tests.system.integration import waiting
-
-
-def until(condition):
-    waiting.until(condition, 60)
+from tests.system.integration.waiting import until
 
 
 def first(rows):
     """The first row of a view, once it has one."""
-    until(lambda: any(rows()))
+    until(lambda: any(rows()), 60)
     return next(rows())
 
 
@@ -32,7 +28,7 @@ class World(NamedTuple):
 
     def add(self, key, name="Kettle"):
         self.systems["erp"].put(key, name=name, price="10.00", weight=1)
-        until(lambda: self.systems["shop"].get(key) and self.systems["cache"].get(key))
+        until(lambda: self.systems["shop"].get(key) and self.systems["cache"].get(key), 60)
 
     def conflict(self, key, name="Kettle"):
         """Add a product, and raise its price from 10.00 to 99, which needs a review."""
@@ -50,7 +46,7 @@ class World(NamedTuple):
         cache.answer = lambda write: Result("rejected", reason) if write.key == key else None
         self.systems["erp"].put(key, name="Teapot", price="5")
         letter = first(lambda: views.dead_letters(self.store, key=key))
-        until(lambda: self.systems["shop"].get(key))
+        until(lambda: self.systems["shop"].get(key), 60)
         cache.answer = lambda write: None
         return letter
 

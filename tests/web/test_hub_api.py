@@ -12,7 +12,8 @@ from crdtsync.access import guard_of
 from crdtsync.access.policy import Rule
 from crdtsync.hub.operations import views
 from crdtsync.testing import Cluster
-from tests.web.hub_world import first, hub_world, token_for, until
+from tests.system.integration.waiting import until
+from tests.web.hub_world import first, hub_world, token_for
 from tests.web.serving import served
 
 
@@ -71,9 +72,9 @@ def test_the_views(world, api):
     assert not items(api, "dead-letters", kind="delivery") + items(api, "conflicts", since="2999-01-01T00:00:00Z")
     assert {row["system"] for row in items(api, "sync-state", key="A")} == {"erp", "shop", "cache"}
     assert ok(api.get("hub/why/product:B%2F1%20%3F"))["fields"][1]["conflict"] == conflict["id"]
-    until(lambda: items(api, "events", correlation=conflict["correlation"]))
+    until(lambda: items(api, "events", correlation=conflict["correlation"]), 60)
     assert items(api, "events", correlation=conflict["correlation"])[0]["records"] == ["product:B/1 ?"]
-    until(lambda: sum(row["errors"] for row in items(api, "metrics", system="erp")) == 1)
+    until(lambda: sum(row["errors"] for row in items(api, "metrics", system="erp")) == 1, 60)
     assert sum(day["errors"] for day in ok(api.get("hub/report"))["trend"]) == 1
     assert ok(api.get("hub/report", params={"day": "2001-01-01"}))["read"] == 0
     activity = ok(api.get("hub/activity", params={"minutes": 10}))
@@ -134,14 +135,14 @@ def test_actions_need_the_permission_and_are_audited_in_the_callers_name(world, 
     api.headers["Authorization"] = f"Bearer {dana}"
     done = act(f"conflicts/{conflict['id']}/resolve?wait=30", {"text": "12.50", "reason": "A private remark"})
     assert (done["status"], done["by"], done["value"]) == ("resolved", "dana", "12.50")
-    until(lambda: world.systems["shop"].get("B", "price") == Decimal("12.5"))
+    until(lambda: world.systems["shop"].get("B", "price") == Decimal("12.5"), 60)
     assert act("dead-letters/replay?wait=30", {"ids": [delivery["id"]]})["items"][0]["status"] == "replayed"
     assert act("dead-letters/drop", {"ids": [event["id"]]}) == {"dropped": 1}
     assert act("flows/cache.product/pause") == act("flows/cache/resume") == {"flows": ["cache.product"]}
     assert act("flows/cache.product/backfill")["items"][0]["direction"] == "out"
     assert act("flows/erp/verify?wait=0")["items"][0]["flow"] == "erp.product"
     assert act("entities/product/forget?wait=30", {"key": "A"})["items"][0]["status"] == "erased"
-    until(lambda: "hub.forget" in api.get("audit").text)
+    until(lambda: "hub.forget" in api.get("audit").text, 60)
     log = api.get("audit", params={"user": "dana", "action": "hub."})
     assert [(row["action"], row["target"]) for row in reversed(ok(log)["records"])] == [
         ("hub.resolve", conflict["id"]), ("hub.replay", delivery["id"]), ("hub.drop", event["id"]),
@@ -155,7 +156,7 @@ def test_actions_need_the_permission_and_are_audited_in_the_callers_name(world, 
 def test_history_has_stable_pages_and_undo_needs_the_permission_and_is_audited(world, api):
     def rename(name):
         world.systems["erp"].put("A", name=name)
-        until(lambda: world.systems["shop"].get("A", "title") == name)
+        until(lambda: world.systems["shop"].get("A", "title") == name, 60)
 
     for name in ("Pot", "Secret pan"):
         rename(name)
@@ -177,11 +178,11 @@ def test_history_has_stable_pages_and_undo_needs_the_permission_and_is_audited(w
     done = ok(api.post("hub/undo?wait=30", json=body))["undo"]
     assert (done["status"], done["by"], done["fields"]) == ("done", "dana", 1)
     assert ok(api.get(f"hub/undo/{done['id']}")) == done
-    until(lambda: world.systems["erp"].get("A", "name") == "Pot")
+    until(lambda: world.systems["erp"].get("A", "name") == "Pot", 60)
     assert ok(api.post("hub/undo", json=body))["undo"] is None
     older = items(api, "history", key="A", field="title", cursor=page["cursor"])
     assert [row["fields"][0]["new"] for row in older] == ["Pot", "Kettle"]
-    until(lambda: done["id"] in api.get("audit").text)
+    until(lambda: done["id"] in api.get("audit").text, 60)
     log = api.get("audit", params={"user": "dana", "action": "hub.undo"})
     assert done["id"] in [row["target"] for row in ok(log)["records"]]
     assert "private" not in log.text and "Secret" not in log.text
@@ -199,7 +200,7 @@ def test_personal_data_is_masked_and_a_new_value_is_encrypted(world, api):
     with served(world.node) as without_key:
         assert "personal data" in without_key.post(resolve, json=body).json()["error"]["message"]
     assert ok(api.post(resolve, json=body))["value"] == "***"
-    until(lambda: world.systems["crm"].get("7", "email") == "new@example.org")
+    until(lambda: world.systems["crm"].get("7", "email") == "new@example.org", 60)
     for path in ("conflicts", "dead-letters", "events", "sync-state", "why/customer:7", "history?key=7"):
         text = str(ok(api.get(f"hub/{path}")))
         assert "customer" in text and "example.org" not in text and "pii:" not in text
@@ -210,15 +211,15 @@ def test_a_node_that_runs_no_hub_resolves_a_conflict(tmp_path):
     with Cluster(2) as cluster, hub_world(cluster[0], tmp_path) as world, served(cluster[1]) as api:
         conflict = world.conflict("B")
         path = f"hub/conflicts/{conflict['id']}"
-        until(lambda: api.get(path).status_code == 200)
+        until(lambda: api.get(path).status_code == 200, 60)
         assert ok(api.post(f"{path}/resolve?wait=30", json={"side": "erp", "reason": "Right"}))["status"] == "resolved"
-        until(lambda: world.systems["shop"].get("B", "price") == 99)
+        until(lambda: world.systems["shop"].get("B", "price") == 99, 60)
 
 
 def test_an_edit_is_typed_checked_and_audited(api, world):
     world.systems["crm"].put("c", email="ann@example.com", age=30)
     bucket = world.node.bucket("shop")
-    until(lambda: bucket.get("customer:c"))
+    until(lambda: bucket.get("customer:c"), 60)
     assert items(api, "entities")[1]["fields"][0]["locked"] == "personal data"
 
     def edit(record, **fields):
@@ -238,7 +239,7 @@ def test_an_edit_is_typed_checked_and_audited(api, world):
     assert edit("customer:c", age="31").status_code == 403
     api.headers["Authorization"] = f"Bearer {token_for(world.node, 'will', 'writer', 'auditor')}"
     assert edit("customer:c", age="31").status_code == 204
-    until(lambda: world.systems["crm"].get("c", "age") == 31)
+    until(lambda: world.systems["crm"].get("c", "age") == 31, 60)
     assert [row["target"] for row in ok(api.get("audit"))["records"] if row["action"] == "hub.edit"] == ["customer:c"]
 
 
@@ -283,7 +284,7 @@ def test_a_correction_keeps_types_and_loses_no_letter(api, world):
     failed = ok(correct(letter["id"], json.dumps(letter["payload"] | {"price": "cheap"})))
     assert (failed["status"], [row["id"] for row in items(api, "dead-letters")]) == ("failed", [failed["id"]])
     assert ok(correct(failed["id"], json.dumps(letter["payload"] | {"price": 7})))["status"] == "replayed"
-    until(lambda: world.systems["shop"].get("Q"))
+    until(lambda: world.systems["shop"].get("Q"), 60)
     expected = {"title": date(2026, 3, 1), "price": Decimal(7), "weight": Decimal("1.50")}
     assert (world.node.bucket("shop").get("product:Q"), items(api, "dead-letters")) == (expected, [])
     world.systems["forms"].put("c", email="ann@example.com", age="old")

@@ -6,7 +6,6 @@ import random
 import shutil
 import signal
 import socket
-import time
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -16,23 +15,13 @@ import pytest
 from tests.cli.running import READY, Process, call, started
 from tests.hub.repeating import repeating
 from tests.security.support import node_pair, write
+from tests.system.integration.waiting import until
 from tests.test_encryption import key_pair
 
 # Each test runs several hubs that fail over within seconds.  Two such tests at once would starve them.
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("workers")]
 ALL = "SELECT id, name FROM items ORDER BY id"
-SECONDS = 90
 ROWS = 200
-
-
-def until(condition, seconds=SECONDS):
-    """It polls slowly, since each look is a command or a query."""
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        if found := condition():
-            return found
-        time.sleep(0.25)
-    raise AssertionError(f"not within {seconds} s")
 
 
 class Shop:
@@ -54,7 +43,7 @@ class Shop:
 
     def until_right(self):
         expected = sorted(self.expected.items())
-        until(lambda: list(self.a.rows(ALL)) == list(self.b.rows(ALL)) == expected)
+        until(lambda: list(self.a.rows(ALL)) == list(self.b.rows(ALL)) == expected, 90)
 
     def load(self):
         """Inserts and edits go on during the block. Each row is edited in one database, so the outcome is known."""
@@ -82,7 +71,7 @@ def run(directory, *arguments):
 
 def settled(directory):
     try:
-        return until(lambda: (workers := run(directory, "workers"))["settled"] and workers["each"])
+        return until(lambda: (workers := run(directory, "workers"))["settled"] and workers["each"], 90)
     except AssertionError as error:
         raise AssertionError(call("status", "--node", str(directory)).out) from error
 
@@ -128,7 +117,7 @@ def test_workers_come_go_and_are_killed_under_load_with_mutual_tls(shop, tmp_pat
             assert call("workers", "1", "--wait", "0.5", "--node", str(data)).code in (0, 3)
             children = [worker["pid"] for worker in run(data, "workers")["each"][1:]]
             node.end(signal.SIGKILL)  # in the middle of that change
-            until(lambda: not any(map(is_running, children)))
+            until(lambda: not any(map(is_running, children)), 90)
     with shop.node(data, "--workers", "2", *tls) as node:
         with shop.load():
             assert shares(settled(data)) == [4]  # the setting is the same as before, so the command lasts
@@ -137,7 +126,7 @@ def test_workers_come_go_and_are_killed_under_load_with_mutual_tls(shop, tmp_pat
             last = run(data, "workers", "2")["each"]
         shop.until_right()
         assert {row["drift"] for row in run(data, "hub", "verify")["flows"]} == {0}
-        until(lambda: hub_state(data) == "healthy")
+        until(lambda: hub_state(data) == "healthy", 90)
         for key in range(1, 9):
             assert shop.expected[key] in str(run(data, "hub", "why", f"item:{key}"))
         assert node.end() == 0 and not is_running(last[1]["pid"])
@@ -162,14 +151,14 @@ def test_a_worker_that_is_down_shows_and_a_backup_has_its_partitions(shop, tmp_p
 
         shutil.move(data / "workers" / "2", tmp_path / "away")
         os.kill(child["pid"], signal.SIGKILL)
-        until(lambda: "is missing" in readiness(node))
+        until(lambda: "is missing" in readiness(node), 90)
         assert "is missing" in call("status", "--node", str(data)).out
         doctor = call("doctor", "--node", str(data))
         assert doctor.code and f"{child['name']} is down" in doctor.out
         assert call("backup", "create", str(data), str(later)).code and not list(tmp_path.glob("later*"))
         shutil.move(tmp_path / "away", data / "workers" / "2")
         with shop.load():
-            until(lambda: readiness(node) == "ok\n")
+            until(lambda: readiness(node) == "ok\n", 90)
         shop.until_right()
         assert node.end() == 0
 
@@ -203,7 +192,7 @@ def test_a_machine_holds_only_some_partitions_and_never_gives_up_the_last_copy(s
         with shop.node(two, *joining, "--partitions", "2,3", "--workers", "2") as other:
             with shop.load():
                 assert sorted(worker["partitions"] for worker in settled(two)) == [[2], [3]]
-                until(lambda: settled(one)[0]["partitions"] == [0, 1])
+                until(lambda: settled(one)[0]["partitions"] == [0, 1], 90)
             shop.until_right()
             assert other.end() == 0
 
@@ -225,7 +214,7 @@ def test_a_machine_is_down_is_evicted_with_its_worker_and_comes_back(shop, tmp_p
                 assert call("rescue", "drop", file["name"], "--yes", "--node", str(two / "workers" / "2")).code == 0
             assert other.end() == 0
         with started(two, *flags) as other:  # neither the hub nor the workers
-            until(lambda: len(settled(two)) == 1)
+            until(lambda: len(settled(two)) == 1, 90)
             assert sum(name.startswith("~partition-") for name in run(two, "buckets", "show")["own"]["buckets"]) == 8
             assert other.end() == 0
         shop.until_right()
@@ -263,6 +252,6 @@ def test_workers_take_a_reloaded_file_under_load_and_keep_running(shop, tmp_path
             done = call("hub", "reload", "--node", str(data))
         assert done.code == 0 and "Changed `fields.note` of the entity item." in done.out, done
         shop.a.run(f"UPDATE items SET note = 'new' WHERE id <= {ROWS}")
-        until(lambda: list(shop.b.rows("SELECT count(note) FROM items")) == [(ROWS,)])
+        until(lambda: list(shop.b.rows("SELECT count(note) FROM items")) == [(ROWS,)], 90)
         shop.until_right()
         assert [worker["pid"] for worker in settled(data)] == [worker["pid"] for worker in before]

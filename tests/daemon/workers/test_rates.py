@@ -10,10 +10,11 @@ import pytest
 
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.cli.running import started
-from tests.daemon.workers.test_processes import hub_state, settled, shares, until
+from tests.daemon.workers.test_processes import hub_state, settled, shares
 from tests.hub.connectors.shopify_support import stand_in
 from tests.hub.derived.queries import entity
 from tests.hub.helpers import flow
+from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 PRICES = "CREATE TABLE prices (id integer PRIMARY KEY, cents integer)"
@@ -62,9 +63,9 @@ def test_the_partitions_together_keep_a_flows_rate(database, tmp_path, rate, cou
     file.write_text(f"systems.web = {web.settings}\n{hub_file(erp)}" + flow("web", "out", f"rate = {rate}", "price"))
     with started(data, "--hub", str(file), "--workers", "2"):
         assert shares(settled(data)) == [2, 2]
-        until(lambda: hub_state(data) == "healthy")
+        until(lambda: hub_state(data) == "healthy", 90)
         began = insert(erp, count)
-        until(lambda: len(web.rows("SELECT id FROM prices")) == count)
+        until(lambda: len(web.rows("SELECT id FROM prices")) == count, 90)
         assert keeps_rate([at for (at,) in web.rows("SELECT at FROM prices")], began, rate)
 
 
@@ -80,7 +81,7 @@ def test_shops_get_a_partitioned_table_within_their_limits(database, tmp_path):
         file.write_text(text)
         with started(data, "--hub", str(file), "--workers", "2") as node:
             assert shares(settled(data)) == [2, 2]
-            until(lambda: hub_state(data) == "healthy")
+            until(lambda: hub_state(data) == "healthy", 90)
             with shopify.lock:
                 shopify.api.bucket.available, shopify.api.bucket.checked = 0, time.monotonic()
             began, arrivals = insert(erp, count), {}
@@ -90,12 +91,12 @@ def test_shops_get_a_partitioned_table_within_their_limits(database, tmp_path):
                 arrivals.update(dict.fromkeys(skus.keys() - arrivals.keys(), time.time()))
                 return len(skus) == len(shopify.products()) == count
 
-            until(has_arrived)
+            until(has_arrived, 90)
             assert keeps_rate(arrivals.values(), began, rate)
             assert len(throttled) == len(set(throttled))  # only before the cost of a request is known
             for shop in (shopify, woo):
                 assert {sku: each["price"] for sku, each in shop.products().items()} == {
                     f"S{id}": id for id in range(1, count + 1)
                 }
-            until(lambda: hub_state(data) == "healthy")
+            until(lambda: hub_state(data) == "healthy", 90)
             assert node.end() == 0

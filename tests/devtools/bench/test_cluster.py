@@ -5,7 +5,6 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
-import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -28,6 +27,7 @@ from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.targets import verdicts
 from tests.cli.running import PATIENCE, Done, call, environment
 from tests.devtools.bench.test_suite import FakeSamples
+from tests.system.integration.waiting import until
 
 TYPES = ("gcounter", "pncounter", "orset", "lwwregister")
 
@@ -192,10 +192,8 @@ def test_bucket_is_emptied_after_a_signal(number: int, running: Running, tmp_pat
     command = [sys.executable, "-m", "crdtsync", "bench", "cluster", "--writes", "100000", "--out", str(tmp_path)]
     with subprocess.Popen([*command, *running.options], stderr=subprocess.PIPE, text=True, env=environment()) as child:
         try:
-            deadline = time.monotonic() + PATIENCE
-            while len(running.keys()[0]) < 100:
-                assert child.poll() is None and time.monotonic() < deadline
-                time.sleep(0.1)
+            until(lambda: child.poll() is not None or len(running.keys()[0]) >= 100, PATIENCE)
+            assert child.poll() is None
         finally:
             child.send_signal(number)
         said = child.communicate(timeout=PATIENCE)[1]

@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +16,7 @@ import crdtsync
 from crdtsync.devtools.demo import flights
 from crdtsync.errors import EnvironmentFault
 from crdtsync.storage.integrity.check import check
+from tests.system.integration.waiting import eventually
 
 pytestmark = pytest.mark.long
 
@@ -178,10 +178,7 @@ def children_when(process: subprocess.Popen[str], words: str) -> list[int]:
 
 def wait_gone(children: list[int]) -> None:
     """Wait until all these processes have exited. A zombie counts as exited."""
-    deadline = time.monotonic() + 60.0
-    while alive := [child for child in children if is_alive(child)]:
-        assert time.monotonic() < deadline, f"still running: {alive}"
-        time.sleep(0.02)
+    eventually(lambda: list(filter(is_alive, children)), [])
 
 
 def is_alive(child: int) -> bool:

@@ -3,13 +3,9 @@
 from crdtsync.hub.operations import status
 from crdtsync.hub.operations.check import check
 from tests.hub.helpers import flow, system
-from tests.system.integration import waiting
+from tests.system.integration.waiting import until
 
 BOTH, NONE = ["erp", "shop"], []
-
-
-def until(condition):
-    waiting.until(condition, 90)
 
 
 def in_etcd(url, extra=""):
@@ -25,7 +21,7 @@ def hub_file(coordination, nodes=(), seconds=2):
 
 
 def await_roles(hubs, *expected):
-    until(lambda: tuple(sorted(running.roles) for running in hubs) == expected)
+    until(lambda: tuple(sorted(running.roles) for running in hubs) == expected, 90)
 
 
 def flows(systems, value):
@@ -33,7 +29,7 @@ def flows(systems, value):
     erp, shop = systems["erp"], systems["shop"]
     erp.put(f"A{value}", x=value)
     shop.put(f"B{value}", x=value)
-    until(lambda: shop.get(f"A{value}", "x") == value == erp.get(f"B{value}", "x"))
+    until(lambda: shop.get(f"A{value}", "x") == value == erp.get(f"B{value}", "x"), 90)
 
 
 def reported(running, kind):

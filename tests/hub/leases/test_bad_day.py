@@ -17,16 +17,12 @@ import pytest
 from tests.cli.running import started
 from tests.hub.leases.support import in_etcd
 from tests.hub.servers.postgres import PostgresServer, execute
-from tests.system.integration import waiting
+from tests.system.integration.waiting import until
 
 ROWS = 200
 CHANGES_PER_SECOND = 50  # on each server
 NODES = ["added", "n1", "n2", "n3"]  # in order of preference, so that each event moves the roles
 TABLE = "CREATE TABLE items (id integer PRIMARY KEY, erp bigint NOT NULL, shop bigint NOT NULL)"
-
-
-def until(condition):
-    waiting.until(condition, 180)
 
 
 def hub_file(etcd, servers):
@@ -73,7 +69,7 @@ class Application(threading.Thread):
 def await_flow(erp, shop):
     """Wait until two seconds' worth of new changes have gone each way."""
     from_erp, from_shop = (each.count + 2 * CHANGES_PER_SECOND for each in (erp, shop))
-    until(lambda: shop.arrived > from_erp and erp.arrived > from_shop)
+    until(lambda: shop.arrived > from_erp and erp.arrived > from_shop, 180)
 
 
 def rows(server):
@@ -104,7 +100,7 @@ def test_one_node_is_killed_one_frozen_and_one_added(etcd, tmp_path, workers):
         def await_runner(name):
             """It has last said that it runs the system, not that it has stopped."""
             said = "This node runs shop", "This node stops running shop"
-            until(lambda: nodes[name].stderr.rfind(said[0]) > nodes[name].stderr.rfind(said[1]))
+            until(lambda: nodes[name].stderr.rfind(said[0]) > nodes[name].stderr.rfind(said[1]), 180)
 
         def event(description, action, runner):
             since = time.monotonic()
@@ -114,7 +110,7 @@ def test_one_node_is_killed_one_frozen_and_one_added(etcd, tmp_path, workers):
             print(f"{description}: changes paused for {max(erp.longest_pause(since), shop.longest_pause(since)):.1f} s")
 
         start("n1"), start("n2", "n1"), start("n3", "n1")
-        until(lambda: len(rows(servers["shop"])) == ROWS)
+        until(lambda: len(rows(servers["shop"])) == ROWS, 180)
         erp, shop = Application("erp", "shop", servers["erp"]), Application("shop", "erp", servers["shop"])
         for application in (erp, shop):
             application.start()
@@ -130,6 +126,6 @@ def test_one_node_is_killed_one_frozen_and_one_added(etcd, tmp_path, workers):
         erp.stop(), shop.stop()
         expected = [(id, erp.written[id], shop.written[id]) for id in range(ROWS)]
         try:
-            until(lambda: all(rows(server) == expected for server in servers.values()))
+            until(lambda: all(rows(server) == expected for server in servers.values()), 180)
         finally:
             assert [rows(server) for server in servers.values()] == [expected, expected]

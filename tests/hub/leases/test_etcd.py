@@ -12,9 +12,10 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.leases.coordinator import Lease
 from crdtsync.hub.connectors.leases.settings import coordinator_for
 from crdtsync.hub.kit.terms import token_after
-from tests.hub.leases.support import BOTH, NONE, await_roles, finding, flows, hub_file, in_etcd, reported, token, until
+from tests.hub.leases.support import BOTH, NONE, await_roles, finding, flows, hub_file, in_etcd, reported, token
 from tests.hub.servers.etcd import Etcd
 from tests.hub.servers.relay import Relay
+from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 
@@ -39,7 +40,7 @@ def test_two_nodes_fail_over_without_a_witness(etcd, crdtsync_cluster, hub, syst
     first.stop()
     await_roles([second], BOTH)
     flows(systems, 2)
-    until(lambda: token(second) > before)
+    until(lambda: token(second) > before, 90)
 
 
 def test_a_node_that_cannot_renew_stops_and_says_so(etcd, relay, crdtsync_cluster, hub, systems):
@@ -54,16 +55,16 @@ def test_a_node_that_cannot_renew_stops_and_says_so(etcd, relay, crdtsync_cluste
     relay.start()
     await_roles(hubs, BOTH, NONE)
     flows(systems, 2)
-    until(lambda: not reported(hubs[1], "problems"))
+    until(lambda: not reported(hubs[1], "problems"), 90)
 
 
 def test_nothing_runs_without_etcd_and_tokens_rise_in_a_new_one(etcd, hub, systems, monkeypatch):
     running = hub(hub_file(in_etcd([f"http://127.0.0.1:{free_port()}", etcd.url])))
     flows(systems, 1)
-    until(lambda: token(running))
+    until(lambda: token(running), 90)
     etcd.kill()
     await_roles([running], NONE)
-    until(lambda: "No node runs the system erp" in reported(running, "problems"))
+    until(lambda: "No node runs the system erp" in reported(running, "problems"), 90)
     assert "etcd cannot be used" in reported(running, "problems")
     before = token(running)
     monkeypatch.setattr(
@@ -71,7 +72,7 @@ def test_nothing_runs_without_etcd_and_tokens_rise_in_a_new_one(etcd, hub, syste
     )
     etcd.recreate()
     flows(systems, 2)
-    until(lambda: token(running) > before)
+    until(lambda: token(running) > before, 90)
 
 
 class StoppedWallClock:
@@ -85,7 +86,7 @@ def test_between_equal_sides_the_roles_stay(etcd, crdtsync_cluster, hub, systems
     hubs = [hub(hub_file(in_etcd(etcd.url), nodes), node=node) for node in nodes]
     await_roles(hubs, BOTH, NONE)
     cluster.partition(nodes[:1], nodes[1:])
-    until(lambda: all("does not hear the hubs on" in reported(running, "warnings") for running in hubs))
+    until(lambda: all("does not hear the hubs on" in reported(running, "warnings") for running in hubs), 90)
     flows(systems, 1)
     assert hubs[1].roles == NONE
 
@@ -110,14 +111,14 @@ def test_the_majority_rule_holds_until_every_hub_has_leases(etcd, crdtsync_clust
     leased, plain = hub_file(in_etcd(etcd.url), nodes), hub_file("", nodes)
     first, second = hubs = [hub(leased, node=nodes[0]), hub(plain, node=nodes[1])]
     await_roles(hubs, BOTH, NONE)
-    until(lambda: "the majority rule applies too" in reported(first, "warnings"))
+    until(lambda: "the majority rule applies too" in reported(first, "warnings"), 90)
     cluster.partition(nodes[:1], nodes[1:])
     await_roles(hubs, NONE, BOTH)
     cluster.heal()
     second.stop()
     hubs = [first, hub(leased, node=nodes[1])]
     await_roles(hubs, BOTH, NONE)
-    until(lambda: "the majority rule applies too" not in reported(first, "warnings"))
+    until(lambda: "the majority rule applies too" not in reported(first, "warnings"), 90)
     flows(systems, 1)
 
 
@@ -126,7 +127,7 @@ def test_two_clusters_with_one_name_are_told_so(etcd, crdtsync_cluster, hub, sys
     await_roles([first], BOTH)
     (stranger,) = crdtsync_cluster(1)
     second = hub(hub_file(in_etcd(etcd.url)), node=stranger)
-    until(lambda: "give each hub its own `name`" in reported(second, "warnings") + reported(second, "problems"))
+    until(lambda: "give each hub its own `name`" in reported(second, "warnings") + reported(second, "problems"), 90)
     assert second.roles == NONE
 
 
@@ -146,9 +147,9 @@ def test_a_password_and_permissions(etcd, hub, systems, tmp_path, caplog):
     hub(hub_file(login, seconds=5))
     flows(systems, 1)
     etcd.kill()  # which voids the login
-    until(lambda: "The leases cannot be renewed" in caplog.text)
+    until(lambda: "The leases cannot be renewed" in caplog.text, 90)
     etcd.start()
-    until(lambda: "The leases are renewed again" in caplog.text)
+    until(lambda: "The leases are renewed again" in caplog.text, 90)
     flows(systems, 2)
     assert "sesame" not in caplog.text
 

@@ -16,7 +16,7 @@ from crdtsync.hub.kit.terms import Term, TermOver, current_term
 from crdtsync.hub.runtime.coordination import ByMajority
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, hub_file
-from tests.hub.leases.support import until
+from tests.system.integration.waiting import until
 
 SERVERS = [pytest.param(kind, marks=pytest.mark.long) for kind in ("postgres", "mariadb", "mysql")]
 everywhere = pytest.mark.parametrize("database", ["sqlite", *SERVERS], indirect=True)
@@ -142,9 +142,9 @@ def test_a_successor_takes_over_the_log_of_a_frozen_node(database, connector):
     position = next(frozen).position
     database("INSERT INTO customers (name) VALUES ('second')")
     with closing(connector(2, is_leased=False, direction="in").stream(position)) as pages:
-        until(lambda: any(event.data["name"] == "second" for event in next(pages).events))
+        until(lambda: any(event.data["name"] == "second" for event in next(pages).events), 90)
     with pytest.raises(Unavailable):
-        until(lambda: not next(frozen))
+        until(lambda: not next(frozen), 90)
 
 
 @pytest.mark.long

@@ -10,10 +10,11 @@ import pytest
 import yaml
 
 from tests.deploy.chart import render
-from tests.hub.leases.support import BOTH, NONE, await_roles, finding, flows, hub_file, reported, token, until
+from tests.hub.leases.support import BOTH, NONE, await_roles, finding, flows, hub_file, reported, token
 from tests.hub.servers.etcd import Etcd
 from tests.hub.servers.kubernetes import ApiServer
 from tests.hub.servers.relay import Relay
+from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 SECONDS = 5  # the default, since the server is slow on a loaded machine
@@ -63,7 +64,7 @@ def test_two_nodes_fail_over_when_one_loses_the_server(api, in_kubernetes, crdts
         hubs = [hub(hub_file(in_kubernetes(url), nodes, SECONDS), node=n) for url, n in zip(urls, nodes, strict=True)]
         await_roles(hubs, BOTH, NONE)
         flows(systems, 1)
-        until(lambda: holders(api) == dict.fromkeys(["", *BOTH], nodes[0].name))
+        until(lambda: holders(api) == dict.fromkeys(["", *BOTH], nodes[0].name), 90)
         relay.kill()
         await_roles(hubs, NONE, BOTH)
         flows(systems, 2)
@@ -81,10 +82,10 @@ def test_two_nodes_fail_over_when_one_loses_the_server(api, in_kubernetes, crdts
 def test_tokens_rise_after_the_leases_were_deleted(api, in_kubernetes, hub, systems):
     running = hub(hub_file(in_kubernetes(), seconds=SECONDS))
     flows(systems, 1)
-    until(lambda: len(holders(api)) == 3 and token(running))
+    until(lambda: len(holders(api)) == 3 and token(running), 90)
     before = token(running)
     kubectl(api, "delete", "leases", "--all", "--wait=false")
-    until(lambda: token(running) > before)
+    until(lambda: token(running) > before, 90)
     flows(systems, 2)
 
 
@@ -96,19 +97,19 @@ def test_a_new_token_is_used_without_a_restart(api, in_kubernetes, hub, systems,
     running = hub(hub_file(in_kubernetes(), seconds=SECONDS))
     flows(systems, 1)
     kubectl(api, "delete", "secret", "anchor")
-    until(lambda: "Unauthorized. Check `token_file`" in reported(running, "problems") and not running.roles)
+    until(lambda: "Unauthorized. Check `token_file`" in reported(running, "problems") and not running.roles, 90)
     (tmp_path / "token").write_text(kubectl(api, "create", "token", api.account))
     flows(systems, 2)
     assert bound.strip() not in caplog.text
 
 
 def test_check_tests_each_permission_and_changes_nothing(api, in_kubernetes, tmp_path):
-    until(lambda: finding(tmp_path, in_kubernetes()) == "ok: The hub can keep its leases in kubernetes.")
+    until(lambda: finding(tmp_path, in_kubernetes()) == "ok: The hub can keep its leases in kubernetes.", 90)
     assert not holders(api) and not kubectl(api, "get", "leases", "--output=name")
     kubectl(api, "create", "namespace", "other")
     assert "cannot list resource" in finding(tmp_path, in_kubernetes(namespace="other"))
     kubectl(api, "--namespace=other", "create", "role", "some", "--verb=list,create", "--resource=leases")
     kubectl(api, "--namespace=other", "create", "rolebinding", "some", "--role=some", "--serviceaccount=shop:crdtsync")
-    until(lambda: "cannot update resource" in finding(tmp_path, in_kubernetes(namespace="other")))
+    until(lambda: "cannot update resource" in finding(tmp_path, in_kubernetes(namespace="other")), 90)
     (tmp_path / "token").write_text("two\nlines")
     assert "must hold one token" in finding(tmp_path, in_kubernetes())

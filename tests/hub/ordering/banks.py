@@ -33,7 +33,7 @@ class Banks:
         counts = "SELECT " + ", ".join(
             f"(SELECT count(*) FROM {name})" for name in [*TABLES.values(), "pgbench_history"]
         )
-        eventually(lambda: all(each.rows(counts) == first.rows(counts) for each in (second, *others)))
+        until(lambda: all(each.rows(counts) == first.rows(counts) for each in (second, *others)), 240, every=1)
 
     def create_tables(self):
         """Give the first site small tables like those of pgbench."""
@@ -64,10 +64,12 @@ class Banks:
 
     def check(self, transfers):
         databases = [site.database for site in self.sites]
-        eventually(
-            lambda: all(each.run("SELECT count(*) FROM pgbench_history") == [(transfers,)] for each in databases)
+        until(
+            lambda: all(each.run("SELECT count(*) FROM pgbench_history") == [(transfers,)] for each in databases),
+            240,
+            every=1,
         )
-        eventually(lambda: self.hub.command("verify").code == 0)
+        until(lambda: self.hub.command("verify").code == 0, 240, every=1)
         for letter, table in TABLES.items():
             history = f"SELECT {letter}id, sum(delta) FROM pgbench_history GROUP BY 1 HAVING sum(delta) != 0"
             balances = f"SELECT {letter}id, {letter}balance FROM {table} WHERE {letter}balance != 0"
@@ -76,10 +78,6 @@ class Banks:
                 assert dict(each.run(balances)) == dict(each.run(history)) == expected, (each.url, table)
         assert self.hub.conflicts() == []
         assert "Traceback" not in self.hub.log.read_text()
-
-
-def eventually(condition):
-    until(lambda: condition() or time.sleep(1), 240)
 
 
 @contextmanager

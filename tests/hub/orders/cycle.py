@@ -11,7 +11,7 @@ import pytest
 from crdtsync.hub.store import state
 from tests.hub.helpers import rows
 from tests.hub.ids.databases import MariaDB, SQLite
-from tests.system.integration.waiting import until
+from tests.system.integration.waiting import eventually
 
 GUIDE = (Path(__file__).parents[3] / "docs/reference/hub/order-tables.md").read_text()
 SQL = re.search(r"```sql\n(.*?)```", GUIDE, re.DOTALL)[1]
@@ -19,14 +19,6 @@ HUB_FILE, LIST_FLOW = re.findall(r"```toml\n(.*?)```", GUIDE, re.DOTALL)
 OPENS_ACCOUNTS = (re.search(r"^creates = false .*\n", HUB_FILE, re.MULTILINE)[0], "")  # a change for `hub_file`
 DATABASES = ["sqlite", *(pytest.param(name, marks=pytest.mark.long) for name in ("postgres", "mariadb"))]
 POLLING = {"poll_interval": 0.5, "overlap": 2}
-SECONDS = 60
-
-
-def eventually(read, expected):
-    try:
-        until(lambda: read() == expected, SECONDS)
-    except AssertionError:
-        assert (found := read()) == expected, f"{found!r}, and not {expected!r}"
 
 
 def hub_file(erp, shops, *changes, port=0, settings=POLLING):

@@ -13,7 +13,8 @@ from crdtsync.hub.rules.ids.translator import Translator
 from crdtsync.hub.store import state
 from tests.hub.helpers import rows, until
 from tests.hub.ids.databases import SQLite
-from tests.hub.orders.cycle import DATABASES, HUB_FILE, eventually, letters, shipped
+from tests.hub.orders.cycle import DATABASES, HUB_FILE, letters, shipped
+from tests.system.integration.waiting import eventually
 
 WAY_BACK = HUB_FILE[
     HUB_FILE.index("[[flows]]                               # the way back") : HUB_FILE.rindex("[[flows]]")

@@ -6,7 +6,8 @@ import time
 import pytest
 
 from crdtsync.hub.operations import actions, verify
-from tests.hub.orders.cycle import DATABASES, HUB_FILE, OPENS_ACCOUNTS, eventually, letters
+from tests.hub.orders.cycle import DATABASES, HUB_FILE, OPENS_ACCOUNTS, letters
+from tests.system.integration.waiting import eventually
 
 GUEST = "ada@shop.example"  # of the WooCommerce stand-in
 ERP_FLOW = 'entity = ["customer", "order", "order_line", "refund"]\ndirection = "both"\n'

@@ -12,7 +12,8 @@ from crdtsync.hub.stages.outbound.ordered import finder
 from crdtsync.hub.stages.outbound.ordered.transaction import Transaction
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.orders.conftest import stocked
-from tests.hub.orders.cycle import DATABASES, HUB_FILE, OPENS_ACCOUNTS, eventually, hub_file, letters, shipped
+from tests.hub.orders.cycle import DATABASES, HUB_FILE, OPENS_ACCOUNTS, hub_file, letters, shipped
+from tests.system.integration.waiting import eventually
 
 
 def test_the_guides_file_is_valid_as_it_stands():

@@ -3,7 +3,8 @@
 import pytest
 
 from crdtsync.hub.operations import verify
-from tests.hub.orders.cycle import POLLING, eventually, hub_file, letters
+from tests.hub.orders.cycle import POLLING, hub_file, letters
+from tests.system.integration.waiting import eventually
 
 pytestmark = pytest.mark.long
 

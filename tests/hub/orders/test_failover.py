@@ -3,8 +3,9 @@
 import pytest
 
 from tests.hub.helpers import ready
-from tests.hub.orders.cycle import DATABASES, POLLING, eventually, hub_file, letters
+from tests.hub.orders.cycle import DATABASES, POLLING, hub_file, letters
 from tests.hub.orders.test_kills import Business
+from tests.system.integration.waiting import eventually
 
 
 @pytest.mark.long

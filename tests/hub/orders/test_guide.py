@@ -8,7 +8,8 @@ import crdtsync.hub
 from crdtsync.hub.runtime.plan import plan
 from crdtsync.hub.store.logs.boundaries import OPEN
 from tests.cli.running import call
-from tests.hub.orders.cycle import OPENS_ACCOUNTS, eventually, hub_file, letters
+from tests.hub.orders.cycle import OPENS_ACCOUNTS, hub_file, letters
+from tests.system.integration.waiting import eventually
 
 
 def test_a_plan_counts_the_emails_about_new_accounts(erp, woo, tmp_path):

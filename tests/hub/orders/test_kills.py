@@ -9,9 +9,10 @@ from contextlib import closing
 import pytest
 
 from crdtsync.devtools.ports import free_port
-from tests.hub.orders.cycle import DATABASES, OPENS_ACCOUNTS, connect, eventually, hub_file, shipped
+from tests.hub.orders.cycle import DATABASES, OPENS_ACCOUNTS, connect, hub_file, shipped
 from tests.hub.test_kills import HubProcess
 from tests.lengths import KILLS, long_share
+from tests.system.integration.waiting import eventually
 
 EMAILS = [f"buyer{number}@example.com" for number in range(4)]
 

@@ -15,7 +15,8 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, settle, system
-from tests.hub.orders.cycle import LIST_FLOW, eventually, letters
+from tests.hub.orders.cycle import LIST_FLOW, letters
+from tests.system.integration.waiting import eventually
 
 ENTITIES = "[entities.receipt]\n[entities.receipt_item]\nfields = { quantity.type = 'integer' }\n"
 HEADER = flow("till", "in", 'resource = "receipts"\nmap = { state = "state" }', entity="receipt")

@@ -7,7 +7,8 @@ import pytest
 import crdtsync
 from tests.hub.helpers import ready
 from tests.hub.identity.support import until_healthy
-from tests.hub.orders.cycle import eventually, hub_file
+from tests.hub.orders.cycle import hub_file
+from tests.system.integration.waiting import eventually
 
 
 @pytest.mark.long

@@ -12,8 +12,8 @@ from crdtsync.hub.operations.status import status
 from tests.hub.connectors.shopify_support import captured, received, signed, stand_in
 from tests.hub.connectors.woocommerce_support import recording
 from tests.hub.orders.books import Books, amounts, hub_file, records
-from tests.hub.orders.cycle import eventually
 from tests.hub.servers import sample
+from tests.system.integration.waiting import eventually
 
 WOO = {"type": "woocommerce", "webhook_secret": "example-webhook-secret"}
 

@@ -11,7 +11,7 @@ from crdtsync.hub.operations.status import status
 from crdtsync.hub.tasks import budget
 from tests.hub.helpers import ready
 from tests.hub.orders.books import hub_file, records
-from tests.hub.orders.cycle import eventually
+from tests.system.integration.waiting import eventually
 
 
 @pytest.fixture

@@ -3,7 +3,8 @@
 import pytest
 
 from crdtsync.hub.operations import reconcile, verify
-from tests.hub.orders.cycle import eventually, letters
+from tests.hub.orders.cycle import letters
+from tests.system.integration.waiting import eventually
 
 
 @pytest.mark.long

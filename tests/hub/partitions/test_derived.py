@@ -22,15 +22,11 @@ from tests.hub.derived.test_hub import said
 from tests.hub.derived.warehouse import QUERIES, Warehouse
 from tests.hub.fakes import Log
 from tests.hub.helpers import flow, system
-from tests.system.integration import waiting
+from tests.system.integration.waiting import until
 
 LONG = pytest.mark.long
 KEYS = [str(number) for number in range(1, 13)]
 STOCKED = "select s.sku as id, sum(s.quantity) as units from stock s group by s.sku"
-
-
-def until(condition):
-    waiting.until(condition, 60)
 
 
 def file(extra="", nodes=""):
@@ -63,7 +59,7 @@ def erp(systems):
 
 def computed(hub, text):
     running = hub(text)
-    until(lambda: units(running) == dict.fromkeys(KEYS, 1))
+    until(lambda: units(running) == dict.fromkeys(KEYS, 1), 60)
     return running
 
 
@@ -75,10 +71,10 @@ def test_results_equal_those_of_the_source_database(database, hub, monkeypatch, 
     warehouse = Warehouse(database(kind), database(kind))
     for _ in range(1 if kind == "sqlite" else 3):
         running = hub(warehouse.file)
-        until(warehouse.is_right)
+        until(warehouse.is_right, 60)
         for _ in range(10 if kind == "sqlite" else 40):
             warehouse.transact()
-        until(warehouse.is_right)
+        until(warehouse.is_right, 60)
         store = running.pipeline.state
         for name in QUERIES:
             assert [(row["done"], row["repaired"]) for row in verify.verify(store, name, wait=60)] == [(True, 0)]
@@ -93,10 +89,10 @@ def test_results_equal_those_of_the_source_database(database, hub, monkeypatch, 
 def test_a_partition_that_is_down_deletes_nothing(erp, hub):
     running = computed(hub, file())
     running.partitions.hubs[1].stop()
-    until(lambda: "stocked is not kept current, since it waits for partition 1 of stock" in said(running))
+    until(lambda: "stocked is not kept current, since it waits for partition 1 of stock" in said(running), 60)
     erp.put(key_in(1), quantity=2)
     del running.partitions.hubs[1]  # so that it is started again
-    until(lambda: units(running)[key_in(1)] == 2 and not said(running))
+    until(lambda: units(running)[key_in(1)] == 2 and not said(running), 60)
     assert changes(running)[len(KEYS) :] == [("update", key_in(1))]
 
 
@@ -107,7 +103,7 @@ def test_a_partition_that_is_slow_with_its_page_deletes_nothing(crdtsync_cluster
     text = system("web", extra=f'nodes = ["{first.name}"]') + flow("web", "out", entity="stocked")
     text = 'hub.failover_after = "3s"\n' + text + file(nodes=f'nodes = ["{[first, *others][-1].name}"]')
     running, *_ = [hub(text, node=node) for node in (first, *others)]
-    until(lambda: units(running) == dict.fromkeys(KEYS, 1) and not said(running))
+    until(lambda: units(running) == dict.fromkeys(KEYS, 1) and not said(running), 60)
     assert running.pipeline.merging and ("erp" in running.roles) == (nodes == 1)
     new, take, may_take = new_key_in(2), ParcelReader._take, threading.Event()
     fast, slow = (partition_state(running.pipeline.state, number).bucket for number in (0, 2))
@@ -120,10 +116,10 @@ def test_a_partition_that_is_slow_with_its_page_deletes_nothing(crdtsync_cluster
     monkeypatch.setattr("crdtsync.hub.stages.derived.deriver.BEHIND_SECONDS", 0.5)
     created = Event("", {"id": new, "sku": key_in(0), "quantity": 1}, version=100)
     erp.log += [created, Event("", {"id": key_in(0)}, deleted=True, version=101)]  # in one page
-    until(lambda: f"stock:{key_in(0)}" not in fast)
-    until(lambda: "has been behind" in said(running) or len(changes(running)) > len(KEYS))
+    until(lambda: f"stock:{key_in(0)}" not in fast, 60)
+    until(lambda: "has been behind" in said(running) or len(changes(running)) > len(KEYS), 60)
     may_take.set()
-    until(lambda: f"stock:{new}" in slow and not said(running))
+    until(lambda: f"stock:{new}" in slow and not said(running), 60)
     assert len(changes(running)) == len(KEYS)
 
 
@@ -134,7 +130,7 @@ def test_a_hold_that_nobody_ends_lets_the_stream_go_on(erp, hub, monkeypatch):
     hold = holds.Hold(running.pipeline.state, running.pipeline.layouts, "erp")
     assert hold.begin() is not None
     erp.put("1", quantity=2)
-    until(lambda: units(running)["1"] == 2)
+    until(lambda: units(running)["1"] == 2, 60)
     assert not hold.end()
 
 
@@ -144,10 +140,10 @@ def test_the_status_names_partitions_that_answer_only_after_the_hold(erp, hub, m
     monkeypatch.setattr(holds.Hold, "end", lambda self: end(self) and not is_slow.is_set())
     is_slow.set()
     erp.put("1", quantity=2)
-    until(lambda: "it waits for the partitions to answer while the streams are held" in said(running))
+    until(lambda: "it waits for the partitions to answer while the streams are held" in said(running), 60)
     assert units(running)["1"] == 1
     is_slow.clear()
-    until(lambda: units(running)["1"] == 2 and not said(running))
+    until(lambda: units(running)["1"] == 2 and not said(running), 60)
 
 
 @LONG
@@ -162,10 +158,10 @@ def test_the_first_start_waits_for_the_backfill_of_every_partition(erp, hub, mon
 
     monkeypatch.setattr(Log, "scan", scan_late)
     running = hub(file())
-    until(lambda: "has not finished reading the existing records" in said(running) or changes(running))
+    until(lambda: "has not finished reading the existing records" in said(running) or changes(running), 60)
     assert not changes(running)
     may_scan.set()
-    until(lambda: units(running) == dict.fromkeys(KEYS, 1))
+    until(lambda: units(running) == dict.fromkeys(KEYS, 1), 60)
 
 
 @LONG
@@ -174,13 +170,13 @@ def test_a_successor_that_is_behind_deletes_nothing(erp, hub, monkeypatch, is_ve
     text = file("" if is_verified else "verify = false")
     running = computed(hub, text)
     store, partition = running.pipeline.state, partition_state(running.pipeline.state, 2)
-    until(lambda: not said(running))
+    until(lambda: not said(running), 60)
     running.partitions.give_up(2)
     earlier = {item.key: item.value for item in partition.bucket.items(state.ROOT)}
     running.partitions._given_up.clear()
     new = new_key_in(2)
     erp.put(new, sku="new", quantity=5)
-    until(lambda: "new" in units(running) and store.rows.get(f"{state.POSITIONS}erp/stream") == len(erp.log))
+    until(lambda: "new" in units(running) and store.rows.get(f"{state.POSITIONS}erp/stream") == len(erp.log), 60)
 
     running.partitions.give_up(2)
     for key in [f"stock:{new}", *(key for key in partition.bucket.keys(state.ROOT) if key not in earlier)]:
@@ -190,15 +186,15 @@ def test_a_successor_that_is_behind_deletes_nothing(erp, hub, monkeypatch, is_ve
     scan, may_scan = Log.scan, threading.Event()
     monkeypatch.setattr(Log, "scan", lambda *arguments: may_scan.wait(60) and scan(*arguments))
     running.partitions._given_up.clear()
-    until(lambda: "A gap in the log of erp.stock" in said(running) or "new" not in units(running))
+    until(lambda: "A gap in the log of erp.stock" in said(running) or "new" not in units(running), 60)
     may_scan.set()
     if not is_verified:
         erp.put(new, quantity=5)
-        until(lambda: f"stock:{new}" in partition.bucket)
+        until(lambda: f"stock:{new}" in partition.bucket, 60)
         ((id, _),) = partition.rows.items(state.OPEN_CONFLICTS)
         actions.resolve(partition, id, by="test", reason="It was sent again.", side="hub")
     erp.put(key_in(0), quantity=2)
-    until(lambda: units(running)[key_in(0)] == 2 and not said(running))
+    until(lambda: units(running)[key_in(0)] == 2 and not said(running), 60)
     assert changes(running)[len(KEYS) :] == [("create", "new"), ("update", key_in(0))]
 
 
@@ -214,7 +210,7 @@ def test_verification_repairs_a_copy_that_has_missed_a_change(erp, hub, monkeypa
     monkeypatch.setattr(outlet.Feed, "read", read_without_changes)
     erp.put("1", quantity=2)
     erp.delete("2")
-    until(lambda: {"1", "2"} <= set(missed))
+    until(lambda: {"1", "2"} <= set(missed), 60)
     assert [row["repaired"] for row in verify.verify(running.pipeline.state, "stocked", wait=60)] == [2]
     assert units(running) == {key: 2 if key == "1" else 1 for key in KEYS if key != "2"}
 
@@ -226,7 +222,7 @@ def test_services_write_the_source_and_another_query_reads_the_result(hub):
     for key in KEYS:
         bucket = running.node.bucket(crdtsync.hub.bucket_of(running.config, "stock", key))
         bucket.map(f"stock:{key}").update({"sku": "A", "quantity": 1})
-    until(lambda: "plenty:A" in running.node)
+    until(lambda: "plenty:A" in running.node, 60)
 
 
 @LONG
@@ -240,7 +236,7 @@ def test_partitions_move_between_nodes_under_load(database, tmp_path):
         other = crdtsync.open(tmp_path / "other", name="other", listen="127.0.0.1:0", join=main.address, buckets=["x"])
         stack.enter_context(other)
         stack.enter_context(run_partitions(other, config))
-        until(warehouse.is_right)
+        until(warehouse.is_right, 60)
 
         def transact_until_run_by(*nodes):
             def is_reached():
@@ -248,10 +244,10 @@ def test_partitions_move_between_nodes_under_load(database, tmp_path):
                 found = status.status(running.pipeline.state)
                 return found["healthy"] and tuple(row["node"] for row in found["partitions"]) == nodes
 
-            until(is_reached)
+            until(is_reached, 60)
             for _ in range(30):
                 warehouse.transact()
-            until(warehouse.is_right)
+            until(warehouse.is_right, 60)
 
         other.set_buckets(["x", *buckets])
         transact_until_run_by("main", "other", "main", "other")
@@ -260,4 +256,4 @@ def test_partitions_move_between_nodes_under_load(database, tmp_path):
         main.set_buckets(["*"])
         transact_until_run_by("other", "other", "other", "other")
         assert changes(running, "kept") == [("create", "kept")]
-        until(lambda: not said(running))
+        until(lambda: not said(running), 60)

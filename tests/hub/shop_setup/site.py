@@ -8,7 +8,7 @@ from pathlib import Path
 import crdtsync.hub
 from crdtsync.hub.store import state
 from tests.cli.running import call
-from tests.hub.orders.cycle import eventually
+from tests.system.integration.waiting import eventually
 
 GUIDE = (Path(__file__).parents[3] / "docs/guide/hub-orders.md").read_text()
 VARIABLES = (

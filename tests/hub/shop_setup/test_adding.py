@@ -10,7 +10,7 @@ import pytest
 import crdtsync.hub
 from crdtsync.errors import ConfigError
 from tests.cli.running import call
-from tests.hub.orders.cycle import eventually
+from tests.system.integration.waiting import eventually
 
 
 def init_databases(site, *tables, target=None):

@@ -6,8 +6,9 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.hub.runtime.plan import plan
-from tests.hub.orders.cycle import Erp, eventually, letters
+from tests.hub.orders.cycle import Erp, letters
 from tests.hub.shop_setup.site import GUIDE
+from tests.system.integration.waiting import eventually
 
 PUBLISH, RECEIVE, SHIP = (text.split(";")[:-1] for text in re.findall(r"```sql\n(.*?)```", GUIDE, re.DOTALL))
 TOTALS = {"woo": Decimal("66.42"), "shopify": Decimal("72.02")}  # 61.00 and the tax

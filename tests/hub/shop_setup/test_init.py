@@ -10,7 +10,7 @@ from crdtsync.hub.commerce.preset.section import DEFAULT_PARTS
 from crdtsync.hub.commerce.preset.tables import TABLES
 from crdtsync.hub.schema.setup.shops import shop_address
 from tests.cli.running import call
-from tests.hub.orders.cycle import eventually
+from tests.system.integration.waiting import eventually
 
 
 @pytest.mark.parametrize("site", ["woo-sqlite", "shopify-sqlite"], indirect=True)

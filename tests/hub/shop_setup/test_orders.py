@@ -4,9 +4,10 @@ import pytest
 
 from crdtsync.hub.commerce.preset.section import DEFAULT_PARTS
 from crdtsync.hub.operations import verify
-from tests.hub.orders.cycle import Erp, eventually, letters
+from tests.hub.orders.cycle import Erp, letters
 from tests.hub.shop_setup.test_cycle import PUBLISH, SHIP
 from tests.hub.shop_setup.test_init import use_parts
+from tests.system.integration.waiting import eventually
 
 pytestmark = pytest.mark.long
 

@@ -6,9 +6,10 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.hub.operations import verify
-from tests.hub.orders.cycle import Erp, eventually, letters
+from tests.hub.orders.cycle import Erp, letters
 from tests.hub.shop_setup.test_cycle import PUBLISH, RECEIVE
 from tests.hub.test_upgrade_from_release import NEW, Member
+from tests.system.integration.waiting import eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -1,12 +1,10 @@
 """Shopify's catalogue in a running hub, with the systems that `hub init` writes."""
 
-from contextlib import suppress
-
 import pytest
 
 from crdtsync.hub.operations import verify
-from tests.hub.helpers import until
 from tests.hub.orders.cycle import letters
+from tests.system.integration.waiting import eventually
 
 pytestmark = [
     pytest.mark.long,
@@ -23,16 +21,12 @@ TYPES = {"price": "{ type = 'decimal' }"}
 MUG = "INSERT INTO products (sku, title, status, categories, images, price) VALUES ('MUG', 'Mug', 'published', {}, 8)"
 
 
-def eventually(read, expected):
-    with suppress(AssertionError):
-        until(lambda: read() == expected, 120)
-    assert read() == expected
-
-
 def start(site, hub):
     """Returns once the hub has created its tables."""
     running = hub(site.config())
-    eventually(lambda: site("SELECT count(*) FROM sqlite_master WHERE name IN ('products', 'parent_products')"), [(2,)])
+    eventually(
+        lambda: site("SELECT count(*) FROM sqlite_master WHERE name IN ('products', 'parent_products')"), [(2,)], 120
+    )
     return running
 
 
@@ -66,29 +60,31 @@ def test_edits_go_both_ways_and_come_to_rest(site, hub):
     shop.admin.add_product("Sun hat", {"HAT-S": {"Size": "S"}}, 5)
     site.init()
     running = start(site, hub)
-    eventually(lambda: site("SELECT sku, parent, options FROM products"), [("HAT-S", "sun-hat", "Size: S")])
+    eventually(lambda: site("SELECT sku, parent, options FROM products"), [("HAT-S", "sun-hat", "Size: S")], 120)
     site(SIZES.format("TEE"))
     site("UPDATE products SET title = 'Small' WHERE sku = 'TEE-S'")  # which a variation does not have in the shop
     site(PARENT.format("TEE"))
-    eventually(lambda: shop.catalogue().get("TEE"), whole("TEE"))
+    eventually(lambda: shop.catalogue().get("TEE"), whole("TEE"), 120)
 
     shop.admin.edit("TEE-M", options={"Size": "L"}, collections=["Sale"], published=False)
-    eventually(lambda: site("SELECT status, categories FROM parent_products WHERE sku = 'TEE'"), [("draft", "Sale")])
     eventually(
-        lambda: site("SELECT options FROM products WHERE parent = 'TEE' ORDER BY 1"), [("Size: L",), ("Size:S",)]
+        lambda: site("SELECT status, categories FROM parent_products WHERE sku = 'TEE'"), [("draft", "Sale")], 120
+    )
+    eventually(
+        lambda: site("SELECT options FROM products WHERE parent = 'TEE' ORDER BY 1"), [("Size: L",), ("Size:S",)], 120
     )
     assert site("SELECT title FROM products WHERE sku = 'TEE-S'") == [("Small",)]
     site("UPDATE parent_products SET status = 'published', title = 'Tee' WHERE sku = 'TEE'")
-    eventually(lambda: [shop.catalogue()["TEE"][name] for name in ("status", "title")], ["published", "Tee"])
+    eventually(lambda: [shop.catalogue()["TEE"][name] for name in ("status", "title")], ["published", "Tee"], 120)
 
     shop.admin.rename_collection("Sale", "Bargains")  # which changes no product
     verify.verify_own(running.pipeline.state, "shopify", wait=300)
-    eventually(lambda: site("SELECT categories FROM parent_products WHERE sku = 'TEE'"), [("Bargains",)])
+    eventually(lambda: site("SELECT categories FROM parent_products WHERE sku = 'TEE'"), [("Bargains",)], 120)
     assert_at_rest(site, running)
     assert sorted(shop.media) == [FRONT, RED]
 
     site("DELETE FROM parent_products WHERE sku = 'TEE'")
-    eventually(lambda: (list(shop.catalogue()), site("SELECT sku FROM products")), (["sun-hat"], [("HAT-S",)]))
+    eventually(lambda: (list(shop.catalogue()), site("SELECT sku FROM products")), (["sun-hat"], [("HAT-S",)]), 120)
 
 
 def test_what_is_refused_stays_in_the_database_and_keeps_its_product_a_draft(site, hub):
@@ -98,17 +94,17 @@ def test_what_is_refused_stays_in_the_database_and_keeps_its_product_a_draft(sit
     running = start(site, hub)
     site(MUG.format(f"'Kitchen', '{BROKEN}'"))
     site(SIZES.format("TEE") + ", ('TEE-X', 'TEE', NULL, 19, NULL)")
-    eventually(lambda: sorted(letter["key"] for letter in letters(running)), ["MUG", "TEE-X"])
+    eventually(lambda: sorted(letter["key"] for letter in letters(running)), ["MUG", "TEE-X"], 120)
     site(PARENT.format("TEE"))
-    eventually(lambda: shop.catalogue()["TEE"], whole("TEE") | {"status": "draft"})
+    eventually(lambda: shop.catalogue()["TEE"], whole("TEE") | {"status": "draft"}, 120)
     verify.verify_own(running.pipeline.state, "shopify", wait=300)
     assert shop.catalogue()["MUG"]["status"] == "draft"
     assert site("SELECT status, images FROM products WHERE sku = 'MUG'") == [("published", BROKEN)]
 
     site("DELETE FROM products WHERE sku = 'TEE-X'")
     site(f"UPDATE products SET images = '{FRONT}' WHERE sku = 'MUG'")
-    eventually(lambda: [each["status"] for each in shop.catalogue().values()], ["published"] * 2)
-    eventually(lambda: letters(running), [])
+    eventually(lambda: [each["status"] for each in shop.catalogue().values()], ["published"] * 2, 120)
+    eventually(lambda: letters(running), [], 120)
 
 
 def test_a_hub_that_stops_halfway_finishes_the_product(site, hub, monkeypatch):
@@ -129,11 +125,11 @@ def test_a_hub_that_stops_halfway_finishes_the_product(site, hub, monkeypatch):
         left[0] = mutations
         site(SIZES.format(key))
         site(PARENT.format(key))
-        eventually(lambda: shop.down, True)
+        eventually(lambda: shop.down, True, 120)
         running.stop()
         shop.down = False
         running = hub(running.config)
-        eventually(lambda key=key: shop.catalogue().get(key), whole(key))
+        eventually(lambda key=key: shop.catalogue().get(key), whole(key), 120)
     assert (len(shop.catalogue()), len(shop.media)) == (2, 4)
     assert set(site("SELECT status, categories, images FROM parent_products")) == {
         ("published", "Clothing>T-shirts", FRONT)
@@ -157,11 +153,11 @@ def test_a_one_way_flow_sends_an_image_once(site, hub):
     running = start(site, hub)
     for statement in (PARENT.format("TEE"), SIZES.format("TEE"), MUG.format(f"'Kitchen', '{FRONT}'")):
         site(statement)
-    eventually(lambda: [each["status"] for each in shop.catalogue().values()], ["published"] * 2)
+    eventually(lambda: [each["status"] for each in shop.catalogue().values()], ["published"] * 2, 120)
     running.stop()
     running = hub(running.config)
     site("UPDATE products SET price = 21")
-    eventually(lambda: {each["price"] for each in shop.products().values()}, {21})
+    eventually(lambda: {each["price"] for each in shop.products().values()}, {21}, 120)
     assert_at_rest(site, running)
     assert sorted(shop.media) == [FRONT, FRONT, RED]
 
@@ -175,12 +171,12 @@ def test_a_variant_without_a_sku_has_one_letter_for_as_long_as_that_lasts(site, 
     variant = shop.api.shop.variant("PAD")
     site.init()
     running = start(site, hub)
-    eventually(lambda: site("SELECT sku FROM products"), [("PAD",)])
+    eventually(lambda: site("SELECT sku FROM products"), [("PAD",)], 120)
     for sku in ("", "PAD", ""):
         site.await_next_second()
         shop.rename(variant.sku, sku)
-        eventually(reasons, [] if sku else expected)
+        eventually(reasons, [] if sku else expected, 120)
         verify.verify_own(running.pipeline.state, "shopify", wait=300)
         assert reasons() == ([] if sku else expected)
     shop.delete(variant.sku)
-    eventually(lambda: (reasons(), site("SELECT sku FROM products")), ([], []))
+    eventually(lambda: (reasons(), site("SELECT sku FROM products")), ([], []), 120)

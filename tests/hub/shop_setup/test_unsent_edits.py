@@ -4,7 +4,7 @@ import pytest
 
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.verify import verify
-from tests.hub.orders.cycle import eventually
+from tests.system.integration.waiting import eventually
 
 
 @pytest.mark.long

@@ -5,11 +5,12 @@ import subprocess
 import pytest
 
 from crdtsync.hub.commerce.preset.section import DEFAULT_PARTS
-from tests.hub.orders.cycle import Erp, eventually
+from tests.hub.orders.cycle import Erp
 from tests.hub.shop_setup.test_cycle import RECEIVE, SHIP
 from tests.hub.shop_setup.test_init import use_parts
 from tests.hub.shop_setup.test_receipts import SITES, await_level, publish
 from tests.hub.test_upgrade_from_release import NEW, Member, invocation, unpacked
+from tests.system.integration.waiting import eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

@@ -13,7 +13,7 @@ from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import table
 from tests.hub.helpers import ready, rows
-from tests.system.integration import waiting
+from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 
@@ -47,10 +47,6 @@ movements = "stock"
 """
 
 
-def until(condition):
-    waiting.until(condition, 60)
-
-
 @pytest.fixture
 def erp(tmp_path):
     with closing(sqlite3.connect(tmp_path / "erp.db", isolation_level=None, timeout=30)) as connection:
@@ -74,13 +70,13 @@ def run(hub, woo, text):
 
 def test_counts_receipts_sales_and_a_restock_in_the_shop(hub, erp, woo):
     running = run(hub, woo, SIMPLE)
-    until(lambda: woo.products()["A"]["stock"] == 50)
+    until(lambda: woo.products()["A"]["stock"] == 50, 60)
     erp.execute("INSERT INTO receipts VALUES (1, 'A', 5)")
-    until(lambda: woo.products()["A"]["stock"] == 55)
+    until(lambda: woo.products()["A"]["stock"] == 55, 60)
     woo.edit("A", stock=85)
-    until(lambda: running.node.get("product:A")["stock"] == 85)
+    until(lambda: running.node.get("product:A")["stock"] == 85, 60)
     woo.sell({"A": 2})
-    until(lambda: running.node.get("product:A")["stock"] == 83)
+    until(lambda: running.node.get("product:A")["stock"] == 83, 60)
     assert woo.products()["A"]["stock"] == 83
 
 
@@ -93,13 +89,13 @@ def test_one_shop_sells_a_sum_and_another_mirrors_two_locations(hub, erp, woo):
 
         def shops_have(channel, *locations):
             mirrored = dict(zip((berlin, outlet), locations, strict=True))
-            until(lambda: (woo.products()["A"]["stock"], shopify.levels("A")) == (channel, mirrored))
+            until(lambda: (woo.products()["A"]["stock"], shopify.levels("A")) == (channel, mirrored), 60)
 
         shops_have(28, 10, 5)
         erp.execute("INSERT INTO transfers VALUES (1, 'A', 'munich', 'outlet', 4)")
         shops_have(24, 10, 9)
         woo.edit("A", stock=30)
-        until(lambda: rows(running, state.OPEN_CONFLICTS))
+        until(lambda: rows(running, state.OPEN_CONFLICTS), 60)
         (conflict,) = rows(running, state.OPEN_CONFLICTS)
         actions.resolve(running.pipeline.state, conflict["id"], side="woo", by="ada", reason="A delivery")
         shops_have(30, 16, 9)
@@ -108,7 +104,7 @@ def test_one_shop_sells_a_sum_and_another_mirrors_two_locations(hub, erp, woo):
         shopify.sell({"A": 2}, location=outlet)
         shopify.sell({"A": 1})
         shops_have(26, 12, 7)
-        until(lambda: running.node.get("product:A")["stock"] == 35)
+        until(lambda: running.node.get("product:A")["stock"] == 35, 60)
         erp.execute("UPDATE stock_counts SET quantity = 0 WHERE warehouse = 'munich'")
         shops_have(10, 12, 7)
         assert [row["status"] for row in rows(running, state.CLOSED_CONFLICTS)] == ["resolved"]

@@ -1,12 +1,13 @@
 """Uses Django's own Redis cache and its cached sessions at two sites. Arguments: their URLs, of one database."""
 
 import sys
-import time
 
 import django
 from django.conf import settings
 from django.http import HttpResponse
 from django.urls import path
+
+from tests.system.integration.waiting import until
 
 BACKEND = "django.core.cache.backends.redis.RedisCache"
 HERE, THERE = sys.argv[1:]
@@ -32,13 +33,6 @@ def log_out(request):
 urlpatterns = [path("", visit), path("out", log_out)]
 
 
-def until(condition):
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-
-
 def use_cache(cache, there):
     cache.set("page", {"title": "Lamp", "data": b"\0\xff"}, 300)
     assert cache.get("page") == {"title": "Lamp", "data": b"\0\xff"}
@@ -47,16 +41,16 @@ def use_cache(cache, there):
     assert cache.get_many(["a", "b", "c"]) == {"a": 1, "b": "two"}
     assert (cache.incr("a", 5), cache.decr("a"), cache.get("a")) == (6, 5, 5)
     assert (cache.touch("a", 500), cache.touch("a", None), cache.touch("c")) == (True, True, False)
-    until(lambda: there.get("a") == 5)
+    until(lambda: there.get("a") == 5, 60)
     there.incr("a")
-    until(lambda: cache.get("a") == 6)
+    until(lambda: cache.get("a") == 6, 60)
     assert cache.incr_version("b") == 2 and cache.get("b", version=2) == "two"
     cache.delete_many(["new", "lazy"])
     assert (cache.delete("page"), cache.has_key("page"), cache.has_key("new")) == (True, False, False)
     cache.set("brief", 1, 1)
-    until(lambda: cache.get("brief") is None)
+    until(lambda: cache.get("brief") is None, 60)
     cache.clear()
-    until(lambda: there.get("a") is None)
+    until(lambda: there.get("a") is None, 60)
 
 
 def use_sessions(there):
@@ -66,7 +60,7 @@ def use_sessions(there):
     browser = Client()
     assert [browser.get("/").content for _ in range(2)] == [b"1", b"2"]
     key = KEY_PREFIX + browser.cookies["sessionid"].value
-    until(lambda: there.get(key) == {"visits": 2})
+    until(lambda: there.get(key) == {"visits": 2}, 60)
     with override_settings(SESSION_CACHE_ALIAS="there"):
         assert browser.get("/").content == b"3"
         browser.get("/out")

@@ -1,11 +1,12 @@
 """Keeps sessions with Flask-Session at two sites. Arguments: their URLs."""
 
 import sys
-import time
 
 import flask
 import redis
 from flask_session import Session
+
+from tests.system.integration.waiting import until
 
 
 def create_app(url):
@@ -26,21 +27,14 @@ def create_app(url):
     return app
 
 
-def until(condition):
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-
-
 here, there = (create_app(url).test_client() for url in sys.argv[1:])
 stores = [redis.from_url(url) for url in sys.argv[1:]]
 assert [here.post("/").text for _ in range(2)] == ["1", "2"]
 (key,) = stores[0].keys("session:*")
-until(lambda: stores[1].get(key) == stores[0].get(key))
+until(lambda: stores[1].get(key) == stores[0].get(key), 60)
 assert stores[1].ttl(key) > 86_400
 there.set_cookie("session", here.get_cookie("session").value)
 assert there.post("/").text == "3"
 there.delete("/")
-until(lambda: not stores[0].exists(key))
+until(lambda: not stores[0].exists(key), 60)
 print("done")

@@ -2,7 +2,6 @@
 
 import asyncio
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
@@ -12,14 +11,9 @@ from django.core.cache import caches
 from flask import Flask
 from flask_limiter import Limiter
 
+from tests.system.integration.waiting import until
+
 EAST, WEST = sys.argv[1:]
-
-
-def until(condition):
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def use_django_redis():
@@ -28,10 +22,10 @@ def use_django_redis():
     )
     east, west = caches[EAST], caches[WEST]
     east.set("hits", 0)
-    until(lambda: west.get("hits") == 0)
+    until(lambda: west.get("hits") == 0, 60)
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda url: caches[url].incr("hits"), [EAST, WEST] * 200))
-    until(lambda: east.get("hits") == west.get("hits") == 400)
+    until(lambda: east.get("hits") == west.get("hits") == 400, 60)
     assert east.ttl("hits") > 0 and east.delete_pattern("hit*") == 1
 
 

@@ -10,7 +10,7 @@ from typing import TypeVar
 T = TypeVar("T")
 What = str | Callable[[], object]  # for the message of a failure. A function is called only then
 
-PATIENCE = 90.0  # seconds. Only a failing test waits so long
+PATIENCE = 30.0  # seconds. With more, a timer of a minute could hide that a task was not woken
 PAUSE_MIN, PAUSE_MAX_IF_CHEAP, PAUSE_MAX = 0.01, 0.1, 1.0  # seconds between two looks
 
 
@@ -39,7 +39,7 @@ async def until_async(condition: Callable[[], object], seconds: float = PATIENCE
             await asyncio.sleep(PAUSE_MIN)
 
 
-def eventually(read: Callable[[], object], expected: object = True, seconds: float = PATIENCE) -> None:
+def eventually(read: Callable[[], object], expected: object = True, seconds: float = 60) -> None:
     """Wait until `read()` returns the expected value. A failure shows what it returns instead."""
     until(lambda: read() == expected, seconds, what=lambda: f"{read()!r} is not {expected!r}")
 

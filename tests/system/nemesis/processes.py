@@ -10,8 +10,9 @@ import signal
 import struct
 import subprocess
 import sys
-import time
 from pathlib import Path
+
+from tests.system.integration.waiting import until
 
 from .hosts import Hosts, call
 
@@ -66,12 +67,13 @@ class Machine:
 
     def start(self, join: list[str]) -> None:
         """Start the node and wait until it serves."""
-        self.launch(join)
-        end = time.monotonic() + START_MAX
-        while not self.serving():
+
+        def serves() -> bool:
             assert self.process is not None and self.process.poll() is None, self.log()
-            assert time.monotonic() < end, f"{self.name} does not serve: {self.log()}"
-            time.sleep(0.05)
+            return self.serving()
+
+        self.launch(join)
+        until(serves, START_MAX, every=0.05, what=lambda: f"{self.name} does not serve: {self.log()}")
 
     def launch(self, join: list[str]) -> None:
         """Start the node."""

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import crdtsync
+from tests.system.integration.waiting import until
 
 from . import hosts as net
 from .hosts import Hosts
@@ -43,9 +44,7 @@ def test_sides_converge_after_a_partition(tmp_path: Path, capsys: pytest.Capture
         assert len({digest(machine) for machine in made}) == 2
         hosts.heal()
         healed = time.monotonic()
-        while len({digest(machine) for machine in made}) > 1:
-            assert time.monotonic() - healed < HEAL_MAX, [machine.log() for machine in made]
-            time.sleep(0.05)
+        until(lambda: len(set(map(digest, made))) == 1, HEAL_MAX, what=lambda: [machine.log() for machine in made])
         with capsys.disabled():
             print(f"\n  {KEYS:,} keys a side, cut off for {SECONDS:g} s: equal {time.monotonic() - healed:.2f} s later")
         for machine in made:

@@ -14,8 +14,9 @@ from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.store.logs import verifications
 from crdtsync.testing import Cluster
 from crdtsync.web.server import serve_http
+from tests.system.integration.waiting import until
 from tests.web.console.tab import HOSTILE
-from tests.web.hub_world import first, token_for, until
+from tests.web.hub_world import first, token_for
 
 pytestmark = pytest.mark.long
 
@@ -23,7 +24,7 @@ pytestmark = pytest.mark.long
 def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
     conflict, letter = world.conflict("B"), world.quarantined("E")
     first(lambda: views.source_events(world.store, correlation=conflict["correlation"]))
-    until(lambda: any(views.sync_metrics(world.store)))
+    until(lambda: any(views.sync_metrics(world.store)), 60)
     tab.page.set_viewport_size({"width": 390, "height": 800})
     for place, texts in {
         "overview": ("berlin", "runs the hub", "cache", "Age of the backlog"),
@@ -68,7 +69,7 @@ def test_a_conflict_is_resolved_by_keyboard_and_appears_in_the_audit_log(tab, wo
     tab.page.evaluate("dispatchEvent(new Event('refresh'))")
     tab.see(str(len(list(views.dead_letters(world.store)))), within="[data-key=dead-letters] .count")
     keyboard.type("price list\n")
-    until(lambda: world.systems["shop"].get("K", "price") == Decimal(99))
+    until(lambda: world.systems["shop"].get("K", "price") == Decimal(99), 60)
     resolved = views.conflict(world.store, conflict["id"])
     assert (resolved["by"], resolved["reason"]) == ("dana", "The new price list")
     tab.click("Audit log")
@@ -83,7 +84,7 @@ def test_a_conflict_is_resolved_by_keyboard_and_appears_in_the_audit_log(tab, wo
 def test_a_change_in_a_records_timeline_is_undone_by_an_operator_only(tab, world, url):
     world.add("U")
     world.systems["erp"].put("U", name="Oops")
-    until(lambda: world.systems["shop"].get("U", "title") == "Oops")
+    until(lambda: world.systems["shop"].get("U", "title") == "Oops", 60)
     tab.log_in(f"{url}/#/keys/product:U", token_for(world.node, "uma", "hub-viewer"))
     tab.see("Kettle", "Oops", within=".timeline .update")
     assert not tab.page.locator(".timeline button").count()
@@ -92,7 +93,7 @@ def test_a_change_in_a_records_timeline_is_undone_by_an_operator_only(tab, world
     tab.see("Oops→Kettle", within="dialog")
     tab.page.get_by_label("Reason").fill(HOSTILE)
     tab.click("Undo", "button", within="dialog")
-    until(lambda: world.systems["erp"].get("U", "name") == world.systems["shop"].get("U", "title") == "Kettle")
+    until(lambda: world.systems["erp"].get("U", "name") == world.systems["shop"].get("U", "title") == "Kettle", 60)
     tab.see(f"By uma: {HOSTILE}", within=".timeline .undo")
     tab.see("The change is undone", within="#toasts")
     tab.click("Undo change", "button", within=".timeline .update")
@@ -105,12 +106,12 @@ def test_a_dead_letter_is_replayed_and_a_flow_is_paused(tab, world, url):
     guard_of(world.node).registry.allow("no-map", [Rule("hub.view", "", ""), Rule("hub.operate", "", "")])
     tab.log_in(place, token_for(world.node, "sam", "no-map"))
     tab.click("Replay", "button")
-    until(lambda: world.systems["cache"].get("R", "title") == "Teapot")
+    until(lambda: world.systems["cache"].get("R", "title") == "Teapot", 60)
     tab.page.goto(f"{url}/#/dead-letters/{world.quarantined('D')['id']}")
     tab.see("Quarantined event")
     tab.click("Drop", "button")
     tab.click("Drop", "button", within="dialog")
-    until(lambda: not any(views.dead_letters(world.store, key="D")))
+    until(lambda: not any(views.dead_letters(world.store, key="D")), 60)
     tab.see("Dead letters", within="h1")
     tab.click("Overview")
     tab.click("cache", within=".system-rows")
@@ -274,4 +275,4 @@ def test_held_deletions_show_as_degraded_and_are_decided(tab, world, url):
     tab.page.get_by_label("Keep them.").check()
     tab.page.get_by_label("Reason").fill("A mistake")
     tab.click("Resolve", "button")
-    until(lambda: views.conflict(world.store, id)["winner"] == "hub")
+    until(lambda: views.conflict(world.store, id)["winner"] == "hub", 60)

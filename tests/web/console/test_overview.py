@@ -14,7 +14,8 @@ from crdtsync.hub.store.logs.trends import FlowStep, Level, Levels
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.web.server import serve_http
 from tests.hub.whole_databases.databases import SQLite, has, init
-from tests.web.hub_world import World, until
+from tests.system.integration.waiting import until
+from tests.web.hub_world import World
 
 pytestmark = pytest.mark.long
 
@@ -102,7 +103,7 @@ def test_a_warning_about_several_flows_names_them_and_has_its_remedy_once(tab, u
 def test_a_failure_is_on_a_phones_first_screen_once(tab, world, url):
     world.systems["branch"].path.unlink()
     world.systems["erp"].run(*(f"UPDATE {table} SET name = 'Desk'" for table in TABLES))
-    until(lambda: len(status(world.store)["problems"]) >= len(TABLES))
+    until(lambda: len(status(world.store)["problems"]) >= len(TABLES), 60)
     tab.page.set_viewport_size(PHONE)
     tab.page.goto(url)
     tab.see("at most", within=".graph")

@@ -8,9 +8,10 @@ import crdtsync
 import crdtsync.hub
 from tests.hub.test_operations import KEY
 from tests.hub.whole_databases.databases import SQLite, has, init
+from tests.system.integration.waiting import until
 from tests.web.console.tab import HOSTILE
 from tests.web.console.test_records import add_filter, exported, search, shows
-from tests.web.hub_world import World, token_for, until
+from tests.web.hub_world import World, token_for
 
 pytestmark = pytest.mark.long
 
@@ -69,7 +70,7 @@ def world(tmp_path_factory):
     with crdtsync.open(None) as node, crdtsync.hub.run(node, file) as hub:
         for table, rows in {"product": 3, "customer": 3, '"Order Lines"': 2, "visit": 2}.items():
             has(branch, f"SELECT count(*) FROM {table}", [(rows,)])
-        until(lambda: len(node.sql("select * from dear")) == 2)
+        until(lambda: len(node.sql("select * from dear")) == 2, 60)
         yield World(node, hub, hub.pipeline.state, {"erp": erp})
 
 

@@ -9,8 +9,8 @@ from crdtsync.hub.store.state import State
 from crdtsync.web.server import serve_http
 from tests.hub.conftest import hub, systems  # noqa: F401
 from tests.hub.partitions.test_one_node import copied, file, keys_in
+from tests.system.integration.waiting import until
 from tests.web.console.tab import Tab
-from tests.web.hub_world import until
 
 # ruff: noqa: F811
 
@@ -21,7 +21,7 @@ def test_the_lists_lead_to_the_partitions(browser, systems, hub, monkeypatch):
     running, refused = copied(systems, hub, file()), keys_in(1)[0]
     systems["b"].answer = lambda write: Result("rejected", "No room.") if write.key == refused else None
     systems["a"].put(refused, "items", name="second")
-    until(lambda: status.status(running.pipeline.state)["dead_letters"])
+    until(lambda: status.status(running.pipeline.state)["dead_letters"], 60)
     with serve_http(running.node, "127.0.0.1:0", hub=running) as server, browser.new_context() as context:
         tab = Tab(context.new_page())
         tab.page.goto(f"{server.url}/#/conflicts")
@@ -36,7 +36,7 @@ def test_the_lists_lead_to_the_partitions(browser, systems, hub, monkeypatch):
         tab.see("Failed delivery to b")
         systems["b"].answer = lambda write: None
         tab.click("Replay", "button")
-        until(lambda: systems["b"].get(refused, "name", "items") == "second")
+        until(lambda: systems["b"].get(refused, "name", "items") == "second", 60)
         tab.click("Back to the hub")
         tab.see("Nothing here is waiting")
         assert not tab.errors
@@ -46,8 +46,8 @@ def test_a_node_knows_which_partitions_it_holds(systems, hub, tmp_path):
     with crdtsync.open(tmp_path / "main", name="main", listen="127.0.0.1:0") as main:
         running = hub(file(), node=main)
         store = running.pipeline.state
-        until(lambda: [each["held"] for each in status.partition_buckets(store)] == [True] * 3)
+        until(lambda: [each["held"] for each in status.partition_buckets(store)] == [True] * 3, 60)
         with crdtsync.open(tmp_path / "other", listen="127.0.0.1:0", join=main.address, buckets=["default"]) as other:
             elsewhere = State(other, store.name)
-            until(lambda: [each["held"] for each in status.partition_buckets(elsewhere)] == [False] * 3)
+            until(lambda: [each["held"] for each in status.partition_buckets(elsewhere)] == [False] * 3, 60)
         running.stop()

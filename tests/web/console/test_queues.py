@@ -7,14 +7,15 @@ import pytest
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.operations import views
 from tests.hub import fakes
+from tests.system.integration.waiting import until
 from tests.web.console.tab import HOSTILE
-from tests.web.hub_world import token_for, until
+from tests.web.hub_world import token_for
 
 pytestmark = pytest.mark.long
 
 
 def rows(tab, number):
-    until(lambda: tab.page.locator("main tbody tr").count() == number)
+    until(lambda: tab.page.locator("main tbody tr").count() == number, 60)
 
 
 def test_conflicts_are_found_by_name_and_resolved_together(tab, world, url):
@@ -38,7 +39,7 @@ def test_conflicts_are_found_by_name_and_resolved_together(tab, world, url):
     tab.page.get_by_label("Reason").fill("New prices")
     tab.click("Resolve", "button", within="dialog")
     tab.see("Resolved 2 conflicts", within="#toasts")
-    until(lambda: all(world.systems["shop"].get(key, "price") == Decimal(99) for key in ("C1", "C2")))
+    until(lambda: all(world.systems["shop"].get(key, "price") == Decimal(99) for key in ("C1", "C2")), 60)
     assert [views.conflict(world.store, id)["status"] for id in ids.values()] == ["resolved"] * 2 + ["open"] * 2
     rows(tab, 2)
     tab.page.locator("[name=entity]").select_option("customer")
@@ -80,7 +81,7 @@ def test_an_event_is_corrected_until_it_passes(tab, world, url):
     tab.see("Failed again", "'cheap'", within="dialog")
     editor.fill(text.replace("n/a", "12.50"))
     tab.click("Replay", "button", within="dialog")
-    until(lambda: world.systems["shop"].get("Q", "price") == Decimal("12.50"))
+    until(lambda: world.systems["shop"].get("Q", "price") == Decimal("12.50"), 60)
     tab.see("Dead letters", within="h1")
     assert not any(views.dead_letters(world.store, key="Q"))
     assert all("404" in error for error in tab.errors)  # the page may refresh after its letter has gone
@@ -92,8 +93,8 @@ def test_a_refused_delivery_is_cured_by_editing_its_record(tab, world, url):
     tab.click("Edit record", "button")
     tab.page.locator("dialog").get_by_label("title").fill("Pot")
     tab.click("Save", "button")
-    until(lambda: world.systems["cache"].get("W", "title") == "Pot")
-    until(lambda: not any(views.dead_letters(world.store, key="W")))
+    until(lambda: world.systems["cache"].get("W", "title") == "Pot", 60)
+    until(lambda: not any(views.dead_letters(world.store, key="W")), 60)
     tab.see("Dead letters", within="h1")
     assert all("404" in error for error in tab.errors)
     tab.errors.clear()

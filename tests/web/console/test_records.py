@@ -8,8 +8,9 @@ import pytest
 
 from crdtsync.access import guard_of
 from crdtsync.access.policy import Rule
+from tests.system.integration.waiting import until
 from tests.web.console.tab import HOSTILE
-from tests.web.hub_world import token_for, until
+from tests.web.hub_world import token_for
 
 pytestmark = pytest.mark.long
 
@@ -29,7 +30,7 @@ def catalogue(world):
     for age in range(60):
         world.systems["crm"].put(f"c{age:02}", email="ann@example.com", age=age)
     bucket = world.node.bucket("shop")
-    until(lambda: len(bucket.sql("select _key from product union all select _key from customer")) == 66)
+    until(lambda: len(bucket.sql("select _key from product union all select _key from customer")) == 66, 60)
 
 
 @pytest.fixture
@@ -39,16 +40,16 @@ def add_product(world):
 
     def add(**fields):
         bucket.map("product:X").update({"title": "Extra", "price": Decimal("1234.50")} | fields)
-        until(lambda: cache.get("X") and world.systems["erp"].get("X"))
+        until(lambda: cache.get("X") and world.systems["erp"].get("X"), 60)
 
     yield add
     bucket.map("product:X").clear()
-    until(lambda: not cache.get("X") and not bucket.get("product:X"))
+    until(lambda: not cache.get("X") and not bucket.get("product:X"), 60)
 
 
 def shows(tab, *keys):
     tab.page.locator("main .card").first.wait_for()
-    until(lambda: tab.page.locator("main td:first-child").all_inner_texts() == list(keys))
+    until(lambda: tab.page.locator("main td:first-child").all_inner_texts() == list(keys), 60)
 
 
 def search(tab, text):
@@ -135,10 +136,10 @@ def test_a_writer_edits_a_record_and_the_systems_get_it(tab, world, url):
     tab.click("Save", "button")
     tab.see("Red kettle")
     erp = world.systems["erp"]
-    until(lambda: (erp.get("A", "name"), erp.get("A", "weight")) == ("Red kettle", 3))
+    until(lambda: (erp.get("A", "name"), erp.get("A", "weight")) == ("Red kettle", 3), 60)
     assert world.node.bucket("shop").get("product:A")["price"] == Decimal("10.00")
     erp.put("A", name="Kettle")
-    until(lambda: world.systems["shop"].get("A", "title") == "Kettle")
+    until(lambda: world.systems["shop"].get("A", "title") == "Kettle", 60)
 
 
 def test_a_role_limits_the_table_and_sql(tab, world, url):
@@ -208,7 +209,7 @@ def test_a_filter_on_numbers_needs_a_number(tab, url):
 def test_a_large_value_is_not_passed_off_as_its_reference(tab, world, url, add_product):
     add_product()
     world.systems["erp"].put("X", name="x" * 300_000)
-    until(lambda: world.node.bucket("shop").get("product:X")["title"].startswith("large:"))
+    until(lambda: world.node.bucket("shop").get("product:X")["title"].startswith("large:"), 60)
     tab.page.goto(f"{url}/#/records")
     tab.see("large value, 293 KiB", within="[data-key=X]")
     assert len(exported(tab)) == 7
@@ -218,7 +219,7 @@ def test_a_large_value_is_not_passed_off_as_its_reference(tab, world, url, add_p
 
 
 def test_derived_records_offer_no_edit(tab, world, url):
-    until(lambda: world.node.bucket("shop").get("label:D1"))
+    until(lambda: world.node.bucket("shop").get("label:D1"), 60)
     tab.page.goto(f"{url}/#/records/label")
     tab.see("GLAZED DONUTS")
     assert not tab.page.locator("tbody").get_by_role("button", name="Edit").count()
