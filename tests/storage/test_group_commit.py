@@ -23,9 +23,9 @@ from tests.laws import implementations, load
 from tests.platforms.marks import needs
 from tests.storage.helpers import add, open_store, open_store_on, state_of
 from tests.storage.interrupting import Interrupted
-from tests.storage.test_background import wait_for
 from tests.storage.test_runs import counter
 from tests.storage.test_wal_sync import SlowDisk
+from tests.system.integration.waiting import until
 
 COMPILED = needs("compiled kernels")
 
@@ -61,7 +61,7 @@ def test_threads_that_arrive_during_a_sync_share_the_next(threads: int) -> None:
     with ThreadPoolExecutor(threads + 1) as pool:
         held = HeldSync(pool, threads + 1)
         waits = [pool.submit(held.queue.wait, 2 + number, held.sync) for number in range(threads)]
-        wait_for(lambda: len(held.queue) == threads)
+        until(lambda: len(held.queue) == threads)
         assert not any(wait.done() for wait in waits)
         held.finish()
         for wait in waits:
@@ -77,7 +77,7 @@ def test_a_failed_sync_is_raised_in_every_waiting_thread() -> None:
     with ThreadPoolExecutor(13) as pool:
         held = HeldSync(pool, 2)
         waits = [pool.submit(held.queue.wait, 2, refuse) for _ in range(12)]
-        wait_for(lambda: len(held.queue) == 12)
+        until(lambda: len(held.queue) == 12)
         held.finish()
         assert all(isinstance(wait.exception(60), JournalFailed) for wait in waits)
 
@@ -93,9 +93,9 @@ def test_an_interrupted_thread_leaves_the_queue() -> None:
             raise Interrupted
 
     def interrupt() -> Future[None]:
-        wait_for(lambda: len(held.queue) == 1)
+        until(lambda: len(held.queue) == 1)
         behind = pool.submit(held.queue.wait, 3, held.sync)
-        wait_for(lambda: len(held.queue) == 2)
+        until(lambda: len(held.queue) == 2)
         while not handled.wait(0.01):  # a signal just before the thread sleeps would not wake it
             signal.pthread_kill(main, signal.SIGUSR1)
         return behind
@@ -135,7 +135,7 @@ def test_a_thread_can_wait_during_its_own_sync_while_another_has_the_turn() -> N
         disk.meanwhile = lambda: None
         with mock.patch.object(changed, "wait", wraps=changed.wait) as waited:
             other.start()
-            wait_for(lambda: waited.called)
+            until(lambda: waited.called)
         wal.wait_durable(record)
         assert wal.synced_record == record
 
@@ -206,7 +206,7 @@ def test_flusher_syncs_a_write_that_follows_synced_ones(tmp_path: Path) -> None:
     for number in range(50):
         store.wal.wait_durable(store.wal.last_record)
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
-    wait_for(lambda: store.wal.synced_record == store.wal.last_record)
+    until(lambda: store.wal.synced_record == store.wal.last_record)
     background.stop()
     assert store.counters["checkpoints"] <= 1  # the one at open
     store.close()

@@ -17,8 +17,8 @@ from crdtsync.storage.wal.disk import MemoryDisk, MemorySegment
 from crdtsync.storage.wal.framing import decode_header
 from tests.platforms.marks import needs
 from tests.storage.helpers import add, begin_segment, open_store, open_store_on, rows_of, state_of
-from tests.storage.test_background import wait_for
 from tests.storage.test_recovery import copy_of
+from tests.system.integration.waiting import until
 
 SMALL = 1 << 11
 
@@ -153,9 +153,9 @@ def test_header_is_not_rewritten_for_each_synced_record(tmp_path: Path) -> None:
     assert synced_in_header(store) == before
     background = Background(store)
     background.start()
-    wait_for(lambda: synced_in_header(store) == store.wal.last_record)  # the last write triggered a flusher round
+    until(lambda: synced_in_header(store) == store.wal.last_record)  # the last write triggered a flusher round
     write_and_wait(store, 5)
-    wait_for(lambda: synced_in_header(store) == store.wal.last_record)
+    until(lambda: synced_in_header(store) == store.wal.last_record)
     background.stop()
     store.close()
 
@@ -166,7 +166,7 @@ def test_flusher_notes_its_last_sync_in_the_header_and_then_rests(tmp_path: Path
     background.start()
     for number in range(3):
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
-        wait_for(lambda: synced_in_header(store) == store.wal.last_record and not store.wal.appended.up)
+        until(lambda: synced_in_header(store) == store.wal.last_record and not store.wal.appended.up)
     background.stop()
     store.close()
 
