@@ -25,7 +25,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, NamedTuple, cast
 
-from msgspec import DecodeError, msgpack
+from msgspec import DecodeError, Struct, msgpack
 
 from crdtsync.datatypes import lwwregister, orset, sortedset
 from crdtsync.datatypes.map import REMOVE as REMOVE_FIELD
@@ -33,11 +33,6 @@ from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import BatchTooLarge, Overloaded
 from crdtsync.kernels import CELL, VALUES, row_dead, row_kind, row_latest, row_payloads, values_set
-from crdtsync.kernels.pure.expiry import HEAD as HEAD
-from crdtsync.kernels.pure.expiry import NEVER as NEVER
-from crdtsync.kernels.pure.expiry import RESERVED as RESERVED
-from crdtsync.kernels.pure.expiry import Deadline as Deadline
-from crdtsync.kernels.pure.expiry import decode_deadline
 from crdtsync.rows import times, values
 from crdtsync.rows.keys import Place, parse
 from crdtsync.rows.packed import Row
@@ -54,6 +49,9 @@ from crdtsync.rows.txn import (
 
 NAME = "deadline"
 CODE = b"E"
+HEAD = b"\0E\1"  # the start of a deadline's row key, before the scope
+NEVER = 2**63 - 1
+RESERVED = HEAD + b"~" * 256 + b"\0"  # no key has so long a name; see `notices.py`
 BOUND = "\0"  # before the node's name in a deadline that belongs to a write
 RESTARTS = RESERVED + b"ms"  # the start of the row key of a `Restart`
 REMOVALS = (DELETE, DELETE_STEP, REMOVE_FIELD, orset.DISCARD, sortedset.DISCARD)  # they take only what they name
@@ -62,6 +60,23 @@ PLAIN_BYTES_MAX = 500
 _PLAIN_ROWKEY = re.compile(re.escape(HEAD) + rb"[\x01-\x7f]+\x00")
 _RESTART_ROWKEY = re.compile(re.escape(RESTARTS) + rb"(\d{1,20}) (\d{1,20}) (.+\x00)", re.DOTALL)
 Get = Callable[[bytes], bytes | None]  # looks up an encoded row by its key
+
+
+class Deadline(Struct, array_like=True, frozen=True, order=True, gc=False):
+    """The expiry time of a scope. Among concurrent deadlines, that of the newest write wins, then the latest."""
+
+    stamp: int  # of the write that the scope's register held when the deadline was set; 0 if there was none
+    at: int  # microseconds since 1970, or NEVER if a client has taken the deadline away
+    node: str  # the node that set the deadline, after `BOUND` unless it ran release 0.5 or older
+    checksum: int  # of that write's value; -1 if there was none
+
+    @property
+    def due(self) -> int:
+        """The time from which the row can be swept."""
+        return 0 if self.at == NEVER else self.at
+
+
+decode_deadline = msgpack.Decoder(Deadline).decode
 
 
 class Restart(NamedTuple):

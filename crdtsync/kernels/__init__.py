@@ -15,16 +15,36 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-from crdtsync.kernels.pure.fast_write import BY_ELEMENT, BY_GROWTH, BY_PRESENCE, BY_STEP, BY_VALUE, BY_VALUES, SLOW_PATH
-from crdtsync.kernels.pure.operations import cell_carry
-from crdtsync.kernels.pure.packed_records import PACKED_RECORD
-from crdtsync.kernels.pure.record_chunks import map_prefix
-from crdtsync.kernels.pure.records import BY_FIELDS
-from crdtsync.kernels.pure.requests import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE
-from crdtsync.kernels.pure.table import LENGTH, LOG_KEY, NUMBER, PLAIN, PLAIN_MAX, TableChanges, encode_log, encode_row
-from crdtsync.kernels.pure.wal_tail import RECORD, RUN, SEALED, SLOTS_SIZE, decode_slots
-
-PRESENCE, VALUES, LATEST, CELL = 0, 1, 2, 3
+from crdtsync.kernels.formats import (
+    BY_ELEMENT,
+    BY_FIELDS,
+    BY_GROWTH,
+    BY_PRESENCE,
+    BY_STEP,
+    BY_VALUE,
+    BY_VALUES,
+    CELL,
+    LATEST,
+    LENGTH,
+    LOG_KEY,
+    NUMBER,
+    PACKED_RECORD,
+    PLAIN_MAX,
+    PRESENCE,
+    RECORD,
+    RUN,
+    SEALED,
+    SLOTS_SIZE,
+    SLOW_PATH,
+    TAKES_GROWTH,
+    TAKES_NOTHING,
+    TAKES_STEP,
+    TAKES_VALUE,
+    VALUES,
+    TableChanges,
+    decode_slots,
+    encode_log,
+)
 
 _forced = os.environ.get("CRDTSYNC_KERNELS", "")
 if _forced not in ("", "native", "pure"):
@@ -350,7 +370,6 @@ __all__ = [
     "LOG_KEY",
     "NUMBER",
     "PACKED_RECORD",
-    "PLAIN",
     "PLAIN_MAX",
     "PRESENCE",
     "RECORD",
@@ -394,7 +413,6 @@ __all__ = [
     "blocks_write",
     "cell_add",
     "cell_at",
-    "cell_carry",
     "cell_reset",
     "cells_gather",
     "cells_step",
@@ -403,7 +421,6 @@ __all__ = [
     "deadlines_pass",
     "decode_slots",
     "encode_log",
-    "encode_row",
     "entries_pack",
     "entries_unpack",
     "fast_enter",
@@ -438,7 +455,6 @@ __all__ = [
     "listing_split",
     "listings_merge",
     "log_read",
-    "map_prefix",
     "maps_read",
     "name_prefix",
     "operations_read",

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING
 from crdtsync.clocks.hybrid import COUNTER_BITS, LIFTED
 from crdtsync.datatypes import expiry, lwwregister
 from crdtsync.kernels import row_latest, row_payloads
-from crdtsync.kernels.pure.expiry import decode_deadline
 from crdtsync.redis.limits import CLAIMS_MAX
 
 if TYPE_CHECKING:
@@ -117,6 +116,6 @@ class Claims:
     def _deadline(self, bucket: Bucket, rowkey: bytes) -> int:
         """Return the deadline that this node has given to a claim, or 0 if that is not in the bucket."""
         image = bucket.peek(expiry.HEAD + rowkey.removesuffix(lwwregister.CODE))
-        deadlines = map(decode_deadline, () if image is None else row_payloads(image))
+        deadlines = map(expiry.decode_deadline, () if image is None else row_payloads(image))
         own = self._claims[rowkey].stamp, self._author
         return next((each.due for each in deadlines if (each.stamp, each.node) == own), 0)

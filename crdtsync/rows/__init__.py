@@ -6,6 +6,7 @@ that share a key prefix. This package knows neither storage nor replication.
 - `keys`: the grammar of row keys, and `Place`, the location of one object.
 - `values`: canonical MessagePack, in which a value has exactly one encoding (with `coercion` and `msgpack_ext`).
 - `txn`: the transaction interface that data types write through, and `Verb`, the description of an operation.
+- `images`: encoded rows as named tuples, for the rare changes that no kernel makes.
 - `packed`: rows in the columnar form in which they travel between nodes.
 - `columns`: numpy columns for bulk calls.
 - `jsonform`: the lossless JSON form of values.

@@ -156,6 +156,12 @@ def place_of(rowkey: bytes) -> Place:
     return place
 
 
+def map_prefix(key: bytes) -> bytes:
+    """Return the prefix of the top-level map that a key belongs to, or b"" if there is none."""
+    end = key.find(0) + 2
+    return key[:end] if end > 2 and key[end - 1 : end] == b"m" else b""
+
+
 def object_prefix(rowkey: bytes) -> bytes:
     """Return the prefix that a row key shares with all other rows of its object."""
     at = rowkey.index(0) + 1

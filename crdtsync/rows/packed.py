@@ -17,7 +17,7 @@ class PackedRows(msgspec.Struct, frozen=True):
     count: int
     keys: bytes
     images: bytes
-    records: bytes = b""  # packed records, only in a snapshot: see crdtsync.kernels.pure.record_chunks
+    records: bytes = b""  # packed records, only in a snapshot: see native/record_chunks.pxi
     record_rows: int = 0  # the rows that they stand for, which `count` does not include
 
     def size(self) -> int:

@@ -51,7 +51,7 @@ def write_columns(
     txn: Txn, fast_path: int, code: bytes, names: Buffers, arguments: Buffers, bytes_max: int,
     known: Iterable[Row] | None = None,
 ) -> None:  # fmt: skip
-    """Apply one operation of kind `fast_path` to each of `names`. See crdtsync.kernels.pure.bulk for the column layout.
+    """Apply one operation of kind `fast_path` to each of `names`. See native/bulk.pxi for the column layout.
 
     A caller that has just read all rows of these keys passes them as `known`, which saves looking them up again.
     Raises BatchTooLarge, and CounterOverflow or ClockExhausted with the index of the failing key.

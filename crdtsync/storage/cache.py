@@ -1,4 +1,4 @@
-"""A bucket's caches of clean rows and of small objects (see crdtsync.kernels.pure.objects), under one size limit.
+"""A bucket's caches of clean rows and of small objects (see native/objects.pxi), under one size limit.
 
 Rows are kept in two generations; the old one is dropped when the young one is full. The object cache starts with no
 share of the limit and grows to at most half of it.

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 from weakref import WeakSet
 
 from crdtsync.clocks.vector import Clock
-from crdtsync.datatypes.expiry import NEVER, RESERVED, Deadline, Get, is_void, scopes_around
+from crdtsync.datatypes.expiry import NEVER, RESERVED, Deadline, Get, decode_deadline, is_void, scopes_around
 from crdtsync.datatypes.notices import NOTICES, read_notice
 from crdtsync.kernels import (
     CELL,
@@ -25,7 +25,6 @@ from crdtsync.kernels import (
     row_kind,
     values_set,
 )
-from crdtsync.kernels.pure.expiry import decode_deadline
 from crdtsync.rows.packed import Row
 
 PLACEHOLDER_DOT = 2**32 - 1, 1  # placeholder dot for tombstones that are returned to readers but never stored

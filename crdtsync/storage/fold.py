@@ -22,7 +22,8 @@ from collections.abc import Generator, Iterator
 from itertools import islice
 
 from crdtsync.clocks.vector import Clock
-from crdtsync.kernels import CELL, LOG_KEY, cell_carry, cell_reset, row_cell, row_cell_value
+from crdtsync.kernels import CELL, LOG_KEY, cell_reset, row_cell, row_cell_value
+from crdtsync.rows.images import cell_carry
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import rows_below
 from crdtsync.storage.bucket import Bucket

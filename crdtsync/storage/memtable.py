@@ -4,7 +4,7 @@ A bucket has an active memtable, and also a frozen one while a checkpoint is wri
 memtable, the frozen one, the cache of clean rows and the row table, in that order. Identifiers that contain `layer`
 refer to memtables.
 
-A page of new records enters as *packed records* (crdtsync.kernels.pure.packed_records), which become ordinary rows
+A page of new records enters as *packed records* (native/packed_records.pxi), which become ordinary rows
 when something looks at them. A load that nobody reads thus reaches the checkpoint without an object for each field.
 `rows` unpacks all of them and is always right. `rows_for` and `keys` unpack only what they are asked about. `loose`
 unpacks nothing, and suits code that needs no live field of a map.

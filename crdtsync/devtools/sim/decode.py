@@ -7,7 +7,8 @@ from collections.abc import Callable
 from crdtsync import kernels
 from crdtsync.devtools.sim.history import Meaning, RowEvent
 from crdtsync.devtools.sim.world import Violation
-from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
+from crdtsync.kernels import CELL, LATEST, PRESENCE
+from crdtsync.rows.images import payloads_by_dot
 
 Ids = Callable[[int], int]  # local actor index -> id
 
@@ -35,23 +36,7 @@ def row_meaning(image: bytes, ids: Ids) -> Meaning:
     dots = [(ids(actor), seq) for actor, seq in kernels.row_live_dots(image)]
     if kind == PRESENCE:
         return set(dots) or None
-    return {(*dot, payload) for dot, payload in zip(dots, values_of(image), strict=True)} or None
-
-
-def values_of(image: bytes) -> list[bytes]:
-    """Return the payloads of a VALUES row in the order of its live dots. The kernels return them in byte order."""
-    entries, offset = kernels.varint_decode(image, 1)
-    for _ in range(2 * entries):
-        _, offset = kernels.varint_decode(image, offset)
-    count, offset = kernels.varint_decode(image, offset)
-    payloads = []
-    for _ in range(count):
-        _, offset = kernels.varint_decode(image, offset)
-        _, offset = kernels.varint_decode(image, offset)
-        size, offset = kernels.varint_decode(image, offset)
-        payloads.append(image[offset : offset + size])
-        offset += size
-    return payloads
+    return {(*dot, payload) for dot, payload in zip(dots, payloads_by_dot(image), strict=True)} or None
 
 
 def event_of(key: bytes, before: bytes | None, after: bytes, own: int, ids: Ids) -> RowEvent:
@@ -71,7 +56,7 @@ def event_of(key: bytes, before: bytes | None, after: bytes, own: int, ids: Ids)
     mine = (own, seq) in kernels.row_live_dots(after)
     if kind == PRESENCE:
         return RowEvent(actor, seq, row, kind, observed, mine)
-    payload = dict(zip(kernels.row_live_dots(after), values_of(after), strict=True)).get((own, seq))
+    payload = dict(zip(kernels.row_live_dots(after), payloads_by_dot(after), strict=True)).get((own, seq))
     return RowEvent(actor, seq, row, kind, observed, payload)
 
 
@@ -84,6 +69,3 @@ def _step(before: bytes | None, after: bytes) -> int | None:
     if old_base == old_seq and kernels.row_dead(after):  # likewise, over the tombstone of an earlier hand-back
         return 0
     return None if base_seq != old_base else (p - old_p) - (n - old_n)
-
-
-assert VALUES == 1  # the layout that values_of reads

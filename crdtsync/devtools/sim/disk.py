@@ -12,14 +12,16 @@ import random
 from collections.abc import Callable
 
 from crdtsync.errors import DiskFull, StoreDamaged
-from crdtsync.kernels.pure.packed_entries import LOST, Item, item_keys, items_pack
+from crdtsync.kernels import Entries, blocks_merge
 from crdtsync.storage.checkpointer import IDENTITY, POSITION
+from crdtsync.storage.table.block_layout import SIZE_MAX, stored_entries
 from crdtsync.storage.table.encoding import ACTORS, BUCKETS, LOG, META, PREFIX, REQUESTS, ROWS, decode_meta
 from crdtsync.storage.table.kv import Blocks, Changes, MemoryMap, Paging
 from crdtsync.storage.wal.disk import Segment
 from crdtsync.storage.wal.framing import Position, decode_header, segment_number
 from crdtsync.storage.wal.replay import replay
 
+LOST = b"\0"  # what a reader gets for each entry of a corrupt packed entry; it fails every checksum
 SECTOR = 512  # bytes that a disk writes atomically
 FREE_BYTES = 1 << 40  # bytes free on a disk that is not full
 KEY_SHARE = 0.3  # share of the bit flips in rows that hit the key
@@ -319,8 +321,11 @@ class SimDisk:
 
 def _packed_with(database: Blocks, key: bytes) -> list[bytes]:
     """Return the other keys of the packed entry that a key would be in."""
-    items = items_pack([Item(*pair) for pair in database.range(b"", None)], set(database))
-    return [other for other in item_keys(next(item for item in items if item.key >= key)) if other != key]
+    puts = Entries()
+    puts.add(list(database.range(b"", None)))
+    blocks = blocks_merge([], puts, Entries(), (0, len(puts), 0, 0), SIZE_MAX)
+    packed = next(entry for _, block in blocks for entry in stored_entries(block) if entry.key >= key)
+    return [other for other, _ in packed.pairs() if other != key]
 
 
 class SimMap(MemoryMap):

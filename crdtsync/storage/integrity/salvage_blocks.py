@@ -5,10 +5,9 @@ from __future__ import annotations
 import contextlib
 import struct
 from collections.abc import Callable
-from itertools import pairwise
 
-from crdtsync.kernels.pure.blocks import FIXED, HEAD, Block, shape_at
-from crdtsync.kernels.pure.packed_entries import KEY_MAX, Item, item_pairs
+from crdtsync.storage.table.block_layout import FIXED, StoredEntry, block_pairs, split_block
+from crdtsync.storage.table.encoding import KEY_MAX
 from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.table.kv import Pairs
 
@@ -23,9 +22,9 @@ def block_entries(bound: bytes, block: bytes, decode: Decode) -> Pairs:
     entries, unless it is in a shape that many share.
     """
     with contextlib.suppress(ValueError):
-        return Block(block).pairs()
+        return block_pairs(block)
     with contextlib.suppress(ValueError):
-        return Block(corrected(block)).pairs()
+        return block_pairs(corrected(block))
     if len(block) < FIXED:
         return []
     stated, first_offset = struct.unpack_from("<HH", block, 4)
@@ -47,21 +46,15 @@ def _counts_with_shapes(block: bytes, first_offset: int) -> list[int]:
 
 
 def _confirmed(bound: bytes, block: bytes, count: int, decode: Decode) -> Pairs:
-    offsets = [*struct.unpack_from(f"<{3 + 2 * count}H", block, HEAD.size), len(block)]
-    low, _, prefix, *rest = (block[start:end] for start, end in pairwise(offsets))
-    shapes = [b""] * count
-    if FIXED + 6 * count <= min(offsets[0], len(block)):
-        shapes = [shape_at(block, at) for at in struct.unpack_from(f"<{count}H", block, FIXED + 4 * count)]
-    entries = list(zip(rest[:count], rest[count:], shapes, strict=True))
+    low, prefix, entries = split_block(block, count)
     samples = entries[0], entries[count // 2], entries[-1]
     stems = {prefix, *(key[:size] for key in (bound, low[:KEY_MAX]) for size in range(len(key) + 1))}
-    likely = [stem for stem in stems if any(_intact(stem, *entry, decode) for entry in samples)]
-    return [pair for stem in likely for entry in entries for pair in _intact(stem, *entry, decode)]
+    likely = [stem for stem in stems if any(_intact(stem, entry, decode) for entry in samples)]
+    return [pair for stem in likely for entry in entries for pair in _intact(stem, entry, decode)]
 
 
-def _intact(stem: bytes, suffix: bytes, value: bytes, shape: bytes, decode: Decode) -> Pairs:
+def _intact(stem: bytes, entry: StoredEntry, decode: Decode) -> Pairs:
     """Return the intact entries that a stored one stands for. Its shape may be garbage even if it is not packed."""
-    pairs = [(stem + suffix, value)]
-    with contextlib.suppress(ValueError):
-        pairs += item_pairs(Item(stem + suffix, value, shape)) if shape else []
+    entry = entry._replace(key=stem + entry.key)
+    pairs = [(entry.key, entry.value), *(entry.pairs() if entry.shape else [])]
     return [pair for pair in pairs if decode(*pair) is not None]

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from crdtsync.clocks.vector import Clock, covers, join, missing
 from crdtsync.errors import RowDamaged
 from crdtsync.kernels import CELL, LATEST, row_cell, row_context, row_dead, row_kind
-from crdtsync.kernels.pure.row_codec import Image, Latest, decode, encode
+from crdtsync.rows.images import Image, Latest, decode, encode
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import rows_below
 from crdtsync.storage.bucket import Bucket

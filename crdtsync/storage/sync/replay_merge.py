@@ -34,7 +34,7 @@ from crdtsync.kernels import (
     row_kind,
     row_latest,
 )
-from crdtsync.kernels.pure.row_codec import decode, encode
+from crdtsync.rows.images import decode, encode
 from crdtsync.storage.bucket import Bucket, is_beyond
 from crdtsync.storage.core import Core
 from crdtsync.storage.sync import hand_backs

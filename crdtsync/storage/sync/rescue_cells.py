@@ -9,7 +9,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.kernels import CELL, row_cell, row_cell_value, row_context, row_kind, row_repair
-from crdtsync.kernels.pure.row_codec import decode, encode
+from crdtsync.rows.images import decode, encode
 from crdtsync.rows.packed import Row
 
 NO_BASE = (0, 0, 0)

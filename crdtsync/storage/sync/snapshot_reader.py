@@ -1,14 +1,14 @@
 """Reading the rows of one snapshot chunk in key order, either all as rows or with packed records among them.
 
-The second form is a *listing*: see crdtsync.kernels.pure.record_chunks.
+The second form is a *listing*: see native/record_chunks.pxi.
 """
 
 from __future__ import annotations
 
 from itertools import chain, islice
 
-from crdtsync.kernels import CELL, layer_rows, listing_gather, listing_reach, listing_rows, listings_merge, map_prefix
-from crdtsync.rows.keys import after_object, object_prefix
+from crdtsync.kernels import CELL, layer_rows, listing_gather, listing_reach, listing_rows, listings_merge
+from crdtsync.rows.keys import after_object, map_prefix, object_prefix
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.core import Core

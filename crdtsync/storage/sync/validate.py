@@ -21,7 +21,6 @@ from crdtsync.kernels import (
     VALUES,
     keys_unpack,
     listing_rows,
-    map_prefix,
     part_check,
     part_distinct,
     part_rows,
@@ -34,7 +33,7 @@ from crdtsync.kernels import (
     rows_unpack,
 )
 from crdtsync.rows import values
-from crdtsync.rows.keys import Parsed, is_extension, parse
+from crdtsync.rows.keys import Parsed, is_extension, map_prefix, parse
 from crdtsync.rows.packed import NO_ROWS, PackedRows, Row
 
 NO_BOUND = 2**64 - 1

@@ -1,6 +1,6 @@
 """Stores the databases `rows` and `log` in LMDB as blocks of adjacent entries.
 
-See blocks.py and block_writer.py in kernels/pure/.
+See blocks.pxi and block_writer.pxi in native/.
 
 A commit repacks adjacent blocks together, so dense changes leave full pages. A scattered commit splits blocks evenly
 instead, unless the remainder is under an eighth of a page: large remainders would multiply LMDB's leaves, so that each
@@ -18,11 +18,8 @@ from typing import Any
 import lmdb
 
 from crdtsync.kernels import Entries, block_head, blocks_write
-from crdtsync.kernels.pure.block_writer import LAST as LAST
-from crdtsync.kernels.pure.block_writer import Correct as Correct
-from crdtsync.kernels.pure.block_writer import verified
-from crdtsync.kernels.pure.blocks import MISPLACED, SIZE_MAX
-from crdtsync.storage.table.encoding import LOG, ROWS
+from crdtsync.storage.table.block_layout import SIZE_MAX
+from crdtsync.storage.table.encoding import KEY_MAX, LOG, ROWS
 from crdtsync.storage.table.flipped_bits import corrected
 
 log = logging.getLogger("crdtsync.storage")
@@ -31,6 +28,10 @@ PAGE_HEADER = 24  # of LMDB 1, the larger one
 # The most puts, bytes of puts and adjacent blocks that are merged at once. They bound the memory, and are enough to
 # release the GIL.
 SLICE, SLICE_BYTES, RUN = 16384, 256 << 10, 64
+LAST = b"\xff" * KEY_MAX  # the LMDB key of the last block, which has no upper bound
+MISPLACED = "a block of entries is missing or out of place"
+
+Correct = Callable[[bytes], bytes]  # returns what to read instead of a corrupt block
 
 
 class BadBlock(lmdb.Error):
@@ -92,10 +93,17 @@ def block_problem(txn: lmdb.Transaction, database: Any, correct: Correct) -> str
     before, count = b"", 0
     for count, (key, block) in enumerate(txn.cursor(database), 1):
         try:
-            low, high, _ = verified(bytes(block), correct)
+            low, high, _ = _corrected_head(bytes(block), correct)
         except ValueError as error:
             return f"{error} (block {count})"
         if low != before or key != (high or LAST):
             return f"{MISPLACED} (block {count})"
         before = high
     return f"{MISPLACED} (after block {count})" if before else ""
+
+
+def _corrected_head(block: bytes, correct: Correct) -> tuple[bytes, bytes, int]:
+    try:
+        return block_head(block)
+    except ValueError:
+        return block_head(correct(block))

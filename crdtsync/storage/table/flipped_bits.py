@@ -9,7 +9,7 @@ from __future__ import annotations
 import zlib
 from functools import lru_cache
 
-from crdtsync.kernels.pure.blocks import FIXED, HEAD, SIZE_MAX
+from crdtsync.storage.table.block_layout import FIXED, HEAD, SIZE_MAX
 
 
 def corrected(block: bytes) -> bytes:

@@ -22,7 +22,7 @@ READ_BYTES_MAX = 4 << 20  # a batched read stops after the row that reaches this
 class Changes:
     """One commit: per database, keys to delete (applied first) and pairs to put, unordered. No key is put twice.
 
-    A put to `rows` or `log` may be a packed entry, which stands for several: see crdtsync.kernels.pure.packed_entries.
+    A put to `rows` or `log` may be a packed entry, which stands for several: see native/packed_entries.pxi.
     """
 
     __slots__ = ("deletes", "puts")
