@@ -7,7 +7,6 @@ from collections.abc import Iterable, Sequence
 
 import pytest
 
-from crdtsync import kernels
 from crdtsync.datatypes.registry import BY_NAME, TYPES
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.checkers import Change, Checkers
@@ -16,10 +15,6 @@ from crdtsync.rows import keys
 from tests.datatypes import test_laws
 from tests.datatypes.replica import Network
 from tests.datatypes.test_extension_laws import random_history
-
-pytestmark = pytest.mark.skipif(
-    kernels.IMPLEMENTATION != "native", reason="coverage does not depend on the kernel implementation"
-)
 
 # (type name, whether it is a map field). A map has no rows of its own.
 USER_TYPES = {(name, nested) for name in BY_NAME.keys() - {"map"} for nested in (False, True)}

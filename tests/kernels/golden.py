@@ -11,6 +11,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from crdtsync import kernels
+
 GOLDEN = Path(__file__).parent.parent / "golden"
 IDS = [900, 5, 70_000, 2**64 - 1]
 Case = tuple[str, list[Any]]
@@ -207,9 +209,7 @@ def size_cases(k: Any) -> list[Case]:
 
 
 def main() -> None:
-    from tests.laws import load
-
-    k = load("pure")
+    k = kernels
     for path, make_cases in FILES.items():
         if path.exists():
             print(f"{path} already exists and is left unchanged")

@@ -10,8 +10,10 @@ from typing import Any
 
 from hypothesis import strategies as st
 
+from crdtsync import kernels
 from crdtsync.clocks.vector import Clock, covers, join
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
+from crdtsync.rows.images import decode
 from tests.system.model import rows as model
 
 KINDS = (PRESENCE, VALUES, LATEST, CELL)
@@ -53,8 +55,8 @@ class Replica:
 class History:
     """Three replicas, one object, one kind of row."""
 
-    def __init__(self, kernels: Any, kind: int) -> None:
-        self.kernels, self.kind = kernels, kind
+    def __init__(self, kind: int) -> None:
+        self.kind = kind
         self.replicas = [Replica(actor) for actor in range(3)]
         self.actors = 3
         self.states: dict[bytes, list[bytes]] = {}  # every encoding that each row has had on any replica
@@ -95,36 +97,36 @@ class History:
         image, row = replica.images.get(key), replica.rows.get(key)
         body: Any
         if self.kind == PRESENCE:
-            new, body = self.kernels.presence_add(image, actor, seq), {dot: None}
+            new, body = kernels.presence_add(image, actor, seq), {dot: None}
         elif self.kind == VALUES:
             payload = PAYLOADS[value % len(PAYLOADS)]
-            new, body = self.kernels.values_set(image, actor, seq, payload), {dot: payload}
+            new, body = kernels.values_set(image, actor, seq, payload), {dot: payload}
         elif self.kind == LATEST:
             stamp, payload = self.stamp(replica, key, value), PAYLOADS[value % len(PAYLOADS)]
-            new, body = self.kernels.latest_set(image, actor, seq, stamp, payload), (stamp, *dot, payload)
+            new, body = kernels.latest_set(image, actor, seq, stamp, payload), (stamp, *dot, payload)
         else:
             up, down = (value, 0) if value < 4 else (0, value)
             start, _, p, n, *base = row.body if row else (seq, 0, 0, 0, 0, 0, 0)
-            new, body = self.kernels.cell_add(image, actor, seq, up, down), (start, seq, p + up, n + down, *base)
+            new, body = kernels.cell_add(image, actor, seq, up, down), (start, seq, p + up, n + down, *base)
         self.put(replica, key, new, (row or model.Row(TYPE[self.kind], {}, {})).touched(*dot, body))
 
     def remove(self, replica: Replica) -> None:
         """Remove, clear, delete or reset what is visible."""
         for key, image in list(replica.images.items()):
-            if self.kernels.row_dead(image):
+            if kernels.row_dead(image):
                 continue
             actor, seq = self.event(replica)
             row, dot = replica.rows[key], (IDS[actor], seq)
             body: Any = {}
             if self.kind == PRESENCE:
-                new = self.kernels.presence_remove(image, actor, seq)
+                new = kernels.presence_remove(image, actor, seq)
             elif self.kind == VALUES:
-                new = self.kernels.values_set(image, actor, seq, None)
+                new = kernels.values_set(image, actor, seq, None)
             elif self.kind == LATEST:
                 stamp = self.stamp(replica, key, 0)
-                new, body = self.kernels.latest_set(image, actor, seq, stamp, None), (stamp, *dot, None)
+                new, body = kernels.latest_set(image, actor, seq, stamp, None), (stamp, *dot, None)
             else:
-                new = self.kernels.cell_reset(image, actor, seq)
+                new = kernels.cell_reset(image, actor, seq)
                 start, cell_seq, p, n, *_ = row.body
                 cell_seq = seq if key == row_key(CELL, actor) else cell_seq
                 body = (start, cell_seq, p, n, cell_seq, p, n)
@@ -149,8 +151,8 @@ class History:
         ids_clock = target.ids_clock()
         for key, image in source.images.items():
             current = target.images.get(key)
-            joined = self.kernels.row_join(current, image, target.clock, IDS)
-            model_key = ("k", TYPE[self.kind], IDS[self.kernels.row_cell(image)[0]] if self.kind == CELL else "")
+            joined = kernels.row_join(current, image, target.clock, IDS)
+            model_key = ("k", TYPE[self.kind], IDS[kernels.row_cell(image)[0]] if self.kind == CELL else "")
             expected = model.merge(model_key, target.rows.get(key), source.rows[key], ids_clock)
             if joined is None:
                 # The model also returns a row when the join changes nothing.
@@ -169,38 +171,36 @@ class History:
         if not all(covers(replica.clock, clock) for clock in clocks):
             return
         for key, image in list(replica.images.items()):
-            if self.kernels.row_dead(image) and all(self.kernels.row_covered(image, clock) for clock in clocks):
+            if kernels.row_dead(image) and all(kernels.row_covered(image, clock) for clock in clocks):
                 if self.kind == LATEST:
-                    replica.stamp_floor = max(replica.stamp_floor, self.kernels.row_latest(image)[0])
+                    replica.stamp_floor = max(replica.stamp_floor, kernels.row_latest(image)[0])
                 del replica.images[key], replica.rows[key]
 
     # ---- comparison with the model ----
 
     def as_model(self, image: bytes) -> model.Row:
         """Decode an encoded row with the kernels and return it as a model row."""
-        ctx = {IDS[actor]: seq for actor, seq in self.kernels.row_context(image)}
+        ctx = {IDS[actor]: seq for actor, seq in kernels.row_context(image)}
         body: Any
         if self.kind == PRESENCE:
-            body = {(IDS[actor], seq): None for actor, seq in self.kernels.row_live_dots(image)}
+            body = {(IDS[actor], seq): None for actor, seq in kernels.row_live_dots(image)}
         elif self.kind == VALUES:
             body = values_body(image)
-            assert sorted(body.values()) == self.kernels.row_payloads(image)
+            assert sorted(body.values()) == kernels.row_payloads(image)
         elif self.kind == LATEST:
-            stamp, actor, seq, payload, _ = self.kernels.row_latest(image)
+            stamp, actor, seq, payload, _ = kernels.row_latest(image)
             body = (stamp, IDS[actor], seq, payload)
         else:
-            body = self.kernels.row_cell(image)[1:]
-        row = model.Row(TYPE[self.kernels.row_kind(image)], ctx, body)
-        assert self.kernels.row_dead(image) == row.dead()
-        assert {(IDS[a], s) for a, s in self.kernels.row_log_dots(image)} == set(row.log_dots().items())
+            body = kernels.row_cell(image)[1:]
+        row = model.Row(TYPE[kernels.row_kind(image)], ctx, body)
+        assert kernels.row_dead(image) == row.dead()
+        assert {(IDS[a], s) for a, s in kernels.row_log_dots(image)} == set(row.log_dots().items())
         return row
 
     def digest(self, replica: Replica) -> int:
-        return int(self.kernels.rows_digest(list(replica.images.items())))
+        return int(kernels.rows_digest(list(replica.images.items())))
 
 
 def values_body(image: bytes) -> dict[tuple[int, int], bytes]:
     """Return the live dots of a VALUES row with their payloads. No kernel returns both together."""
-    from crdtsync.kernels.pure.row_codec import decode
-
     return {(IDS[actor], seq): payload for actor, (seq, payload) in decode(image).live.items()}

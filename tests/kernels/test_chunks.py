@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from crdtsync import kernels
 from crdtsync.kernels import CELL, LATEST, VALUES
 from crdtsync.rows import values
 from tests.kernels.histories import IDS, KINDS, History, Step, row_key, steps
@@ -26,28 +27,26 @@ EDGES = [
 ]  # fmt: skip
 
 
-def checked(kernels: Any, rows: list[tuple[bytes, bytes]], actors: int = 1, bytes_max: int = BYTES_MAX) -> Any:
+def checked(rows: list[tuple[bytes, bytes]], actors: int = 1, bytes_max: int = BYTES_MAX) -> Any:
     columns = kernels.rows_pack(rows, {actor: actor for actor in range(actors)})
     return kernels.part_check(len(rows), *columns, actors, STAMP_LAST, DEPTH_MAX, bytes_max)
 
 
-def passes(kernels: Any, key: bytes, image: bytes, bytes_max: int = BYTES_MAX) -> bool:
-    return checked(kernels, [(key, image)], bytes_max=bytes_max)[1] == []
+def passes(key: bytes, image: bytes, bytes_max: int = BYTES_MAX) -> bool:
+    return checked([(key, image)], bytes_max=bytes_max)[1] == []
 
 
-def value_passes(kernels: Any, value: bytes, bytes_max: int = 2**20) -> bool:
-    return passes(kernels, b"k\0l", kernels.latest_set(None, 0, 1, 1, value), bytes_max)
+def value_passes(value: bytes, bytes_max: int = 2**20) -> bool:
+    return passes(b"k\0l", kernels.latest_set(None, 0, 1, 1, value), bytes_max)
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps(), names=st.lists(NAMES, min_size=1, max_size=3, unique=True))
 @settings(max_examples=cases(60))
-def test_chunk_rows_are_mapped_to_local_actor_indexes(
-    kernels: Any, kind: int, steps: list[Step], names: list[str]
-) -> None:
-    states = History(kernels, kind).play(steps).states
+def test_chunk_rows_are_mapped_to_local_actor_indexes(kind: int, steps: list[Step], names: list[str]) -> None:
+    states = History(kind).play(steps).states
     rows = [(name.encode() + key[1:], images[-1]) for name in sorted(names) for key, images in states.items()]
-    positions, mapping = actor_table(kernels, rows)
+    positions, mapping = actor_table(rows)
     columns = kernels.rows_pack(rows, positions)
     keys, images = kernels.part_rows(len(rows), *columns, mapping)
     assert list(zip(keys, images, strict=True)) == rows
@@ -62,9 +61,9 @@ def test_chunk_rows_are_mapped_to_local_actor_indexes(
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps(), clock=st.dictionaries(st.integers(0, 5), st.integers(1, 5)))
 @settings(max_examples=cases(60))
-def test_a_merge_is_the_join_of_every_row(kernels: Any, kind: int, steps: list[Step], clock: dict[int, int]) -> None:
+def test_a_merge_is_the_join_of_every_row(kind: int, steps: list[Step], clock: dict[int, int]) -> None:
     pairs = []
-    for images in History(kernels, kind).play(steps).states.values():
+    for images in History(kind).play(steps).states.values():
         pairs += [(mine, theirs) for mine in (None, *images[:5]) for theirs in images[:5]]
     keys = [b"%d" % number for number in range(len(pairs))]
     current, incoming = [mine for mine, _ in pairs], [theirs for _, theirs in pairs]
@@ -80,7 +79,7 @@ def test_a_merge_is_the_join_of_every_row(kernels: Any, kind: int, steps: list[S
     assert found[5] == []  # correct replicas never contradict each other
 
 
-def test_contradictions_are_detected(kernels: Any) -> None:
+def test_contradictions_are_detected() -> None:
     def register(seq: int, stamp: int, value: bytes) -> bytes:
         image: bytes = kernels.latest_set(None, 0, seq, stamp, value)
         return kernels.row_repair(image, kernels.latest_set(None, 1, seq, 0, b"x"), IDS) if seq == 2 else image
@@ -105,11 +104,11 @@ def test_contradictions_are_detected(kernels: Any) -> None:
 
 
 @pytest.mark.parametrize("value", EDGES, ids=lambda value: repr(value)[:24])
-def test_scalars_pass_only_in_canonical_form(kernels: Any, value: Any) -> None:
-    assert value_passes(kernels, values.encode(value))
+def test_scalars_pass_only_in_canonical_form(value: Any) -> None:
+    assert value_passes(values.encode(value))
     if isinstance(value, (int, str, bytes)) and not isinstance(value, bool):
         for data in longer_forms(value):
-            assert not value_passes(kernels, data)
+            assert not value_passes(data)
 
 
 def longer_forms(value: int | str | bytes) -> list[bytes]:
@@ -136,42 +135,42 @@ def longer_forms(value: int | str | bytes) -> list[bytes]:
 
 @given(value=st.binary(min_size=1, max_size=12) | PLAIN.map(lambda value: values.encode(value)), cut=st.integers(0, 3))
 @settings(max_examples=cases(500))
-def test_values_that_pass_are_canonical(kernels: Any, value: bytes, cut: int) -> None:
+def test_values_that_pass_are_canonical(value: bytes, cut: int) -> None:
     for data in (value, value[: len(value) - cut], value + b"\0" * cut):
-        if data and value_passes(kernels, data):
+        if data and value_passes(data):
             assert values.encode(values.decode(data)) == data
 
 
-def test_rows_that_need_a_full_check_are_reported(kernels: Any) -> None:
+def test_rows_that_need_a_full_check_are_reported() -> None:
     flag, sale = kernels.presence_add(None, 0, 1), values.encode("sale")
-    assert passes(kernels, b"k\0f", flag) and passes(kernels, b"k\0o" + sale, flag)
-    assert passes(kernels, b"k\0ma\0mb\0f", flag) and not passes(kernels, b"k\0ma\0mb\0mc\0f", flag)
-    assert not passes(kernels, b"k\0o" + values.encode(("a", 1)), flag) and not passes(kernels, b"k\0s\xa2a", flag)
-    assert not passes(kernels, b"k\0o\xa1\xff", flag)
-    assert not passes(kernels, b"k\0o" + values.encode("x" * 70), flag)
+    assert passes(b"k\0f", flag) and passes(b"k\0o" + sale, flag)
+    assert passes(b"k\0ma\0mb\0f", flag) and not passes(b"k\0ma\0mb\0mc\0f", flag)
+    assert not passes(b"k\0o" + values.encode(("a", 1)), flag) and not passes(b"k\0s\xa2a", flag)
+    assert not passes(b"k\0o\xa1\xff", flag)
+    assert not passes(b"k\0o" + values.encode("x" * 70), flag)
     up, down = kernels.cell_add(None, 0, 1, 1, 0), kernels.cell_add(None, 0, 1, 0, 1)
-    assert passes(kernels, row_key(CELL), down)
-    assert passes(kernels, b"k\0g\0\0\0\0", up) and not passes(kernels, b"k\0g\0\0\0\0", down)
-    assert passes(kernels, row_key(LATEST), kernels.latest_set(None, 0, 1, STAMP_LAST, sale))
-    assert not passes(kernels, row_key(LATEST), kernels.latest_set(None, 0, 1, STAMP_LAST + 1, sale))
-    assert passes(kernels, row_key(LATEST), kernels.latest_set(None, 0, 1, 1, None))
-    assert passes(kernels, row_key(VALUES), kernels.values_set(None, 0, 1, sale))
-    assert not passes(kernels, row_key(VALUES), kernels.values_set(None, 0, 1, values.encode([1])))
+    assert passes(row_key(CELL), down)
+    assert passes(b"k\0g\0\0\0\0", up) and not passes(b"k\0g\0\0\0\0", down)
+    assert passes(row_key(LATEST), kernels.latest_set(None, 0, 1, STAMP_LAST, sale))
+    assert not passes(row_key(LATEST), kernels.latest_set(None, 0, 1, STAMP_LAST + 1, sale))
+    assert passes(row_key(LATEST), kernels.latest_set(None, 0, 1, 1, None))
+    assert passes(row_key(VALUES), kernels.values_set(None, 0, 1, sale))
+    assert not passes(row_key(VALUES), kernels.values_set(None, 0, 1, values.encode([1])))
 
 
-def test_ascending_key_order_is_detected(kernels: Any) -> None:
+def test_ascending_key_order_is_detected() -> None:
     flag, cells = kernels.presence_add(None, 0, 1), [kernels.cell_add(None, actor, 1, 1, 0) for actor in range(2)]
     names = [b"a\0f", b"ab\0f", b"ab\0oe", b"b\0f"]
-    assert checked(kernels, [(name, flag) for name in names])[2:] == (b"a\0f", b"b\0f", True)
+    assert checked([(name, flag) for name in names])[2:] == (b"a\0f", b"b\0f", True)
     for order in ((0, 0), (1, 0), (2, 1), (3, 2), (0, 2, 1)):
-        assert not checked(kernels, [(names[number], flag) for number in order])[4]
+        assert not checked([(names[number], flag) for number in order])[4]
     rows = [(row_key(CELL, 0), cells[0]), (row_key(CELL, 1), cells[1])]
-    assert checked(kernels, rows, 2)[2:] == (b"k\0p", b"k\0p", True)
-    assert not checked(kernels, rows[::-1], 2)[4]
-    assert checked(kernels, [])[1:] == ([], b"", b"", True)
+    assert checked(rows, 2)[2:] == (b"k\0p", b"k\0p", True)
+    assert not checked(rows[::-1], 2)[4]
+    assert checked([])[1:] == ([], b"", b"", True)
 
 
-def test_columns_of_unequal_length_are_refused(kernels: Any) -> None:
+def test_columns_of_unequal_length_are_refused() -> None:
     image = kernels.presence_add(None, 0, 1)
     for args in (([b"k"], [None], []), ([b"k"], [], [image]), ([], [None], [image])):
         with pytest.raises(ValueError, match="lists differ in length"):
@@ -186,12 +185,12 @@ def test_columns_of_unequal_length_are_refused(kernels: Any) -> None:
 
 
 @pytest.mark.parametrize("seqs", [[1, 2, 300], [2, 1, 300], [1, 300, 300], [300, 1, 300]])
-def test_registers_that_share_an_event_are_detected_in_any_order(kernels: Any, seqs: list[int]) -> None:
+def test_registers_that_share_an_event_are_detected_in_any_order(seqs: list[int]) -> None:
     rows = [(b"k%d\0l" % at, kernels.latest_set(None, 0, seq, 1, b"\1")) for at, seq in enumerate(seqs)]
     assert kernels.part_distinct(len(rows), kernels.rows_pack(rows, {0: 0})[1]) == (len(set(seqs)) == len(seqs))
 
 
 @pytest.mark.parametrize(("before", "after"), [(0, 127), (127, 0), (127, 128), (128, 127), (300, 70000)])
-def test_a_register_moves_to_an_actor_of_any_width(kernels: Any, before: int, after: int) -> None:
+def test_a_register_moves_to_an_actor_of_any_width(before: int, after: int) -> None:
     columns = kernels.rows_pack([(b"k\0l", kernels.latest_set(None, before, 200, 5, b"\1"))], {before: 0})
     assert kernels.part_rows(1, *columns, [after]) == ([b"k\0l"], [kernels.latest_set(None, after, 200, 5, b"\1")])

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.kernels.pure import row_codec as codec
-from crdtsync.kernels.pure.varint import varint_encode
+from crdtsync import kernels
+from crdtsync.rows import images as codec
+from tests.kernels.encodings import raw
 from tests.kernels.histories import KINDS, History, Step, steps
-from tests.laws import check_round_trip
 from tests.lengths import cases
 
 U64 = st.integers(0, 2**64 - 1) | st.sampled_from([2**n + d for n in range(0, 64, 7) for d in (-1, 0)])
 
 
 @given(value=U64)
-def test_varints_round_trip(kernels: Any, value: int) -> None:
+def test_varints_round_trip(value: int) -> None:
     data = kernels.varint_encode(value)
     assert len(data) == max(1, -(-value.bit_length() // 7))
     assert kernels.varint_decode(b"\xff" + data + b"\xff", 1) == (value, 1 + len(data))
@@ -40,7 +38,7 @@ def test_varints_round_trip(kernels: Any, value: int) -> None:
         (b"\xff" * 10, 0, "varint is too large at offset 0"),
     ],
 )
-def test_bad_varints(kernels: Any, data: bytes, offset: int, message: str) -> None:
+def test_bad_varints(data: bytes, offset: int, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         kernels.varint_decode(data, offset)
 
@@ -48,20 +46,15 @@ def test_bad_varints(kernels: Any, data: bytes, offset: int, message: str) -> No
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps())
 @settings(max_examples=cases(60))
-def test_rows_round_trip_and_truncated_rows_are_refused(kernels: Any, kind: int, steps: list[Step]) -> None:
-    for states in History(kernels, kind).play(steps).states.values():
+def test_rows_round_trip_and_truncated_rows_are_refused(kind: int, steps: list[Step]) -> None:
+    for states in History(kind).play(steps).states.values():
         for image in states:
-            check_round_trip(codec.encode, codec.decode, codec.decode(image))
+            assert codec.encode(codec.decode(image)) == image
             for cut in range(len(image)):
                 with pytest.raises(ValueError):
                     kernels.row_dead(image[:cut])
             with pytest.raises(ValueError, match=f"trailing bytes at offset {len(image)}"):
                 kernels.row_dead(image + b"\0")
-
-
-def raw(*numbers: int | bytes) -> bytes:
-    """Concatenate integers (as varints) and raw bytes."""
-    return b"".join(n if isinstance(n, bytes) else varint_encode(n) for n in numbers)
 
 
 BAD_IMAGES = {
@@ -91,7 +84,7 @@ BAD_IMAGES = {
 
 
 @pytest.mark.parametrize("message", BAD_IMAGES)
-def test_malformed_rows_are_refused_with_reason_and_offset(kernels: Any, message: str) -> None:
+def test_malformed_rows_are_refused_with_reason_and_offset(message: str) -> None:
     for call in (
         kernels.row_dead,
         kernels.row_log_dots,
@@ -124,7 +117,7 @@ def test_malformed_rows_are_refused_with_reason_and_offset(kernels: Any, message
         (2**32, 1, 1, 1, 1, 0, 0, 0),
     ],
 )
-def test_bad_cells_are_refused(kernels: Any, cell: tuple[int, ...]) -> None:
+def test_bad_cells_are_refused(cell: tuple[int, ...]) -> None:
     with pytest.raises(ValueError, match="cell contradicts itself at offset 4"):
         kernels.row_cell(raw(3, 1, 5, 9, *cell))
     assert kernels.row_cell(raw(3, 1, 5, 9, 5, 1, 2, 1, 1, 2, 1, 1)) == (5, 1, 2, 1, 1, 2, 1, 1)

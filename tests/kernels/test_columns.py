@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import random
-from typing import Any
 
 import pytest
 import xxhash
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
-from crdtsync.kernels.pure.varint import varint_encode
+from crdtsync import kernels
+from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES, varint_encode
 from tests.kernels.histories import IDS, KINDS, History, Step, row_key, steps
 from tests.lengths import cases
 
@@ -19,25 +18,25 @@ Rows = list[tuple[bytes, bytes]]
 NAMES = st.text(st.characters(codec="utf-8", exclude_characters="\0"), min_size=1, max_size=8)
 
 
-def actor_table(kernels: Any, rows: Rows) -> tuple[dict[int, int], list[int]]:
+def actor_table(rows: Rows) -> tuple[dict[int, int], list[int]]:
     """Return (local index -> position, position -> local index), with positions in actor id order."""
     mapping = sorted(kernels.rows_actors(rows), key=lambda actor: IDS[actor])
     return {actor: position for position, actor in enumerate(mapping)}, mapping
 
 
-def packed(kernels: Any, rows: Rows) -> tuple[int, bytes, bytes, int]:
+def packed(rows: Rows) -> tuple[int, bytes, bytes, int]:
     """Return the arguments for `rows_unpack`."""
-    positions, mapping = actor_table(kernels, rows)
+    positions, mapping = actor_table(rows)
     return (len(rows), *kernels.rows_pack(rows, positions), len(mapping))
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps(), names=st.lists(NAMES, min_size=1, max_size=3, unique=True))
 @settings(max_examples=cases(60))
-def test_rows_round_trip_through_columns(kernels: Any, kind: int, steps: list[Step], names: list[str]) -> None:
-    states = History(kernels, kind).play(steps).states
+def test_rows_round_trip_through_columns(kind: int, steps: list[Step], names: list[str]) -> None:
+    states = History(kind).play(steps).states
     rows = [(name.encode() + key[1:], images[-1]) for name in sorted(names) for key, images in states.items()]
-    positions, mapping = actor_table(kernels, rows)
+    positions, mapping = actor_table(rows)
     keys, images = kernels.rows_pack(rows, positions)
     unpacked = kernels.rows_unpack(len(rows), keys, images, len(mapping))
     assert kernels.rows_remap(unpacked, mapping) == rows
@@ -47,7 +46,7 @@ def test_rows_round_trip_through_columns(kernels: Any, kind: int, steps: list[St
     assert kernels.rows_digest(unpacked) == kernels.rows_digest(rows)
 
 
-def test_an_actor_without_a_position_is_refused(kernels: Any) -> None:
+def test_an_actor_without_a_position_is_refused() -> None:
     rows = [(row_key(CELL, 1), kernels.cell_reset(kernels.cell_add(None, 1, 1, 1, 0), 2, 1))]
     for positions in ({}, {1: 0}, {2: 0}):
         with pytest.raises(ValueError, match="has no position"):
@@ -60,7 +59,7 @@ def test_an_actor_without_a_position_is_refused(kernels: Any) -> None:
         kernels.rows_remap(rows, [0, 2**32, 1])
 
 
-def test_large_contexts_are_sorted_after_remapping(kernels: Any) -> None:
+def test_large_contexts_are_sorted_after_remapping() -> None:
     image = None
     for actor in range(120):
         image = kernels.row_repair(image, kernels.values_set(None, actor, actor + 1, bytes([actor])), IDS)
@@ -76,13 +75,13 @@ def test_large_contexts_are_sorted_after_remapping(kernels: Any) -> None:
         kernels.rows_unpack(count, keys, images, 119)
 
 
-def test_no_rows_pack_to_empty_columns(kernels: Any) -> None:
+def test_no_rows_pack_to_empty_columns() -> None:
     assert kernels.rows_pack([], {}) == (b"", b"")
     assert kernels.rows_unpack(0, b"", b"", 0) == []
     assert kernels.rows_digest([]) == 0 and kernels.rows_actors([]) == set() and kernels.rows_beyond([], {}) == -1
 
 
-def test_adjacent_keys_are_prefix_compressed(kernels: Any) -> None:
+def test_adjacent_keys_are_prefix_compressed() -> None:
     rows = [(b"warehouse:north:%04d\0f" % n, kernels.presence_add(None, 0, n + 1)) for n in range(100)]
     keys, images = kernels.rows_pack(rows, {0: 0})
     assert len(keys) < 100 * 7 + 20 and len(images) < 100 * 10
@@ -105,7 +104,7 @@ BAD_KEYS = [
 ]  # fmt: skip
 
 
-def image_of(kernels: Any, kind: int) -> bytes:
+def image_of(kind: int) -> bytes:
     return {
         PRESENCE: lambda: kernels.presence_add(None, 0, 1),
         VALUES: lambda: kernels.values_set(None, 0, 1, b"v"),
@@ -119,21 +118,21 @@ def columns_of(key: bytes, image: bytes) -> tuple[bytes, bytes]:
 
 
 @pytest.mark.parametrize(("key", "kind"), GOOD_KEYS)
-def test_valid_keys_pass_only_with_their_row_kind(kernels: Any, key: bytes, kind: int) -> None:
+def test_valid_keys_pass_only_with_their_row_kind(key: bytes, kind: int) -> None:
     for other in KINDS:
-        keys, images = columns_of(key, image_of(kernels, other))
+        keys, images = columns_of(key, image_of(other))
         if other == kind:
-            assert kernels.rows_unpack(1, keys, images, 1) == [(key, image_of(kernels, kind))]
+            assert kernels.rows_unpack(1, keys, images, 1) == [(key, image_of(kind))]
         else:
             with pytest.raises(ValueError, match=f"row kind {other} does not fit"):
                 kernels.rows_unpack(1, keys, images, 1)
 
 
 @pytest.mark.parametrize("key", BAD_KEYS)
-def test_keys_outside_the_grammar_are_refused(kernels: Any, key: bytes) -> None:
+def test_keys_outside_the_grammar_are_refused(key: bytes) -> None:
     for kind in KINDS:
         with pytest.raises(ValueError, match="row key"):
-            kernels.rows_unpack(1, *columns_of(key, image_of(kernels, kind)), 1)
+            kernels.rows_unpack(1, *columns_of(key, image_of(kind)), 1)
     with pytest.raises(ValueError, match="row key"):
         kernels.keys_unpack(1, columns_of(key, b"")[0], 1)
     with pytest.raises(ValueError, match="row key"):
@@ -142,8 +141,8 @@ def test_keys_outside_the_grammar_are_refused(kernels: Any, key: bytes) -> None:
 
 @given(name=st.binary(min_size=1, max_size=6).filter(lambda name: b"\0" not in name))
 @settings(max_examples=cases(400))
-def test_names_are_exactly_utf8(kernels: Any, name: bytes) -> None:
-    keys, images = columns_of(name + b"\0f", image_of(kernels, PRESENCE))
+def test_names_are_exactly_utf8(name: bytes) -> None:
+    keys, images = columns_of(name + b"\0f", image_of(PRESENCE))
     try:
         name.decode("utf-8")
     except UnicodeDecodeError:
@@ -153,7 +152,7 @@ def test_names_are_exactly_utf8(kernels: Any, name: bytes) -> None:
         assert kernels.rows_unpack(1, keys, images, 1)[0][0] == name + b"\0f"
 
 
-def test_a_cell_key_must_name_the_cell_owner(kernels: Any) -> None:
+def test_a_cell_key_must_name_the_cell_owner() -> None:
     keys, images = columns_of(row_key(CELL, 1), kernels.cell_add(None, 0, 1, 1, 0))
     with pytest.raises(ValueError, match="have different owners"):
         kernels.rows_unpack(1, keys, images, 2)
@@ -161,15 +160,15 @@ def test_a_cell_key_must_name_the_cell_owner(kernels: Any) -> None:
         kernels.keys_unpack(1, keys, 1)
 
 
-def test_prefix_expansion_is_bounded(kernels: Any) -> None:
+def test_prefix_expansion_is_bounded() -> None:
     """The shared prefix length is limited, so a few bytes per row cannot repeat a 64 KiB key."""
     long = b"k\0o" + b"e" * 60_000
-    keys, images = columns_of(long, image_of(kernels, PRESENCE))
+    keys, images = columns_of(long, image_of(PRESENCE))
     keys += varint_encode(256) + varint_encode(1) + b"x"
     with pytest.raises(ValueError, match=f"shared prefix is too long at offset {len(keys) - 4}"):
         kernels.rows_unpack(2, keys, images * 2, 1)
-    rows = [(long, image_of(kernels, PRESENCE)), (long + b"x", image_of(kernels, PRESENCE))]
-    assert kernels.rows_unpack(*packed(kernels, rows)) == rows
+    rows = [(long, image_of(PRESENCE)), (long + b"x", image_of(PRESENCE))]
+    assert kernels.rows_unpack(*packed(rows)) == rows
 
 
 @pytest.mark.parametrize(
@@ -186,9 +185,7 @@ def test_prefix_expansion_is_bounded(kernels: Any) -> None:
         (2**40, b"\x00\x03k\0f", b"\x05\x00\x01\x00\x01\x00", "varint is cut off at offset 5"),
     ],
 )
-def test_truncated_columns_and_trailing_bytes_are_refused(
-    kernels: Any, count: int, keys: bytes, images: bytes, message: str
-) -> None:
+def test_truncated_columns_and_trailing_bytes_are_refused(count: int, keys: bytes, images: bytes, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         kernels.rows_unpack(count, keys, images, 1)
 
@@ -196,7 +193,7 @@ def test_truncated_columns_and_trailing_bytes_are_refused(
 # ---- reading many rows ----
 
 
-def test_rows_beyond_finds_the_first_row_beyond_a_version_vector(kernels: Any) -> None:
+def test_rows_beyond_finds_the_first_row_beyond_a_version_vector() -> None:
     rows = [(b"a\0f", kernels.presence_add(None, 0, 5)), (b"b\0f", kernels.presence_add(None, 1, 2))]
     assert kernels.rows_beyond(rows, {0: 5, 1: 2}) == -1
     assert kernels.rows_beyond(rows, {0: 5, 1: 1}) == 1
@@ -204,7 +201,7 @@ def test_rows_beyond_finds_the_first_row_beyond_a_version_vector(kernels: Any) -
     assert kernels.rows_actors(rows) == {0, 1}
 
 
-def test_the_digest_matches_xxhash_for_every_row_length(kernels: Any) -> None:
+def test_the_digest_matches_xxhash_for_every_row_length() -> None:
     rng = random.Random(5)
     for size in [*range(2200), *list(range(12)) * 20, 70_000]:
         key, payload = rng.randbytes(rng.choice((1, 20, size + 1))), rng.randbytes(size)
@@ -220,7 +217,7 @@ def test_the_digest_matches_xxhash_for_every_row_length(kernels: Any) -> None:
         assert kernels.rows_digest([(key, kernels.presence_add(None, 1, 7))]) == xxhash.xxh3_128_intdigest(hashed)
 
 
-def test_the_digest_ignores_actor_indexes_order_and_tombstones(kernels: Any) -> None:
+def test_the_digest_ignores_actor_indexes_order_and_tombstones() -> None:
     add, reset = kernels.cell_add, kernels.cell_reset
     one = [(row_key(CELL, 0), add(None, 0, 1, 5, 0)), (b"k\0f", kernels.presence_add(None, 0, 2))]
     other = [(b"k\0f", kernels.presence_add(None, 7, 2)), (row_key(CELL, 3), add(None, 3, 1, 5, 0))]

@@ -1,4 +1,4 @@
-"""Datetimes, dates, Decimals and UUIDs: both kernels agree with the general encoder and decoder."""
+"""Datetimes, dates, Decimals and UUIDs: the kernels agree with the general encoder and decoder."""
 
 from __future__ import annotations
 
@@ -12,12 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from crdtsync import kernels
-from crdtsync.kernels.pure import values as pure
 from crdtsync.rows import values
-from tests.laws import implementations, load
 from tests.lengths import cases
 
-KERNELS = [pure if name == "pure" else load(name) for name in implementations()]
 ALMOST_A_DAY = timedelta(days=1, microseconds=-1)
 ZONES = st.none() | st.just(UTC) | st.timedeltas(-ALMOST_A_DAY, ALMOST_A_DAY).map(timezone)
 DECIMALS = st.builds(
@@ -51,10 +48,9 @@ def outcome(read, *arguments):
 
 def check(value):
     payload = values.encode(value)
-    for each in KERNELS:
-        assert each.value_pack(value, len(payload)) == payload
-        assert each.value_pack(value, len(payload) - 1) is None
-        assert repr(each.registers_read([row_of(payload)], values.load)) == repr([values.load(payload)])
+    assert kernels.value_pack(value, len(payload)) == payload
+    assert kernels.value_pack(value, len(payload) - 1) is None
+    assert repr(kernels.registers_read([row_of(payload)], values.load)) == repr([values.load(payload)])
 
 
 @given(st.datetimes(timezones=ZONES) | st.dates() | DECIMALS | st.uuids())
@@ -93,7 +89,7 @@ def test_unusual_values_are_left_to_the_general_encoder():
     texts = ("NaN", "-sNaN", "Infinity", "-Infinity", "1E1000000", "1.5E-999999", "1E999999999999999999", "9" * 201)
     zones = (Zone(lambda moment: 1 / 0), Zone(lambda moment: 5), Zone(lambda moment: timedelta(days=1)))
     for value in (*map(Decimal, texts), *(datetime(2025, 1, 1, tzinfo=zone) for zone in zones), Moment(2025, 1, 1)):
-        assert [each.value_pack(value, 1000) for each in KERNELS] == [None] * len(KERNELS)
+        assert kernels.value_pack(value, 1000) is None
 
 
 NUMBERS = st.integers(-(2**63), 2**63 - 1) | st.integers(-(2**37), 2**37)
@@ -111,5 +107,4 @@ PAYLOADS = st.one_of(
 @settings(max_examples=cases(500))
 def test_any_payload_is_decoded_or_refused_as_by_the_general_decoder(payload):
     expected = outcome(lambda: [None, values.load(payload), None])
-    for each in KERNELS:
-        assert outcome(each.registers_read, [None, row_of(payload), row_of(None)], values.load) == expected
+    assert outcome(kernels.registers_read, [None, row_of(payload), row_of(None)], values.load) == expected

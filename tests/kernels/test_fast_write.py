@@ -1,4 +1,4 @@
-"""The store lock, the write signal and the wall clock, in both implementations."""
+"""The store lock, the write signal and the wall clock."""
 
 from __future__ import annotations
 
@@ -11,23 +11,13 @@ from typing import Any
 
 import pytest
 
-from crdtsync.kernels.pure.fast_write import Signal, Writer, wall_ms
-from tests.laws import implementations, load
-
-IMPLEMENTATIONS: dict[str, Any] = {"pure": SimpleNamespace(Signal=Signal, Writer=Writer, wall_ms=wall_ms)}
-if "native" in implementations():
-    IMPLEMENTATIONS["native"] = load("native")
-
-
-@pytest.fixture(params=sorted(IMPLEMENTATIONS))
-def impl(request: pytest.FixtureRequest) -> Any:
-    return IMPLEMENTATIONS[request.param]
+from crdtsync import kernels
 
 
 @pytest.fixture
-def lock(impl: Any) -> Any:
-    core = SimpleNamespace(hybrid=None, appended=impl.Signal(), named={}, on_change=[])
-    return impl.Writer(core, 1, 1, 1, False).lock
+def lock() -> Any:
+    core = SimpleNamespace(hybrid=None, appended=kernels.Signal(), named={}, on_change=[])
+    return kernels.Writer(core, 1, 1, 1, False).lock
 
 
 def on_other_thread(call: Callable[[], Any]) -> Any:
@@ -53,8 +43,6 @@ def test_the_lock_is_reentrant(lock: Any) -> None:
 
 def test_any_thread_sees_whether_the_lock_is_held(lock: Any) -> None:
     """From Python 3.14 on, RLock has `locked()` and Condition requires it."""
-    if not hasattr(lock, "locked"):
-        pytest.skip("RLock has no locked() in this Python version")
     assert not lock.locked()
     with lock, lock:
         assert lock.locked() and on_other_thread(lock.locked)
@@ -176,8 +164,8 @@ def test_an_interrupted_condition_wait_reacquires_the_lock(lock: Any) -> None:
     assert not lock._is_owned() and on_other_thread(lambda: (lock.acquire(False), lock.release())) == (True, None)
 
 
-def test_setting_the_write_signal_wakes_its_waiter(impl: Any) -> None:
-    woken, returned = impl.Signal(), threading.Event()
+def test_setting_the_write_signal_wakes_its_waiter() -> None:
+    woken, returned = kernels.Signal(), threading.Event()
 
     def wait() -> None:
         woken.wait()
@@ -195,7 +183,7 @@ def test_setting_the_write_signal_wakes_its_waiter(impl: Any) -> None:
     assert not woken.up
 
 
-def test_wall_ms_is_the_system_time(impl: Any) -> None:
+def test_wall_ms_is_the_system_time() -> None:
     before = time.time_ns() // 1_000_000
-    now = impl.wall_ms()
+    now = kernels.wall_ms()
     assert before <= now <= time.time_ns() // 1_000_000

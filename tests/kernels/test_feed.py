@@ -7,21 +7,16 @@ from typing import Any
 
 import pytest
 
-from crdtsync.kernels.pure.feed import PrefixFilter
-from crdtsync.kernels.pure.table import LOG_KEY, encode_log, encode_row
+from crdtsync import kernels
+from crdtsync.kernels import LOG_KEY, PrefixFilter, encode_log
 from crdtsync.rows import values
+from tests.kernels.encodings import encode_row
 
 HEAD = b"\0\0\0\1"
 
 
-@pytest.fixture
-def feed(kernels: Any) -> Any:
-    """Return the class that holds the feed kernels."""
-    return getattr(kernels, "PrefixFilter", PrefixFilter)
-
-
-def test_the_filter_matches_like_startswith(feed: Any) -> None:
-    rng, held, prefixes = random.Random(1), feed(), list[bytes]()
+def test_the_filter_matches_like_startswith() -> None:
+    rng, held, prefixes = random.Random(1), PrefixFilter(), list[bytes]()
 
     def text(most: int) -> bytes:
         return bytes(rng.choices(b"ab\0", k=rng.randrange(most)))
@@ -43,10 +38,10 @@ def test_the_filter_matches_like_startswith(feed: Any) -> None:
         held.add(b"x" * 257)
 
 
-def test_many_prefixes_match_adjacent_rows_that_begin_alike(feed: Any) -> None:
+def test_many_prefixes_match_adjacent_rows_that_begin_alike() -> None:
     rng = random.Random(2)
     for _ in range(40):
-        held, prefixes = feed(), {bytes(rng.choices(b"ab\0", k=rng.randrange(5))) for _ in range(30)}
+        held, prefixes = PrefixFilter(), {bytes(rng.choices(b"ab\0", k=rng.randrange(5))) for _ in range(30)}
         for prefix in prefixes:
             held.add(prefix)
         rowkeys = [bytes(rng.choices(b"ab\0", k=rng.randrange(7))) for _ in range(600)]
@@ -55,8 +50,8 @@ def test_many_prefixes_match_adjacent_rows_that_begin_alike(feed: Any) -> None:
         assert held.matches(rowkeys) == {prefix: keys for prefix, keys in matching.items() if keys}
 
 
-def test_objects_are_listed_once(feed: Any) -> None:
-    new_objects = feed.new_objects
+def test_objects_are_listed_once() -> None:
+    new_objects = PrefixFilter.new_objects
     rowkeys = [b"\0C\2c\0", b"a\0mf\0l", b"a\0mg\0mh\0o\1", b"b\0l", b"a\0mg\0mh\0o\2", b"a\0l"]
     assert new_objects(rowkeys, b"a", False, set()) == [(b"a\0mf\0l", 1), (b"a\0mg\0mh\0o", 2), (b"a\0l", 5)]
     assert new_objects(rowkeys, b"", True, {b"b\0l"}) == [(b"a\0m", 1), (b"a\0l", 5)]
@@ -65,12 +60,14 @@ def test_objects_are_listed_once(feed: Any) -> None:
             new_objects([bad], b"", False, set())
 
 
-def test_table_reads_stop_at_corruption_and_at_the_limits(feed: Any) -> None:
+def test_table_reads_stop_at_corruption_and_at_the_limits() -> None:
     rows = [(b"a\0mf\0l", b"one"), (b"a\0mg\0l", b"two"), (b"b\0l", b"three")]
-    pairs = [(HEAD + key, encode_row(HEAD + key, key, image)) for key, image in rows]
+    pairs = [(HEAD + key, encode_row(HEAD + key, image)) for key, image in rows]
 
     def read(heads: list[bytes], most: int, size: int) -> Any:
-        return feed.table_objects(lambda key: (pair for pair in pairs if pair[0] >= key), HEAD, heads, most, size)
+        return PrefixFilter.table_objects(
+            lambda key: (pair for pair in pairs if pair[0] >= key), HEAD, heads, most, size
+        )
 
     heads, unread = [b"a\0m", b"a\0o", b"b\0l"], ([], 0, False)
     assert read(heads, 2, 99) == [(rows[:2], 18, True), ([], 0, True), (rows[2:], 8, True)]
@@ -83,11 +80,11 @@ def test_table_reads_stop_at_corruption_and_at_the_limits(feed: Any) -> None:
     cases = (log, end, 2, None), (log, log[2][0], 9, None), ([*log[:2], corrupt], end, 9, corrupt)
     for entries, stop, most, odd in cases:
         seqs, rowkeys = list[int](), list[bytes]()
-        assert feed.log_entries(iter(entries), stop, most, seqs, rowkeys) == odd
+        assert PrefixFilter.log_entries(iter(entries), stop, most, seqs, rowkeys) == odd
         assert (seqs, rowkeys) == ([7, 2**40], [b"a\0l"] * 2)
 
 
-def test_flat_records(feed: Any, kernels: Any) -> None:
+def test_flat_records() -> None:
     record = {f"f{size}": "é" * size for size in (0, 15, 16, 127, 128)} | {"": None, "n": 160, "b": b"\xa1x"}
     rows = [
         (b"k\0m" + field.encode() + b"\0l", kernels.latest_set(None, at % 3, at + 1, 100 + at, values.encode(value)))
@@ -97,9 +94,9 @@ def test_flat_records(feed: Any, kernels: Any) -> None:
     flag = (b"k\0mx\0f", kernels.presence_add(None, 0, 1))
     fields = ["f0", "other"]
     for _ in range(2):
-        assert feed.flat_record(rows, 3, rows[1][0], values.load, fields) == (record, 500, 9)
-    assert feed.flat_record(rows, 3, b"collected", values.load, fields) is None
+        assert PrefixFilter.flat_record(rows, 3, rows[1][0], values.load, fields) == (record, 500, 9)
+    assert PrefixFilter.flat_record(rows, 3, b"collected", values.load, fields) is None
     for other in (flag, (b"k\0mx\0my\0l", rows[1][1])):
-        assert feed.flat_record([*rows, other], 3, rows[1][0], values.load, fields) is None
-    assert feed.newest_register([*rows, flag], rows[1][0]) == (500, 9)
-    assert feed.newest_register([*rows, flag], flag[0]) is None
+        assert PrefixFilter.flat_record([*rows, other], 3, rows[1][0], values.load, fields) is None
+    assert PrefixFilter.newest_register([*rows, flag], rows[1][0]) == (500, 9)
+    assert PrefixFilter.newest_register([*rows, flag], flag[0]) is None

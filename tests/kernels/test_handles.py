@@ -1,28 +1,14 @@
-"""Looking up places and handles by name gives the same results in both implementations."""
+"""Looking up places and handles by name."""
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from crdtsync.kernels.pure.handles import Handles, Places
-from crdtsync.kernels.pure.state import HandleState, PlaceState
-from tests.laws import implementations, load
-
-IMPLEMENTATIONS: dict[str, Any] = {
-    "pure": SimpleNamespace(Places=Places, Handles=Handles, PlaceState=PlaceState, HandleState=HandleState)
-}
-if "native" in implementations():
-    IMPLEMENTATIONS["native"] = load("native")
+from crdtsync import kernels
 
 NAMES: list[Any] = ["a", "b", "ab", "\u00e9\u4e16", "x" * 255, "", "x" * 256, "a\0b", "\ud800", b"a", None, 7]
-
-
-@pytest.fixture(params=sorted(IMPLEMENTATIONS))
-def impl(request: pytest.FixtureRequest) -> Any:
-    return IMPLEMENTATIONS[request.param]
 
 
 class Backend:
@@ -35,8 +21,8 @@ class Backend:
 
 
 @pytest.mark.parametrize("count", [1, 2, 1000])
-def test_places_are_correct_at_any_cache_size(impl: Any, count: int) -> None:
-    places = impl.Places(impl.PlaceState, 255, count)
+def test_places_are_correct_at_any_cache_size(count: int) -> None:
+    places = kernels.Places(kernels.PlaceState, 255, count)
     for _ in range(2):
         for name in NAMES:
             for code in (b"g", b"l"):
@@ -49,29 +35,29 @@ def test_places_are_correct_at_any_cache_size(impl: Any, count: int) -> None:
                 assert place.cell(258) == place.prefix + b"\0\0\1\2"
 
 
-def test_a_place_and_its_cell_key_are_cached(impl: Any) -> None:
-    places = impl.Places(impl.PlaceState, 255, 16)
+def test_a_place_and_its_cell_key_are_cached() -> None:
+    places = kernels.Places(kernels.PlaceState, 255, 16)
     place = places.of("hot", b"g")
     cell = place.cell(3)
     again = places.of("".join(("h", "ot")), b"g")
     assert again is place and again.cell(3) is cell and places.of("hot", b"p") is not place
 
 
-def test_str_subclasses_take_the_slow_path(impl: Any) -> None:
+def test_str_subclasses_take_the_slow_path() -> None:
     class Text(str):
         __slots__ = ()
 
-    places = impl.Places(impl.PlaceState, 255, 16)
+    places = kernels.Places(kernels.PlaceState, 255, 16)
     assert places.of("key", b"g") is not None and places.of(Text("key"), b"g") is None
 
 
-def test_handles_have_the_requested_class(impl: Any) -> None:
-    class Register(impl.HandleState):  # type: ignore[misc]
+def test_handles_have_the_requested_class() -> None:
+    class Register(kernels.HandleState):  # type: ignore[misc]
         __slots__ = ()
         CODE = b"l"
 
     backend = Backend()
-    handles = impl.Handles(backend, impl.Places(impl.PlaceState, 255, 16))
+    handles = kernels.Handles(backend, kernels.Places(kernels.PlaceState, 255, 16))
     handle = handles.make(Register, "key")
     assert type(handle) is Register and handle._backend is backend and handle._hot is None
     assert handle._place.prefix == b"key\0l" and handles.make(Register, "key")._place is handle._place
@@ -79,16 +65,16 @@ def test_handles_have_the_requested_class(impl: Any) -> None:
         handles.make(Register, "a\0b")
 
 
-def test_unsuitable_classes_are_refused(impl: Any) -> None:
+def test_unsuitable_classes_are_refused() -> None:
     class Other:
         CODE = b"l"
 
-    places = impl.Places(impl.PlaceState, 255, 16)
-    handles = impl.Handles(Backend(), places)
+    places = kernels.Places(kernels.PlaceState, 255, 16)
+    handles = kernels.Handles(Backend(), places)
     for kind in (Other, "Other", None, int):
         with pytest.raises((TypeError, AttributeError)):
             handles.make(kind, "key")
     with pytest.raises(TypeError):
-        impl.Places(str, 255, 16)
+        kernels.Places(str, 255, 16)
     with pytest.raises(ValueError, match="count must be at least 1"):
-        impl.Places(impl.PlaceState, 255, 0)
+        kernels.Places(kernels.PlaceState, 255, 0)

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from crdtsync import kernels
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
 from tests.kernels.histories import IDS, KINDS, History, Step, steps
 from tests.laws import check_any_order, check_join_laws
@@ -19,16 +20,16 @@ kinds = pytest.mark.parametrize("kind", KINDS, ids=["presence", "values", "lates
 @kinds
 @given(steps=steps(40))
 @settings(max_examples=cases(150))
-def test_every_step_matches_the_model(kernels: Any, kind: int, steps: list[Step]) -> None:
-    history = History(kernels, kind).play(steps)
+def test_every_step_matches_the_model(kind: int, steps: list[Step]) -> None:
+    history = History(kind).play(steps)
     history.heal()
     first = history.replicas[0]
     for other in history.replicas[1:]:
         assert history.digest(other) == history.digest(first)
-        assert visible_state(kernels, other.images) == visible_state(kernels, first.images)
+        assert visible_state(other.images) == visible_state(first.images)
 
 
-def visible_state(kernels: Any, images: dict[bytes, bytes]) -> dict[bytes, Any]:
+def visible_state(images: dict[bytes, bytes]) -> dict[bytes, Any]:
     """Return what readers see of each live row. Contexts may differ even between converged replicas."""
     read = {
         PRESENCE: kernels.row_live_dots,
@@ -42,8 +43,8 @@ def visible_state(kernels: Any, images: dict[bytes, bytes]) -> dict[bytes, Any]:
 @kinds
 @given(steps=steps(), data=st.data())
 @settings(max_examples=cases(60))
-def test_join_obeys_the_semilattice_laws(kernels: Any, kind: int, steps: list[Step], data: st.DataObject) -> None:
-    history = History(kernels, kind).play(steps)
+def test_join_obeys_the_semilattice_laws(kind: int, steps: list[Step], data: st.DataObject) -> None:
+    history = History(kind).play(steps)
     for states in history.states.values():
         some = data.draw(st.lists(st.sampled_from(states), min_size=1, max_size=5))
         check_join_laws(lambda x, y: kernels.row_repair(x, y, IDS), some)
@@ -52,10 +53,8 @@ def test_join_obeys_the_semilattice_laws(kernels: Any, kind: int, steps: list[St
 @kinds
 @given(steps=steps(), data=st.data())
 @settings(max_examples=cases(60))
-def test_any_order_and_repetition_gives_equal_bytes(
-    kernels: Any, kind: int, steps: list[Step], data: st.DataObject
-) -> None:
-    history = History(kernels, kind).play(steps)
+def test_any_order_and_repetition_gives_equal_bytes(kind: int, steps: list[Step], data: st.DataObject) -> None:
+    history = History(kind).play(steps)
     for states in history.states.values():
         numbers = list(range(len(states)))
         again = st.permutations(numbers + data.draw(st.lists(st.sampled_from(numbers), max_size=5)))
@@ -66,8 +65,8 @@ def test_any_order_and_repetition_gives_equal_bytes(
 @kinds
 @given(steps=steps())
 @settings(max_examples=cases(60))
-def test_updates_inflate(kernels: Any, kind: int, steps: list[Step]) -> None:
-    for before, after in History(kernels, kind).play(steps).updates:
+def test_updates_inflate(kind: int, steps: list[Step]) -> None:
+    for before, after in History(kind).play(steps).updates:
         assert kernels.row_repair(before, after, IDS) == after
         assert kernels.row_repair(after, before, IDS) == after
         assert kernels.row_join(before, after, {}, IDS) == after
@@ -77,10 +76,8 @@ def test_updates_inflate(kernels: Any, kind: int, steps: list[Step]) -> None:
 @kinds
 @given(steps=steps(), clock=st.dictionaries(st.integers(0, 5), st.integers(1, 8)))
 @settings(max_examples=cases(60))
-def test_rows_join_equals_row_join_on_each_pair(
-    kernels: Any, kind: int, steps: list[Step], clock: dict[int, int]
-) -> None:
-    for states in History(kernels, kind).play(steps).states.values():
+def test_rows_join_equals_row_join_on_each_pair(kind: int, steps: list[Step], clock: dict[int, int]) -> None:
+    for states in History(kind).play(steps).states.values():
         current = [None, *states]
         incoming = [*reversed(states), states[0]]
         expected = [kernels.row_join(x, y, clock, IDS) for x, y in zip(current, incoming, strict=True)]
@@ -90,8 +87,8 @@ def test_rows_join_equals_row_join_on_each_pair(
 @kinds
 @given(steps=steps())
 @settings(max_examples=cases(60))
-def test_rows_covered_by_the_version_vector_change_nothing(kernels: Any, kind: int, steps: list[Step]) -> None:
-    for states in History(kernels, kind).play(steps).states.values():
+def test_rows_covered_by_the_version_vector_change_nothing(kind: int, steps: list[Step]) -> None:
+    for states in History(kind).play(steps).states.values():
         for image in states:
             clock = dict(kernels.row_context(image))
             assert kernels.row_covered(image, clock)
@@ -103,8 +100,8 @@ def test_rows_covered_by_the_version_vector_change_nothing(kernels: Any, kind: i
 
 @given(steps=steps())
 @settings(max_examples=cases(100))
-def test_conflict_is_symmetric_and_means_concurrent(kernels: Any, steps: list[Step]) -> None:
-    for states in History(kernels, LATEST).play(steps).states.values():
+def test_conflict_is_symmetric_and_means_concurrent(steps: list[Step]) -> None:
+    for states in History(LATEST).play(steps).states.values():
         for x in states[-4:]:
             for y in states[-4:]:
                 _, x_actor, x_seq, _, _ = kernels.row_latest(x)

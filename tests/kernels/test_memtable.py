@@ -1,165 +1,149 @@
-"""Memtable writes and lookups give the same results in both implementations."""
+"""Writes to memtables and lookups in them, compared with plain dicts."""
 
 from __future__ import annotations
 
 import random
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from crdtsync.kernels.pure.keys import keys_between, keys_bounds
-from crdtsync.kernels.pure.memtable import (
-    layer_find,
-    layer_last,
-    layer_log,
-    layer_put,
-    layer_rows,
-    layer_scan,
-    layers_newer,
-)
-from crdtsync.kernels.pure.state import BucketState, LayerState
+from crdtsync import kernels
 from crdtsync.storage import memtable
 from tests.kernels.golden import IDS, images
-from tests.laws import implementations, load
-
-IMPLEMENTATIONS: dict[str, Any] = {
-    "pure": SimpleNamespace(
-        layer_put=layer_put, layer_find=layer_find, layer_log=layer_log, layer_rows=layer_rows, layer_scan=layer_scan,
-        layers_newer=layers_newer, LayerState=LayerState, BucketState=BucketState,
-    )
-}  # fmt: skip
-if "native" in implementations():
-    IMPLEMENTATIONS["native"] = load("native")
 
 
-def empty(impl: Any) -> Any:
+def empty() -> Any:
     """Return an empty memtable state."""
-    layer = impl.LayerState()
+    layer = kernels.LayerState()
     layer.loose, layer.origin, layer.log, layer._fresh, layer._ragged = {}, {}, {}, [], set()
     layer.records, layer.pending = {}, None
     return layer
 
 
-def filled(impl: Any, seed: int) -> Any:
-    """Return a memtable after several rounds of random puts of every row kind, each on top of the previous rows."""
-    rng, k, layer = random.Random(seed), load("pure"), empty(impl)
-    shapes = list(images(k).values())
-    held: dict[bytes, bytes | None] = {}
+def log_dots(image: bytes | None) -> set[tuple[int, int]]:
+    return set() if image is None else set(kernels.row_log_dots(image))
+
+
+def filled(seed: int) -> Any:
+    """Return a memtable after several rounds of random puts of every row kind, each on top of the previous rows.
+
+    After each round, it asserts that the memtable holds what plain dicts do.
+    """
+    rng, layer = random.Random(seed), empty()
+    shapes = list(images(kernels).values())
+    held = {
+        b"%d %d" % (number, kernels.row_kind(image)): image for number in range(3) for image in shapes
+    }  # in the table
+    rows, origin, pending, log = {}, {}, None, {}
     for _ in range(6):
         chosen: dict[bytes, bytes | None] = {}
         for _ in range(20):
             image = rng.choice(shapes)
-            key = b"%d %d" % (rng.randrange(8), k.row_kind(image))
+            key = b"%d %d" % (rng.randrange(8), kernels.row_kind(image))
             old = held.get(key)
-            joined = k.row_repair(old, image, IDS) if old is not None and k.row_kind(image) != 3 else image
+            joined = kernels.row_repair(old, image, IDS) if old is not None and kernels.row_kind(image) != 3 else image
             chosen[key] = rng.choice((joined, joined, joined, None))
         columns = list(chosen), list(chosen.values()), [held.get(key) for key in chosen]
-        impl.layer_put(layer, *columns)
+        kernels.layer_put(layer, *columns)
+        origin |= {key: held[key] for key in chosen if key not in rows and key in held}
+        if pending is not None:
+            pending = {key: held.get(key) for key in chosen} | pending
         if rng.random() < 0.7:
-            impl.layer_log(layer, *columns)
+            kernels.layer_log(layer, *columns)
+            for key, image in chosen.items():
+                for actor, seq in log_dots(image) - log_dots(held.get(key)):
+                    log.setdefault(actor, {})[seq] = key
         held |= chosen
+        rows |= chosen
+        assert (layer.rows, layer.origin, layer.pending, layer.log) == (rows, origin, pending, log)
+        assert layer._fresh == list(layer.rows) == list(rows) and layer._ragged == set(log)
         if rng.random() < 0.3:
-            layer.pending = {}  # the state after the digest has been requested
+            layer.pending, pending = {}, {}  # the state after the digest has been requested
     return layer
 
 
-def test_implementations_agree_on_puts() -> None:
+def test_puts_keep_the_previous_versions_and_log_the_new_events() -> None:
     for seed in range(30):
-        layers = [filled(impl, seed) for impl in IMPLEMENTATIONS.values()]
-        states = [
-            (list(layer.rows.items()), layer.origin, layer.pending, layer.log, layer._ragged, layer._fresh)
-            for layer in layers
-        ]  # fmt: skip
-        assert all(one == states[0] for one in states) and layers[0].log
+        layer = filled(seed)
+        assert layer.log and layer.origin
 
 
-@pytest.mark.skipif("native" not in IMPLEMENTATIONS, reason="built without a compiler: CRDTSYNC_PURE=1")
-def test_implementations_agree_on_lookups() -> None:
-    from crdtsync import _native
-
-    class Compiled(_native.BucketState):
+def test_a_lookup_goes_below_only_if_anything_is_there() -> None:
+    class Bucket(kernels.BucketState):
         def below_many(self, keys: list[bytes]) -> list[bytes | None]:
             return [b"below " + key for key in keys]
 
-    for frozen, dirty in ((None, False), (None, True), (empty(_native), False)):
-        bucket = Compiled()
-        bucket.active, bucket.frozen, bucket.table_dirty = empty(_native), frozen, dirty
+    for frozen, dirty in ((None, False), (None, True), (empty(), False)):
+        bucket = Bucket()
+        bucket.active, bucket.frozen, bucket.table_dirty = empty(), frozen, dirty
         bucket.active.loose = {b"here": b"image", b"gone": None}
         keys = [b"here", b"gone", b"elsewhere"]
-        found = _native.layer_find(bucket, keys)
-        assert found == layer_find(bucket, keys)
+        found = kernels.layer_find(bucket, keys)
         assert found == [b"image", None, b"below elsewhere" if dirty or frozen is not None else None]
 
 
 def test_rows_are_returned_in_key_order() -> None:
-    for impl in IMPLEMENTATIONS.values():
-        layer = filled(impl, 1)
-        keys = sorted(layer.rows)[2:]
-        assert impl.layer_rows(layer, keys) == [(key, layer.rows[key]) for key in keys]
-        with pytest.raises(KeyError, match="elsewhere"):
-            impl.layer_rows(layer, [keys[0], b"elsewhere"])
+    layer = filled(1)
+    keys = sorted(layer.rows)[2:]
+    assert kernels.layer_rows(layer, keys) == [(key, layer.rows[key]) for key in keys]
+    with pytest.raises(KeyError, match="elsewhere"):
+        kernels.layer_rows(layer, [keys[0], b"elsewhere"])
 
 
-@pytest.mark.parametrize("impl", IMPLEMENTATIONS.values(), ids=IMPLEMENTATIONS)
-def test_a_scan_returns_the_newer_rows_in_bounded_steps(impl: Any) -> None:
-    k = load("pure")
-    rows = {b"%d" % seq: k.presence_add(None, (1, 70)[seq % 2], seq) for seq in range(1, 201)} | {b"gone": None}
-    steps = list(impl.layer_scan(rows, {1: 196, 70: 195}, 2))
+def test_a_scan_returns_the_newer_rows_in_bounded_steps() -> None:
+    rows = {b"%d" % seq: kernels.presence_add(None, (1, 70)[seq % 2], seq) for seq in range(1, 201)} | {b"gone": None}
+    steps = list(kernels.layer_scan(rows, {1: 196, 70: 195}, 2))
     assert [[key for key, _ in step] for step in steps] == [[], [], [], [b"197", b"198"], [b"199", b"200"], []]
-    assert [row for step in impl.layer_scan(rows, {}, 7) for row in step] == list(rows.items())[:-1]
+    assert [row for step in kernels.layer_scan(rows, {}, 7) for row in step] == list(rows.items())[:-1]
 
 
-@pytest.mark.parametrize("impl", IMPLEMENTATIONS.values(), ids=IMPLEMENTATIONS)
-def test_newer_rows_come_once_from_the_upper_memtable(impl: Any) -> None:
-    bucket, (old, new, newer) = impl.BucketState(), (load("pure").presence_add(None, 1, seq) for seq in (1, 2, 3))
-    bucket.active, bucket.frozen = empty(impl), empty(impl)
+def test_newer_rows_come_once_from_the_upper_memtable() -> None:
+    bucket, (old, new, newer) = kernels.BucketState(), (kernels.presence_add(None, 1, seq) for seq in (1, 2, 3))
+    bucket.active, bucket.frozen = empty(), empty()
     bucket.active.loose = {b"both": newer, b"known": old, b"gone": None}
     bucket.frozen.loose = {b"both": new, b"gone": new, b"frozen": new}
     keys = [b"both", b"known", b"gone", b"both", b"frozen"] * 20
-    assert impl.layers_newer(bucket, keys, {1: 1}, 2**64 - 1) == [(b"both", newer), (b"frozen", new)]
-    assert impl.layers_newer(bucket, keys, {1: 1}, 3) == [(b"both", newer)]
+    assert kernels.layers_newer(bucket, keys, {1: 1}, 2**64 - 1) == [(b"both", newer), (b"frozen", new)]
+    assert kernels.layers_newer(bucket, keys, {1: 1}, 3) == [(b"both", newer)]
     with pytest.raises(KeyError, match="elsewhere"):
-        impl.layers_newer(bucket, [b"elsewhere"], {}, 99)
+        kernels.layers_newer(bucket, [b"elsewhere"], {}, 99)
 
 
 def test_columns_of_unequal_length_are_refused() -> None:
-    for impl in IMPLEMENTATIONS.values():
-        for columns in (([b"k"], [], []), ([b"k"], [None], []), ([], [None], [None])):
-            for call in (impl.layer_put, impl.layer_log):
-                with pytest.raises(ValueError, match="lists differ in length"):
-                    call(empty(impl), *columns)
+    for columns in (([b"k"], [], []), ([b"k"], [None], []), ([], [None], [None])):
+        for call in (kernels.layer_put, kernels.layer_log):
+            with pytest.raises(ValueError, match="lists differ in length"):
+                call(empty(), *columns)
 
 
 def test_put_needs_no_previous_value_for_rows_in_the_memtable() -> None:
-    for impl in IMPLEMENTATIONS.values():
-        layer = empty(impl)
-        impl.layer_put(layer, [b"a"], [b"1"], [None])
-        layer.pending = {}
-        impl.layer_put(layer, [b"a", b"b"], [b"2", b"3"], [None, b"0"])
-        impl.layer_put(layer, [b"a", b"b", b"c"], [b"4", b"5", b"6"], [None, None, None])
-        assert layer.pending == {b"a": b"1", b"b": b"0", b"c": None}
-        assert layer.origin == {b"b": b"0"}
+    layer = empty()
+    kernels.layer_put(layer, [b"a"], [b"1"], [None])
+    layer.pending = {}
+    kernels.layer_put(layer, [b"a", b"b"], [b"2", b"3"], [None, b"0"])
+    kernels.layer_put(layer, [b"a", b"b", b"c"], [b"4", b"5", b"6"], [None, None, None])
+    assert layer.pending == {b"a": b"1", b"b": b"0", b"c": None}
+    assert layer.origin == {b"b": b"0"}
 
 
-@pytest.mark.parametrize("which", implementations())
-def test_keys_between_agrees_with_its_reference(which: str) -> None:
-    rng, kernel = random.Random(2), keys_between if which == "pure" else load(which).keys_between
+def test_keys_between_returns_the_first_keys_of_a_range() -> None:
+    rng = random.Random(2)
     keys = [bytes(rng.choices(b"\0a\xff", k=rng.randrange(4))) for _ in range(100)]
-    assert kernel([b"a", b"c", b"b", b"a"], 1, b"a", b"c", 5) == [b"b", b"a"]
+    assert kernels.keys_between([b"a", b"c", b"b", b"a"], 1, b"a", b"c", 5) == [b"b", b"a"]
     for _ in range(300):
-        arguments = keys, rng.randrange(-2, 103), rng.choice(keys), rng.choice(keys), rng.choice((0, 3, 200))
-        assert kernel(*arguments) == keys_between(*arguments)
+        first, start, stop, most = rng.randrange(-2, 103), rng.choice(keys), rng.choice(keys), rng.choice((0, 3, 200))
+        within = [key for key in keys[max(first, 0) :] if start <= key < stop]
+        assert kernels.keys_between(keys, first, start, stop, most) == within[:most]
 
 
-@pytest.mark.parametrize("which", implementations())
-def test_keys_bounds_agrees_with_its_reference(which: str) -> None:
-    rng, kernel = random.Random(2), keys_bounds if which == "pure" else load(which).keys_bounds
+def test_keys_bounds_returns_the_least_and_greatest_of_each_full_group() -> None:
+    rng = random.Random(2)
     keys = [bytes(rng.choices(b"\0a\xff", k=rng.randrange(4))) for _ in range(100)]
-    assert kernel([b"x", b"c", b"a", b"b", b"d", b"e"], 1, 2) == [(b"a", b"c"), (b"b", b"d")]
+    assert kernels.keys_bounds([b"x", b"c", b"a", b"b", b"d", b"e"], 1, 2) == [(b"a", b"c"), (b"b", b"d")]
     for _ in range(300):
-        arguments = keys, rng.randrange(103), rng.choice((1, 3, 50, 100, 200))
-        assert kernel(*arguments) == keys_bounds(*arguments)
+        first, size = rng.randrange(103), rng.choice((1, 3, 50, 100, 200))
+        groups = [keys[start : start + size] for start in range(first, len(keys) - size + 1, size)]
+        assert kernels.keys_bounds(keys, first, size) == [(min(group), max(group)) for group in groups]
 
 
 def test_a_narrow_range_of_a_growing_memtable_is_listed_without_sorting_it() -> None:
@@ -191,12 +175,11 @@ def test_many_narrow_ranges_are_listed_during_a_load_without_sorting_it() -> Non
     assert layer._sorted == 0
 
 
-@pytest.mark.parametrize("which", implementations())
-def test_last_events_cover_the_rows_and_no_more(which: str) -> None:
-    rng, k, kernel = random.Random(3), load("pure"), layer_last if which == "pure" else load(which).layer_last
-    shapes = [*images(k).values(), None]
+def test_last_events_cover_the_rows_and_no_more() -> None:
+    rng = random.Random(3)
+    shapes = [*images(kernels).values(), None]
     for _ in range(50):
         rows, last = rng.sample(shapes, rng.randrange(5)), {1: 3}
-        dots = [(1, 3), *(dot for image in rows if image is not None for dot in k.row_context(image))]
-        kernel(rows, last)
+        dots = [(1, 3), *(dot for image in rows if image is not None for dot in kernels.row_context(image))]
+        kernels.layer_last(rows, last)
         assert last == dict(sorted(dots))

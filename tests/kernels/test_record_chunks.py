@@ -1,29 +1,18 @@
-"""Both implementations read, send and validate the packed records of a snapshot alike."""
+"""The packed records of a snapshot are read, sent and validated like the rows that they stand for."""
 
 from __future__ import annotations
 
-import importlib
 import random
-from typing import Any
 
 import pytest
 
-from crdtsync.kernels import latest_set, presence_add, rows_pack, rows_size
-from crdtsync.kernels.pure import chunks, record_chunks
-from crdtsync.kernels.pure.packed_records import record_pack, records_rows
+from crdtsync import kernels
+from crdtsync.kernels import latest_set, presence_add, records_rows, rows_pack, rows_size
+from tests.kernels.encodings import record_pack
 from tests.kernels.test_blocks import Pairs, cursor_of, merge
-from tests.kernels.test_packing import BUCKET, STAMP, load, puts_of, random_records
-from tests.laws import implementations, outcome
+from tests.kernels.test_packing import BUCKET, STAMP, puts_of, random_records
 
 KEY_MAX = 495
-
-
-def alike(name: str, *arguments: Any) -> Any:
-    """Return a kernel's result, or None for a ValueError, after comparing the implementations."""
-    result = outcome(getattr(record_chunks, name, None) or getattr(chunks, name), *arguments)
-    if "native" in implementations():
-        assert outcome(getattr(importlib.import_module("crdtsync._native"), name), *arguments) == result
-    return None if result[0] == "ValueError" else result[1]
 
 
 def some_records(seed: int) -> tuple[dict[bytes, bytes], Pairs]:
@@ -34,13 +23,13 @@ def some_records(seed: int) -> tuple[dict[bytes, bytes], Pairs]:
 @pytest.mark.parametrize("seed", range(3))
 def test_rows_become_the_records_that_wrote_them_and_survive_the_column(seed: int) -> None:
     records, rows = some_records(seed)
-    listing, other = alike("listing_gather", rows), (b"z\0l", latest_set(None, 5, 1, STAMP, b"\1"))
-    assert listing == list(records.items()) and alike("listing_rows", listing) == rows
-    assert alike("listing_split", [*listing, other]) == ([other], listing, {0, 200})
-    assert alike("listing_reach", [*listing, other], rows_size(rows)) == (len(listing), rows_size(rows))
-    column, count = alike("records_pack", listing, {0: 1, 200: 0})
-    assert alike("records_unpack", column, [200, 0]) == records
-    last, _, checked, _ = alike("records_check", column, 2, 2 * STAMP, 1000)
+    listing, other = kernels.listing_gather(rows), (b"z\0l", latest_set(None, 5, 1, STAMP, b"\1"))
+    assert listing == list(records.items()) and kernels.listing_rows(listing) == rows
+    assert kernels.listing_split([*listing, other]) == ([other], listing, {0, 200})
+    assert kernels.listing_reach([*listing, other], rows_size(rows)) == (len(listing), rows_size(rows))
+    column, count = kernels.records_pack(listing, {0: 1, 200: 0})
+    assert kernels.records_unpack(column, [200, 0]) == records
+    last, _, checked, _ = kernels.records_check(column, 2, 2 * STAMP, 1000)
     assert max(last) == checked == count == len(rows)
 
 
@@ -60,56 +49,52 @@ def test_rows_become_the_records_that_wrote_them_and_survive_the_column(seed: in
 )
 def test_a_map_that_no_single_write_has_made_stays_rows(second: tuple[bytes, bytes]) -> None:
     first, packed = (b"k\0ma\0l", latest_set(None, 1, 1, STAMP, b"\1")), record_pack(1, 1, STAMP, [(b"a", b"\1")])
-    assert alike("listing_gather", [first, second]) == [first, second]
-    assert alike("listing_gather", [(b"k\0m", packed), second]) == [first, second]
+    assert kernels.listing_gather([first, second]) == [first, second]
+    assert kernels.listing_gather([(b"k\0m", packed), second]) == [first, second]
 
 
 @pytest.mark.parametrize(("count", "pairs"), [(256, 1), (257, 257)])
 def test_a_very_wide_map_stays_rows(count: int, pairs: int) -> None:
     listing = [(b"k\0m", record_pack(0, 1, STAMP, [(b"%d" % number, b"\1") for number in range(count)]))]
-    assert (
-        len(alike("listing_gather", listing)) == len(alike("listing_gather", alike("listing_rows", listing))) == pairs
-    )
+    assert len(kernels.listing_gather(listing)) == len(kernels.listing_gather(kernels.listing_rows(listing))) == pairs
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_cursor_lists_the_rows_of_any_range(seed: int) -> None:
     (records, rows), rng = some_records(seed), random.Random(seed)
-    blocks = merge("pure", [], puts_of("pure", records)[0], [], 4000)
+    blocks = merge([], puts_of(records)[0], [], 4000)
     for _ in range(5):
         start, stop, size = rng.randrange(20), -rng.randint(1, 20), rng.randrange(1, 2000)
-        results = []
-        for each in implementations():
-            cursor, pages = cursor_of(each, blocks), []
-            cursor.set_range(BUCKET + rows[start][0], BUCKET + rows[stop][0])
-            while page := cursor.rows(7, size, KEY_MAX, True):
-                pages.append(page)
-            results.append(pages)
-        listing = [pair for page in results[0] for pair in page]
-        assert results[0] == results[-1] and len(listing) < len(rows[start:stop])
-        assert alike("listing_rows", listing) == rows[start:stop]
+        cursor, listing = cursor_of(blocks), []
+        cursor.set_range(BUCKET + rows[start][0], BUCKET + rows[stop][0])
+        while page := cursor.rows(7, size, KEY_MAX, True):
+            assert len(page) <= 7 and rows_size(kernels.listing_rows(page[:-1])) < size
+            listing += page
+        assert len(listing) < len(rows[start:stop])
+        assert kernels.listing_rows(listing) == rows[start:stop]
 
 
-def test_a_damaged_column_is_refused_alike_or_stands_for_valid_rows() -> None:
+def test_a_damaged_column_is_refused_or_stands_for_valid_rows() -> None:
     fields = [(b"a", b"\xa2hi"), (b"b", b"\x90"), ("ü".encode(), b"\1")]
     listing = [(b"k%d\0m" % number, record_pack(0, 1 + 3 * number, STAMP, fields)) for number in range(2)]
-    column, _ = alike("records_pack", listing, {0: 0})
+    column, _ = kernels.records_pack(listing, {0: 0})
     for at in range(len(column)):
         for bad in (column[:at], *(column[:at] + bytes([byte]) + column[at + 1 :] for byte in b"\0\1\2\4am\x80\xff")):
-            if (checked := alike("records_check", bad, 1, STAMP, 100)) is None:
+            try:
+                checked = kernels.records_check(bad, 1, STAMP, 100)
+            except ValueError:
                 continue
-            rows = alike("listing_rows", list(alike("records_unpack", bad, [0]).items()))
+            rows = kernels.listing_rows(list(kernels.records_unpack(bad, [0]).items()))
             keys, images = rows_pack(rows, {0: 0})
-            last, unclear, _, _, ascending = chunks.part_check(len(rows), keys, images, 1, STAMP, 1, 100)
+            last, unclear, _, _, ascending = kernels.part_check(len(rows), keys, images, 1, STAMP, 1, 100)
             assert ascending and (checked[0], len(checked[1])) == (last, len(unclear))
-            assert alike("part_distinct", 0, b"", bad) == chunks.part_distinct(len(rows), images)
+            assert kernels.part_distinct(0, b"", bad) == kernels.part_distinct(len(rows), images)
 
 
-@pytest.mark.parametrize("implementation", implementations())
 @pytest.mark.parametrize(("first", "overlap"), [(1, True), (2, True), (3, False)])
-def test_puts_overlap_if_two_records_share_an_event(implementation: str, first: int, overlap: bool) -> None:
-    kernels, fields = load(implementation), [(b"a", b"\1"), (b"b", b"\1")]
+def test_puts_overlap_if_two_records_share_an_event(first: int, overlap: bool) -> None:
+    fields = [(b"a", b"\1"), (b"b", b"\1")]
     records = {b"j\0m": record_pack(0, 1, STAMP, fields), b"k\0m": record_pack(0, first, STAMP, fields)}
     puts = kernels.Entries()
-    puts.add(puts_of(implementation, records)[1])
+    puts.add(puts_of(records)[1])
     assert kernels.puts_overlap(puts) == overlap

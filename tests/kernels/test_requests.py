@@ -1,8 +1,7 @@
-"""Both kernel implementations parse write requests as protobuf does."""
+"""The kernels parse write requests as protobuf does."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -10,13 +9,12 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from crdtsync import kernels
 from crdtsync.config import ClusterSettings
-from crdtsync.kernels.pure import requests as pure
 from crdtsync.rows import values
 from crdtsync.service.operations import NONE, Operations
 from crdtsync.service.places import Places
 from crdtsync.transport.pb import data_pb2 as pb
-from tests.laws import implementations, load
 from tests.lengths import cases
 
 OPERATIONS_MAX, BYTES_MAX = 5, 100
@@ -72,21 +70,6 @@ def requests_sent(draw: st.DrawFn) -> bytes:
     return bytes(data)
 
 
-def reader(read: Callable[..., Any], heads: dict[bytes, Any]) -> Callable[[bytes], Any]:
-    """Wrap a kernel so that it returns its result and its slow-path calls in a comparable form."""
-
-    def run(data: bytes) -> Any:
-        slow_calls = []
-
-        def other(message: bytes, head: bytes | None) -> Any:
-            slow_calls.append((message, head))
-            return None if len(message) % 3 == 0 else ("asked", message)
-
-        return read(data, heads, other, OPERATIONS_MAX, BYTES_MAX), slow_calls
-
-    return run
-
-
 def heads_of(*operations: tuple[str, str, int]) -> dict[bytes, Any]:
     """Return a cache of parsed operation headers for (operation, key, argument kind) tuples."""
     found = {}
@@ -97,23 +80,43 @@ def heads_of(*operations: tuple[str, str, int]) -> dict[bytes, Any]:
 
 
 HEADS = heads_of(
-    ("pncounter.add", "k", pure.TAKES_STEP), ("gcounter.increment", "k", pure.TAKES_GROWTH),
-    ("orset.add", "k", pure.TAKES_VALUE), ("lwwregister.set", "ü", pure.TAKES_VALUE),
-    ("flag.enable", "k", pure.TAKES_NOTHING),
+    ("pncounter.add", "k", kernels.TAKES_STEP), ("gcounter.increment", "k", kernels.TAKES_GROWTH),
+    ("orset.add", "k", kernels.TAKES_VALUE), ("lwwregister.set", "ü", kernels.TAKES_VALUE),
+    ("flag.enable", "k", kernels.TAKES_NOTHING),
 )  # fmt: skip
 
 
-@pytest.mark.skipif(implementations() == ["pure"], reason="built without a compiler: CRDTSYNC_PURE=1")
 @given(data=requests_sent())
 @settings(max_examples=cases(200))
-def test_implementations_parse_alike(data: bytes) -> None:
-    assert reader(load("native").operations_read, HEADS)(data) == reader(pure.operations_read, HEADS)(data)
+def test_an_operation_is_parsed_as_by_protobuf_or_passed_on_whole(data: bytes) -> None:
+    def other(message: bytes, head: bytes | None) -> bytes:
+        assert message.startswith(head or b"")
+        return message
+
+    found = kernels.operations_read(data, HEADS, other, OPERATIONS_MAX, BYTES_MAX)
+    if found is None:
+        return
+    rest, operations = found
+    try:
+        sent = pb.ApplyRequest.FromString(data).operations
+    except DecodeError:  # so the invalid part must be among what the kernel leaves to protobuf
+        with pytest.raises(DecodeError):
+            pb.ApplyRequest.FromString(rest)
+            [pb.Operation.FromString(each) for each in operations if isinstance(each, bytes)]
+        return
+    for operation, message in zip(operations, sent, strict=True):
+        if isinstance(operation, bytes):
+            assert pb.Operation.FromString(operation) == message
+            continue
+        argument = message.argument
+        expected = argument.integer or argument.packed or (argument.text and values.encode(argument.text)) or None
+        assert operation == (message.verb, message.place.key, expected)
 
 
 @given(data=requests_sent() | st.binary(max_size=20))
 @settings(max_examples=cases(200))
 def test_parsing_matches_protobuf(data: bytes) -> None:
-    """Use the active kernels. Parse twice, because the second pass finds the headers in the cache."""
+    """Parse twice, because the second pass finds the headers in the cache."""
     cluster = ClusterSettings(value_bytes_max=BYTES_MAX, batch_bytes_max=OPERATIONS_MAX * 64)
     operations = Operations(cluster, Places(cluster))
     for _ in range(2):

@@ -1,9 +1,8 @@
-"""The incremental sorter: both implementations give the same order and leak no references."""
+"""The incremental sorter gives the order of `sorted`, and leaks no references."""
 
 from __future__ import annotations
 
 import gc
-import importlib
 import sys
 from typing import Any
 
@@ -11,14 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.laws import implementations
-
-
-@pytest.fixture(scope="module", params=implementations())
-def sorter(request: pytest.FixtureRequest) -> Any:
-    return importlib.import_module(
-        "crdtsync._native" if request.param == "native" else "crdtsync.kernels.pure.sorting"
-    ).Sorter
+from crdtsync.kernels import Sorter
 
 
 def taken(sorter: Any, most: int) -> list[Any]:
@@ -30,18 +22,18 @@ def taken(sorter: Any, most: int) -> list[Any]:
 
 
 @given(keys=st.lists(st.binary(max_size=20), unique=True), most=st.integers(1, 7))
-def test_items_are_taken_in_order(sorter: Any, keys: list[bytes], most: int) -> None:
+def test_items_are_taken_in_order(keys: list[bytes], most: int) -> None:
     for items in (keys, sorted(keys), [(key, 5) for key in keys]):
-        order = sorter()
+        order = Sorter()
         order.add(items[: len(items) // 2])
         order.add(items[len(items) // 2 :])
         order.sort()
         assert taken(order, most) == sorted(items) and order.take(1) == []
 
 
-def test_keys_with_a_common_prefix_are_compared_in_full(sorter: Any) -> None:
+def test_keys_with_a_common_prefix_are_compared_in_full() -> None:
     keys = [b"", b"\0", b"\0\0", b"12345678", b"123456780", b"12345678\xff", b"\xff" * 8, b"\xff" * 9]
-    order = sorter()
+    order = Sorter()
     order.add(keys[::-1])
     order.sort()
     assert order.take(100) == keys and order.take(0) == [] and order.take(-1) == []
@@ -54,16 +46,16 @@ def test_keys_with_a_common_prefix_are_compared_in_full(sorter: Any) -> None:
     assert order.take(100) == [b"no", *rest]
 
 
-def test_keys_must_be_bytes(sorter: Any) -> None:
+def test_keys_must_be_bytes() -> None:
     for item in ("text", None, 3, (None, b""), ("text",)):
         with pytest.raises(TypeError):
-            sorter().add([b"good", item])
+            Sorter().add([b"good", item])
 
 
-def test_item_references_are_released(sorter: Any) -> None:
+def test_item_references_are_released() -> None:
     items = [(b"%d" % number, object()) for number in range(50)]
     before = [sys.getrefcount(item) for item in items]
-    order = sorter()
+    order = Sorter()
     order.add(items)
     order.sort()
     order.take(20)

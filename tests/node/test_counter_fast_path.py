@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 
 import crdtsync
-from crdtsync import kernels
 from crdtsync.errors import Closed, CounterOverflow, Forked
 from tests.lengths import first_few
 from tests.platforms.marks import needs
@@ -25,7 +24,6 @@ pytestmark = pytest.mark.slow
 CHILD = """
 import sys, mmap
 import crdtsync
-from crdtsync import kernels
 node = crdtsync.open(sys.argv[1], journal_mapped=sys.argv[3] == "mapped")
 file = open(sys.argv[2], "r+b")
 progress = mmap.mmap(file.fileno(), 8)
@@ -36,7 +34,7 @@ for number in range(1, 1 << 40):
     view[0] = number
     if not number % 5000:
         other.increment()
-    if number == (20_000 if kernels.IMPLEMENTATION == "native" else 5000):
+    if number == 20_000:
         print("going", flush=True)
 """
 
@@ -60,7 +58,7 @@ def test_a_returned_increment_survives_a_kill(journal: str, tmp_path: Path) -> N
 
 
 def test_threads_share_a_counter(tmp_path: Path) -> None:
-    turns = 20_000 if kernels.IMPLEMENTATION == "native" else 500  # the pure ones wait for the lock at every write
+    turns = 20_000
     with crdtsync.open(tmp_path / "d") as node:
 
         def work(handle: crdtsync.PNCounter) -> None:

@@ -13,11 +13,10 @@ from hypothesis import strategies as st
 
 import crdtsync
 from crdtsync.errors import BatchMisuse, CrdtsyncError, InvalidKey, InvalidValue, ValueTooLarge
-from crdtsync.kernels.pure.packed_records import records_size
+from crdtsync.kernels import pairs_pack, records_rows
 from crdtsync.node import bucket as bucket_module
 from crdtsync.rows import values
 from crdtsync.storage import memtable
-from tests.node.test_fast_paths import COMPILED
 
 ZONES = st.none() | st.sampled_from([datetime.UTC, datetime.timezone(-datetime.timedelta(hours=5, minutes=30))])
 SCALARS = st.one_of(
@@ -85,7 +84,6 @@ def test_a_changed_byte_is_stored_only_if_the_record_is_still_canonical(position
                     assert values.encode(values.decode(record)) == record
 
 
-@COMPILED
 def test_new_records_are_not_decoded_and_watchers_see_their_fields(node):
     bucket = node.bucket("default")
     with (
@@ -101,7 +99,6 @@ def test_new_records_are_not_decoded_and_watchers_see_their_fields(node):
     assert list(node.keys("item:")) == ["item:1"]
 
 
-@COMPILED
 @pytest.mark.parametrize("is_in_table", [False, True])
 def test_edits_of_records_are_not_decoded_either(node, is_in_table):
     bucket = node.bucket("default")
@@ -113,18 +110,18 @@ def test_edits_of_records_are_not_decoded_either(node, is_in_table):
     assert (node.get("row"), node.get("old"), node.get("new")) == (2, RECORD | {"count": 5, "more": None}, RECORD)
 
 
-@COMPILED
 def test_a_page_knows_the_size_of_its_records_as_rows(node):
     records = {f"key:{size}": RECORD | {"text": "x" * size} for size in (0, 100, 120, 220, 300, 70_000)}
 
     def compare_sizes(txn):
         assert txn.run_encoded(node.bucket("default"), encoded({}), encoded(records))
-        assert (txn.packed_rows, txn.saved_bytes) == records_size(txn.records) and txn.packed_rows
+        keys, images = records_rows(txn.records)
+        assert txn.packed_rows == len(keys) > 0
+        assert txn.saved_bytes == len(pairs_pack(keys, images)) - len(pairs_pack([], [], b"", txn.records))
 
     node._store.transact("default", compare_sizes)
 
 
-@COMPILED
 def test_a_single_write_after_a_page_makes_no_row_keys_for_its_fields(node):
     with mock.patch.object(memtable, "records_keys", side_effect=AssertionError):
         for number in range(4):

@@ -26,8 +26,6 @@ from crdtsync.datatypes.record import single
 from crdtsync.datatypes.registry import TYPES, values_by_type
 from crdtsync.errors import BatchTooLarge, Closed, CrdtsyncError, FieldTypeError, Forked, RowDamaged
 from crdtsync.handles import records
-from crdtsync.kernels.pure.drafts import Draft
-from crdtsync.kernels.pure.records import FastRecords
 from crdtsync.node.bucket import Bucket
 from crdtsync.node.local import LocalReplica
 from crdtsync.storage import txn
@@ -38,12 +36,12 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.writes import LocalWrites
 from tests.lengths import cases
+from tests.node.declining import NO_RECORDS, NoDraft
 from tests.platforms.marks import needs
 from tests.storage.helpers import NOW, check_invariants, open_store, open_store_on, publish, pull, rows_of
 
 pytestmark = pytest.mark.slow
 
-COMPILED = needs("compiled kernels")
 KEYS = ("a", "ab", "é")
 FIELDS = ("", "f", "fm", "ü")
 PATHS = [(key, *fields) for key in KEYS for fields in ((), *((field,) for field in FIELDS), ("f", "f"), ("fm", ""))]
@@ -115,8 +113,8 @@ class Replica:
     def kernels(self) -> Iterator[None]:
         with ExitStack() as patches:
             if not self.fast:
-                patches.enter_context(mock.patch.object(txn, "Draft", Draft))
-                patches.enter_context(mock.patch.object(records, "FAST", FastRecords(None, lambda *_: None)))
+                patches.enter_context(mock.patch.object(txn, "Draft", NoDraft))
+                patches.enter_context(mock.patch.object(records, "FAST", NO_RECORDS))
             yield
 
     def write(self, write: Any) -> None:
@@ -200,7 +198,6 @@ def test_fast_and_slow_paths_agree(steps: list[Any], cache: int, on_disk: bool) 
 
 
 @pytest.mark.long
-@COMPILED
 @pytest.mark.parametrize("fields", [1, 7, 8, 64 * 512])  # more than 64 records would be a page
 def test_a_record_writes_the_same_wal_bytes_on_both_paths(fields: int) -> None:
     disks = []
@@ -215,7 +212,6 @@ def test_a_record_writes_the_same_wal_bytes_on_both_paths(fields: int) -> None:
     assert disks[0] == disks[1]
 
 
-@COMPILED
 def test_common_calls_need_no_scan_and_no_transaction(open_node: Callable[..., crdtsync.Node]) -> None:
     node = open_node(checkpoint_interval=60.0, collect_interval=60.0)
     node.map("old").update({"name": "Ada", "tags": ["x"], "address": {"city": "London"}})
@@ -316,7 +312,6 @@ def test_an_oversized_record_leaves_the_open_batch_unchanged(node: crdtsync.Node
     assert list(node.keys()) == ["small"]
 
 
-@COMPILED
 def test_threads_see_complete_records_while_the_cache_evicts(open_node: Callable[..., crdtsync.Node]) -> None:
     node, torn = open_node(cache_bytes_max=20_000, checkpoint_interval=0.01), []
 

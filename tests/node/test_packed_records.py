@@ -20,18 +20,18 @@ from crdtsync.backup.restorer import restore
 from crdtsync.config import ClusterSettings
 from crdtsync.errors import BatchTooLarge, RowDamaged, TableFailed
 from crdtsync.handles.batches import BatchScope
-from crdtsync.kernels.pure.blocks import Block
-from crdtsync.kernels.pure.drafts import Draft
-from crdtsync.kernels.pure.packed_entries import item_keys
+from crdtsync.kernels import block_head
 from crdtsync.node import bucket as node_bucket
 from crdtsync.storage import txn
 from crdtsync.storage.feed.changes import LogScan, read_objects
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.block_layout import stored_entries
 from crdtsync.storage.table.kv import Paging
 from crdtsync.storage.table.lmdb_kv import LmdbMap
 from tests.lengths import cases, first_few, long_seeds
-from tests.node.test_fast_paths import COMPILED, bucket_on, outcome
+from tests.node.declining import NoDraft
+from tests.node.test_fast_paths import bucket_on, outcome
 from tests.storage.helpers import NOW, bucket_of, check_invariants, config, publish, pull, state_of
 
 FIELDS = ("sku", "", "name", "price", "ü", "stock")
@@ -64,7 +64,7 @@ class Side:
     def active(self) -> Iterator[Side]:
         with ExitStack() as patches:
             if self.path is None:
-                patches.enter_context(mock.patch.object(txn, "Draft", Draft))
+                patches.enter_context(mock.patch.object(txn, "Draft", NoDraft))
             yield self
 
     def state(self) -> tuple[Any, ...]:
@@ -280,14 +280,14 @@ def blocks_of(path: Path, database: bytes) -> Iterator[lmdb.Cursor]:
 def flip_packed_entry(path: Path, rng: random.Random) -> list[bytes]:
     """Flip a bit in the value of a packed entry of rows, if there is one. Return the keys that it stands for."""
     with blocks_of(path, b"row-blocks") as cursor:
-        items = [(key, data, Block(data).item(at)) for key, data in cursor for at in range(Block(data).count)]
+        items = [(key, data, item) for key, data in cursor for item in stored_entries(data)]
         if not (packed := [each for each in items if each[2].shape]):
             return []
         key, data, item = rng.choice(packed)
         flipped = bytearray(data)
         flipped[data.index(item.value) + rng.randrange(len(item.value))] ^= 1 << rng.randrange(8)
         cursor.put(key, bytes(flipped))
-    return item_keys(item)
+    return [key for key, _ in item.pairs()]
 
 
 def run_history(seed: int, path: Path) -> Counter[str]:
@@ -313,7 +313,6 @@ def test_random_histories_agree(seed: int, tmp_path: Path) -> None:
     run_history(seed, tmp_path / "store")
 
 
-@COMPILED
 @pytest.mark.long
 def test_every_step_of_the_histories_meets_packed_records(tmp_path: Path) -> None:
     met: Counter[str] = Counter()
@@ -322,10 +321,10 @@ def test_every_step_of_the_histories_meets_packed_records(tmp_path: Path) -> Non
     assert all(met.values()) and met["repaired rows"] and met["failure between steps"], met
 
 
-def stored_entries(path: Path, database: bytes) -> int:
+def count_entries(path: Path, database: bytes) -> int:
     """Return the number of entries in the blocks of a closed store, of which a packed one is one."""
     with blocks_of(path, database) as cursor:
-        return sum(Block(block).count for _, block in cursor)
+        return sum(block_head(block)[2] for _, block in cursor)
 
 
 @pytest.mark.parametrize("way", ["update_many", "update"])
@@ -335,12 +334,11 @@ def test_a_record_is_one_entry_of_the_table_and_one_of_its_event_log(way: str, t
             node.update_many(ROWS)
         for key, record in ROWS.items():
             node.map(key).update(record)
-    assert stored_entries(tmp_path, b"row-blocks") == stored_entries(tmp_path, b"log-blocks") == len(ROWS)
+    assert count_entries(tmp_path, b"row-blocks") == count_entries(tmp_path, b"log-blocks") == len(ROWS)
     with crdtsync.open(tmp_path) as node:
         assert {key: value for key, _, value in node.items()} == ROWS
 
 
-@COMPILED
 def test_a_page_of_new_records_is_logged_and_checkpointed_without_its_rows(tmp_path: Path) -> None:
     side = Side(tmp_path, lambda: NOW, 1, 1 << 20)
     before = side.store.wal.journal.written()
@@ -353,7 +351,6 @@ def test_a_page_of_new_records_is_logged_and_checkpointed_without_its_rows(tmp_p
     assert len(layer.records) == len(ROWS) - 1 and check(tmp_path).ok
 
 
-@COMPILED
 def test_the_limit_of_a_batch_counts_its_rows_as_peers_get_them() -> None:
     records = {"k" * 200 + key: record for key, record in ROWS.items()}
     with crdtsync.open(None, cluster=ClusterSettings(batch_bytes_max=100_000, value_bytes_max=1000)) as node:
@@ -380,7 +377,7 @@ def test_a_corrupt_record_is_quarantined_whole_and_repaired_by_a_peer(tmp_path: 
     assert side.bucket.get("row:123") == ROWS["row:123"]
     side.store.close()
     peer.store.abandon()
-    assert check(tmp_path).ok and stored_entries(tmp_path, b"row-blocks") == len(ROWS) + 1
+    assert check(tmp_path).ok and count_entries(tmp_path, b"row-blocks") == len(ROWS) + 1
 
 
 def test_backups_have_packed_records_and_their_later_changes(tmp_path: Path) -> None:

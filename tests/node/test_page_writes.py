@@ -19,7 +19,6 @@ import crdtsync
 from crdtsync.errors import FieldTypeError, InvalidKey, InvalidValue, ValueTooLarge
 from crdtsync.handles import key_calls
 from crdtsync.handles.records import FAST
-from crdtsync.kernels.pure.records import FastRecords
 from crdtsync.rows import values
 from crdtsync.storage.table.encoding import unpack
 from crdtsync.storage.table.kv import MemoryMap
@@ -28,7 +27,8 @@ from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.record_types import WRITE
 from tests.lengths import cases
-from tests.node.test_fast_paths import COMPILED, PLAIN, Replica, bucket_on, outcome
+from tests.node.declining import NO_RECORDS
+from tests.node.test_fast_paths import PLAIN, Replica, bucket_on, outcome
 from tests.storage.helpers import NOW, check_invariants, open_store, open_store_on, publish, pull, rows_of
 
 VALUES = [None, 0, 1, "text", Decimal("1.50"), datetime.time(1, 2), [1, {"b": 2, "a": None}], {"x": [1.5]}, {}]
@@ -63,7 +63,7 @@ def write_page(replica: Replica, seed: int) -> None:
 def on_the_slow_path(replica: Replica, seed: int) -> None:
     with (
         replica.kernels(),
-        mock.patch.object(key_calls, "FAST", FastRecords(None, lambda *_: None)),
+        mock.patch.object(key_calls, "FAST", NO_RECORDS),
         mock.patch.object(key_calls, "batch_records", return_value=False),
     ):
         write_page(replica, seed)
@@ -78,7 +78,6 @@ def logged(replica: Replica, write: Callable[[], None]) -> tuple[Any, list[Any]]
     return result, [[*each[:-1], record_types.rows_of(each[-1])] if each[0] == WRITE else each for each in payloads]
 
 
-@COMPILED
 @pytest.mark.parametrize("seed", range(6))
 def test_pages_write_and_log_the_same_rows_as_the_slow_path(seed: int) -> None:
     generator, writes = random.Random(seed), 0
@@ -108,7 +107,6 @@ def test_pages_write_and_log_the_same_rows_as_the_slow_path(seed: int) -> None:
         check_invariants(fast.store)
 
 
-@COMPILED
 def test_a_page_of_new_and_old_records_needs_no_other_path(node: crdtsync.Node) -> None:
     names = [f"k{number}" for number in range(100)]
     node.update_many({name: {"a": 1} for name in names[:50]})
@@ -136,7 +134,6 @@ def test_without_nesting_a_dict_replaces_the_field(node: crdtsync.Node, batched:
         assert node.map("k").lwwregister("document").value == document
 
 
-@COMPILED
 @settings(max_examples=cases(50))
 @given(JSON, st.sampled_from([1, 2, 16]), st.sampled_from([12, 40, 1 << 20]))
 def test_lists_and_dicts_are_encoded_like_the_reference(value: Any, depth_max: int, bytes_max: int) -> None:

@@ -120,7 +120,7 @@ def test_an_expiry_is_reported_once(pair):
         for found in changes, [watcher.next(30) for _ in range(1200)]:
             assert len({change.key for change in found if change.deleted}) == 1200
         pair.heal()
-        until(lambda: is_swept(a, b), 240)  # the pure kernels need many seconds of a processor for so many keys
+        until(lambda: is_swept(a, b), 240)
         assert not rows_of(a).expiring and watcher.next(0) is None and consumer.next(0) is None
 
 

@@ -14,7 +14,7 @@ import crdtsync
 from crdtsync.errors import BatchMisuse, BatchTooLarge, CounterOverflow, FieldTypeError, InvalidKey, InvalidValue
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
-from tests.node.test_fast_paths import COMPILED, Replica, bucket_on, outcome
+from tests.node.test_fast_paths import Replica, bucket_on, outcome
 from tests.storage.helpers import (
     NOW,
     bucket_of,
@@ -67,7 +67,6 @@ def test_counters_in_turn_agree_with_the_slow_path_and_survive_a_kill(seed: int)
     assert rows_of(open_store_on(killed, table)) == rows_of(slow.store)
 
 
-@COMPILED
 def test_counters_in_turn_take_no_lock_and_every_reader_sees_them() -> None:
     store = open_store(segment_bytes=1 << 21)
     bucket = bucket_on(store)
@@ -106,7 +105,6 @@ def test_counters_in_turn_keep_their_buckets_limits_and_watchers(node: crdtsync.
 # -- the Bloom filters
 
 
-@COMPILED
 def test_new_keys_are_not_looked_up_in_the_table() -> None:
     store = open_store(segment_bytes=1 << 20)
     bucket = bucket_on(store)
@@ -145,7 +143,6 @@ def test_rows_from_every_source_are_found_in_the_table(tmp_path: Path, cache: in
     store.close()
 
 
-@COMPILED
 def test_new_elements_are_not_looked_up_in_the_table() -> None:
     store, peer = open_store(segment_bytes=1 << 20), open_store(seed=2, now=NOW + 1)
     publish(store, peer)

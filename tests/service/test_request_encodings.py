@@ -9,12 +9,8 @@ from __future__ import annotations
 import random
 from typing import Any
 
-import pytest
-
-from crdtsync import kernels
 from crdtsync.config import ClusterSettings
 from crdtsync.errors import CrdtsyncError
-from crdtsync.kernels.pure import requests as pure
 from crdtsync.rows import values
 from crdtsync.service.operations import Operations
 from crdtsync.service.places import Places
@@ -96,9 +92,7 @@ def by_protobuf(data: bytes) -> Any:
     return request, comparable(operations)
 
 
-@pytest.mark.parametrize("read", [kernels.operations_read, pure.operations_read], ids=["in use", "pure"])
-def test_no_request_changes_the_meaning_of_a_later_one(read: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("crdtsync.service.operations.operations_read", read)
+def test_no_request_changes_the_meaning_of_a_later_one() -> None:
     accepted = total = 0
     for seed in range(cases(150)):
         rng = random.Random(seed)

@@ -19,13 +19,13 @@ from typing import Any
 from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes import cursor
 from crdtsync.kernels import cell_add, cell_at, latest_set, records_keys, row_cell
-from crdtsync.kernels.pure.packed_records import record_pack
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.storage.idempotency_table import DIGEST_BYTES, Entry, Request
 from crdtsync.storage.store import Store
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
+from tests.kernels.encodings import record_pack
 from tests.storage.helpers import (
     add,
     increment,

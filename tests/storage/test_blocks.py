@@ -21,17 +21,18 @@ from hypothesis import strategies as st
 
 import crdtsync
 from crdtsync.errors import RowDamaged, StoreDamaged, TableFailed
-from crdtsync.kernels import block_head, encode_row
-from crdtsync.kernels.pure.blocks import Block
+from crdtsync.kernels import block_head
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.integrity.salvage_blocks import block_entries
 from crdtsync.storage.table import blocks, lmdb_kv
+from crdtsync.storage.table.block_layout import block_pairs, stored_entries
 from crdtsync.storage.table.blocks import LAST, PACKED
 from crdtsync.storage.table.encoding import LOG, ROWS, decode_row
 from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.table.kv import Changes, MemoryMap, OrderedMap, Pairs
 from crdtsync.storage.table.lmdb_kv import LmdbMap
+from tests.kernels.encodings import encode_row
 from tests.lengths import cases
 from tests.storage.helpers import add, bucket_of, open_store, rows_of
 from tests.storage.test_salvage import LOST, make_store, repair
@@ -158,9 +159,9 @@ def test_a_snapshot_does_not_use_a_database_that_was_created_after_it_began(tmp_
 def test_salvage_loses_few_entries_to_any_flipped_byte_and_invents_none(tmp_path: Path) -> None:
     keys = [b"\0\0\0\1object:%04d" % number for number in range(300)]
     with closing(LmdbMap(tmp_path / "m", 1 << 24)) as table:
-        commit(table, [(key, encode_row(key, key[4:], bytes(100))) for key in keys])
+        commit(table, [(key, encode_row(key, bytes(100))) for key in keys])
         bound, block = list(stored(table).items())[1]
-    intact = Block(block).pairs()
+    intact = block_pairs(block)
     for at in range(len(block) - sum(len(value) for _, value in intact)):
         for mask in (6, 255):
             flipped = bytearray(block)
@@ -170,8 +171,7 @@ def test_salvage_loses_few_entries_to_any_flipped_byte_and_invents_none(tmp_path
 
 
 def values_start(block: bytes) -> int:
-    held = Block(block)
-    return len(block) - sum(len(held.item(number).value) for number in range(held.count))
+    return len(block) - sum(len(entry.value) for entry in stored_entries(block))
 
 
 @pytest.mark.parametrize("sizes", [[], [40_000], [0, 3, 20]])
@@ -228,7 +228,7 @@ def test_a_commit_corrects_a_flipped_bit_that_no_reader_has_seen(tmp_path: Path)
     flip_in_block(tmp_path / "s", 40)
     with closing(LmdbMap(tmp_path / "s" / "table.mdb", 1 << 24)) as table:
         key = b"\0\0\0\1" + LOST
-        commit(table, [(key, encode_row(key, LOST, rows[LOST]))])
+        commit(table, [(key, encode_row(key, rows[LOST]))])
         assert table.counters["blocks_corrected"] == 1
     assert check(tmp_path / "s").ok
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from crdtsync.errors import ForeignDirectory, StoreDamaged, StoreInUse
-from crdtsync.kernels import encode_log, encode_row
+from crdtsync.kernels import encode_log
 from crdtsync.storage.integrity.check import check, counted
 from crdtsync.storage.table.encoding import (
     ACTORS,
@@ -27,6 +27,7 @@ from crdtsync.storage.table.encoding import (
 )
 from crdtsync.storage.table.kv import Changes
 from crdtsync.storage.table.lmdb_kv import LmdbMap
+from tests.kernels.encodings import encode_row
 from tests.storage.helpers import add, batch, open_store, publish, pull, remove
 
 RAW = dict[str, dict[bytes, bytes]]
@@ -89,7 +90,7 @@ def flip_row(raw: RAW) -> None:
 
 def malform_row(raw: RAW) -> None:
     key = next(key for key in raw[ROWS] if len(key) < 400)
-    raw[ROWS][key] = encode_row(key, key[4:], b"\x00\x01\x00\x00\x00")
+    raw[ROWS][key] = encode_row(key, b"\x00\x01\x00\x00\x00")
 
 
 def move_row(raw: RAW) -> None:
@@ -97,7 +98,7 @@ def move_row(raw: RAW) -> None:
     row = decode_row(long, raw[ROWS][long])
     assert row is not None
     other = long[:-1] + bytes((long[-1] ^ 1,))
-    raw[ROWS][other] = encode_row(other, row[0], row[1])
+    raw[ROWS][other] = encode_row(other, row[1])
 
 
 def drop_log(raw: RAW) -> None:

@@ -17,7 +17,7 @@ from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.framing import segment_name
 from crdtsync.storage.wal.replay import replay
 from tests.storage.helpers import add, increment, open_store_on, set_register
-from tests.storage.test_runs import COMPILED, counter
+from tests.storage.test_runs import counter
 
 WRITES = {
     "counter": lambda txn: increment(txn, "c", 1),
@@ -78,7 +78,6 @@ def test_a_power_cut_that_loses_any_sector_is_not_reported() -> None:
             assert not log.reports(dict.fromkeys(range(sector, sector + SECTOR), 0)), (size, sector)
 
 
-@COMPILED
 def test_a_wrong_byte_in_the_last_step_of_a_run_is_reported_and_a_torn_step_is_not() -> None:
     log = Log()
     handle, _ = counter(log.store)

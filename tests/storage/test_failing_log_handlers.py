@@ -12,7 +12,6 @@ import pytest
 
 from crdtsync.storage.table.kv import MemoryMap
 from tests.storage.helpers import add, open_store, open_store_on
-from tests.storage.test_runs import COMPILED
 from tests.storage.test_wal_sync import SlowDisk
 
 MAX_FAILURES = 100  # the handler stops raising after this many records, so that a failing test terminates
@@ -55,7 +54,6 @@ def test_failed_sync_finishes_even_if_logging_raises(failing_handler: FailingHan
     store.abandon()
 
 
-@COMPILED
 def test_failed_fast_path_sync_finishes_even_if_logging_raises(failing_handler: FailingHandler, tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     for number in range(2):

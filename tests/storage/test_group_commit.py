@@ -16,18 +16,15 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.errors import JournalFailed
-from crdtsync.kernels.pure import wal_tail
+from crdtsync.kernels import write_zeros
 from crdtsync.storage.background import Background
 from crdtsync.storage.table.kv import MemoryMap
-from tests.laws import implementations, load
 from tests.platforms.marks import needs
 from tests.storage.helpers import add, open_store, open_store_on, state_of
 from tests.storage.interrupting import Interrupted
 from tests.storage.test_runs import counter
 from tests.storage.test_wal_sync import SlowDisk
 from tests.system.integration.waiting import until
-
-COMPILED = needs("compiled kernels")
 
 
 class HeldSync:
@@ -55,7 +52,6 @@ class HeldSync:
         self._first.result(60)
 
 
-@COMPILED
 @pytest.mark.parametrize("threads", [2, 20])
 def test_threads_that_arrive_during_a_sync_share_the_next(threads: int) -> None:
     with ThreadPoolExecutor(threads + 1) as pool:
@@ -69,7 +65,6 @@ def test_threads_that_arrive_during_a_sync_share_the_next(threads: int) -> None:
     assert len(held.syncs) == 2 and len(held.queue) == 0
 
 
-@COMPILED
 def test_a_failed_sync_is_raised_in_every_waiting_thread() -> None:
     def refuse(record: int) -> None:
         raise JournalFailed("no")
@@ -83,7 +78,6 @@ def test_a_failed_sync_is_raised_in_every_waiting_thread() -> None:
 
 
 @needs("signals")
-@COMPILED
 def test_an_interrupted_thread_leaves_the_queue() -> None:
     main, handled = threading.get_ident(), threading.Event()
 
@@ -212,10 +206,8 @@ def test_flusher_syncs_a_write_that_follows_synced_ones(tmp_path: Path) -> None:
     store.close()
 
 
-@pytest.mark.parametrize("implementation", implementations())
 @pytest.mark.parametrize("size", [0, 1, 1 << 16, (1 << 17) + 5])
-def test_write_zeros(tmp_path: Path, implementation: str, size: int) -> None:
-    write_zeros = (wal_tail if implementation == "pure" else load("native")).write_zeros
+def test_write_zeros(tmp_path: Path, size: int) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"x" * (size + 3))
     with path.open("r+b") as file:

@@ -19,7 +19,6 @@ import pytest
 import crdtsync
 from crdtsync.datatypes import orset
 from crdtsync.errors import JournalFailed, SignalMisuse
-from crdtsync.kernels import pure
 from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.rows import values
 from crdtsync.rows.keys import top
@@ -107,7 +106,6 @@ def write_until_interrupted(store: Store, beside: Callable[[Callable[[], None]],
     thread.join()
 
 
-@needs("compiled kernels")
 def test_interrupt_on_the_fast_path_is_raised_after_the_sync(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
@@ -129,7 +127,6 @@ def test_interrupt_on_the_fast_path_is_raised_after_the_sync(tmp_path: Path) -> 
     store.close()
 
 
-@needs("compiled kernels")
 def test_waiters_are_woken_when_a_sync_is_interrupted(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
@@ -194,23 +191,6 @@ def test_interrupt_at_any_point_keeps_memory_consistent_with_the_wal(
         assert idempotent_write(again).repeated  # type: ignore[attr-defined]
         if not was_interrupted:
             assert point > 10
-            return
-
-
-def test_interrupt_in_the_pure_kernels_keeps_memory_consistent_with_the_wal() -> None:
-    """Guards against a written row that is missing from scans."""
-    folder = str(Path(pure.__file__).parent)
-    for point in count(1):
-        disk, table = MemoryDisk(), MemoryMap()
-        store = open_store_on(disk, table, segment_bytes=SMALL)
-        store.transact("default", lambda txn: add(txn, "s", 0))
-        was_interrupted = interrupted(point, lambda store=store: write_in_the_next_segment(store), within=folder)
-        store.transact("default", lambda txn: add(txn, "s", 1))
-        store.flush()
-        state = state_of(store)
-        store.abandon()
-        assert state_of(open_store_on(disk, table, segment_bytes=SMALL)) == state, point
-        if not was_interrupted:
             return
 
 
@@ -447,7 +427,6 @@ def test_listeners_are_notified_of_an_interrupted_write_that_took_effect(
             return
 
 
-@needs("compiled kernels")
 def test_signal_at_the_end_of_a_wait_leaves_the_waiter_holding_the_lock(monkeypatch: pytest.MonkeyPatch) -> None:
     """Acquiring the lock notifies listeners of lock-free increments, and that notification can be interrupted."""
     store = open_store_on(MemoryDisk(), MemoryMap())
@@ -594,7 +573,6 @@ def test_interrupt_does_not_hide_a_failed_sync() -> None:
             break
 
 
-@needs("compiled kernels")
 def test_interrupt_does_not_hide_a_failed_fast_path_sync(tmp_path: Path) -> None:
     for point in count(1):
         store = open_store(tmp_path / str(point), durability="each")

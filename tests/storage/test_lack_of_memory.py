@@ -24,7 +24,7 @@ from tests.storage.test_interrupts import (
     populated_server,
     store_with_gc_horizon,
 )
-from tests.storage.test_runs import COMPILED, counter, value
+from tests.storage.test_runs import counter, value
 from tests.storage.test_wal_sync import SlowDisk
 
 testing = pytest.importorskip("_testcapi")
@@ -64,7 +64,6 @@ def check_restart(store: Store, disk: MemoryDisk, table: MemoryMap) -> None:
     assert state_of(open_store_on(disk, table)) == state
 
 
-@COMPILED
 def test_memory_error_after_the_wal_append_reuses_no_dot() -> None:
     """Growing the row dict can fail after the WAL append. The WAL must not get ahead, nor a key lack its row.
 
@@ -92,7 +91,6 @@ def test_memory_error_after_the_wal_append_reuses_no_dot() -> None:
     assert refused
 
 
-@COMPILED
 def test_increments_delayed_by_a_memory_error_are_applied_later() -> None:
     """Acquiring the lock applies lock-free increments. If they were lost, later ones would reuse their dots."""
     for point in range(6):
@@ -108,7 +106,6 @@ def test_increments_delayed_by_a_memory_error_are_applied_later() -> None:
         check_restart(store, disk, table)
 
 
-@COMPILED
 @pytest.mark.parametrize("way", ["short", "long"])
 def test_sustained_memory_errors_reuse_no_dot(way: str) -> None:
     """The WAL must be marked as failed even if there is no memory for the error message."""
@@ -126,7 +123,6 @@ def test_sustained_memory_errors_reuse_no_dot(way: str) -> None:
             check_restart(store, disk, table)
 
 
-@COMPILED
 @pytest.mark.parametrize("way", ["short", "long"])
 @pytest.mark.parametrize("end", ["close", "kill"])
 @pytest.mark.long
@@ -159,7 +155,6 @@ def test_half_applied_write_is_not_checkpointed(way: str, end: str) -> None:
     assert refused
 
 
-@COMPILED
 def test_batch_applied_on_retry_is_visible_to_scans() -> None:
     """If the list of new keys cannot grow, the retry must not assume that the row's key is already in it."""
     for point in range(0, 90, STRIDE):
@@ -208,7 +203,6 @@ def test_memory_error_never_collects_a_row_without_raising_the_gc_horizon() -> N
         store.abandon()
 
 
-@COMPILED
 @pytest.mark.parametrize("take", [apply_delta, merge_a_backup, found_cluster])
 def test_memory_error_while_applying_remote_data_reuses_no_dot(take: Callable[..., object]) -> None:
     """A merge creates local events, whose dots the next write must not reuse.

@@ -10,15 +10,14 @@ import pytest
 from msgspec.structs import replace
 
 from crdtsync.errors import BadTransfer
-from crdtsync.kernels import latest_set, rows_pack
-from crdtsync.kernels.pure.packed_records import record_pack
-from crdtsync.kernels.pure.record_chunks import records_pack
+from crdtsync.kernels import latest_set, records_pack, rows_pack
 from crdtsync.rows import values
 from crdtsync.rows.packed import PackedRows, Row
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal.disk import MemoryDisk
+from tests.kernels.encodings import record_pack
 from tests.storage.helpers import (
     PART,
     bucket_of,

@@ -5,8 +5,6 @@ import random
 import pytest
 from lmdb import verify
 
-from crdtsync import kernels
-from crdtsync.kernels.pure.pages import tree_walk as pure_walk
 from crdtsync.storage.integrity import quick_verify
 from crdtsync.storage.table.lmdb_file import cut_unused_end, open_environment
 from tests.lengths import cases
@@ -58,7 +56,7 @@ def test_a_truncated_table_is_not_accepted(tmp_path, size):
 
 
 @pytest.mark.long
-def test_no_corrupt_table_is_accepted_by_either_kernel(tmp_path, monkeypatch):
+def test_no_corrupt_table_is_accepted(tmp_path):
     path, rng, outcomes = tmp_path / "table", random.Random(3), []
     write_table(path, 3, 6)
     intact = path.read_bytes()
@@ -71,11 +69,7 @@ def test_no_corrupt_table_is_accepted_by_either_kernel(tmp_path, monkeypatch):
             at = rng.choice([rng.randrange(24), rng.randrange(160), PAGE - rng.randint(1, 200)])
             data[start + at] ^= 1 << rng.randrange(8)
         path.write_bytes(data)
-        answers = set()
-        for walk in (kernels.tree_walk, pure_walk):
-            monkeypatch.setattr(quick_verify, "tree_walk", walk)
-            answers.add(quick_verify.is_intact(path))
-        (accepted,) = answers
+        accepted = quick_verify.is_intact(path)
         assert not accepted or verify.verify(str(path), subdir=False) == []
         outcomes.append(accepted)
     assert 0.1 < sum(outcomes) / len(outcomes) < 0.9

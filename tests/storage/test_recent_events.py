@@ -7,7 +7,7 @@ import random
 from crdtsync.kernels import presence_add
 from crdtsync.storage.cache import Cache
 from crdtsync.storage.memtable import LARGE_BATCH, Memtable
-from tests.node.test_fast_paths import COMPILED, bucket_on
+from tests.node.test_fast_paths import bucket_on
 from tests.storage.helpers import bucket_of, element, open_store
 
 OWN, PEER = 0, 1
@@ -66,7 +66,6 @@ def test_a_large_received_batch_is_offered_whole_until_its_events_are_needed() -
     assert list(layer.beyond(PEER, known)) == received[known:][::-1]
 
 
-@COMPILED
 def test_single_writes_are_found_without_building_the_log() -> None:
     store = open_store()
     for item in (0, 1, 2, 3, 2):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import importlib
 import random
+import struct
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,8 @@ from crdtsync.datatypes import gcounter, gset, lwwregister, mvregister, orset, p
 from crdtsync.errors import RowDamaged, StoreDamaged
 from crdtsync.handles import PNCounter
 from crdtsync.handles.batches import CURRENT
-from crdtsync.kernels.pure.wal_tail import SLOT, SLOTS_SIZE
+from crdtsync.kernels import RUN, SLOTS_SIZE, WalTail
+from crdtsync.kernels.formats import SLOT
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place, top
 from crdtsync.rows.txn import Verb
@@ -24,13 +26,9 @@ from crdtsync.storage.table.kv import Changes, MemoryMap
 from crdtsync.storage.wal import framing
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk
-from tests.laws import implementations
 from tests.lengths import first_few
-from tests.platforms.marks import needs
 from tests.storage.helpers import add, check_invariants, element, increment, open_store, open_store_on, state_of
 from tests.storage.test_damage import damaged_pair
-
-COMPILED = needs("compiled kernels")
 
 
 class Backend:
@@ -62,55 +60,58 @@ def value(store: Store, name: str = "c") -> int:
 # -- encoding
 
 
+def record_of(payload: bytes, length: int, number: int, synced: int, seed: int) -> tuple[bytes, int]:
+    """Return a record as docs/reference/store-format.md specifies it, and its crc."""
+    crc = zlib.crc32(struct.pack("<IQQ", length, number, synced) + payload, seed)
+    return struct.pack("<IIQQ", length, crc, number, synced) + payload, crc
+
+
+def slot_of(step: tuple[int, int, int], seed: int) -> tuple[bytes, int]:
+    crc = zlib.crc32(struct.pack("<QQQ", *step), seed)
+    return struct.pack("<QQQI", *step, crc), crc
+
+
 @pytest.mark.parametrize("make", [MemoryDisk, "plain", "mapped"])
-def test_pure_and_compiled_wal_tails_write_the_same_bytes(make: Any, tmp_path: Path) -> None:
-    rng, contents = random.Random(5), []
-    script = [(rng.choice("arssss"), rng.randbytes(rng.randint(1, 90)), rng.getrandbits(40)) for _ in range(300)]
-    for which in implementations():
-        tail_type = importlib.import_module(
-            "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.wal_tail"
-        ).WalTail
-        kinds: dict[str, Callable[[Path], Any]] = {"plain": PlainDisk, "mapped": MappedDisk}
-        disk = kinds[make](tmp_path / which) if isinstance(make, str) else make()
-        tail, segment = tail_type(7, 123, 3), disk.create("s", 1 << 17)
-        tail.begin(segment, 80)
-        numbers = []
-        for what, payload, number in script:
-            if what == "a":
-                numbers.append(tail.append(payload, 0))
-            elif what == "r":
-                numbers.append(tail.append_run(payload, number, number + 1, number + 2))
-            elif tail.open:
-                tail.step(number, number + 3, 2**63 - 1)
-        assert numbers == list(range(7, 7 + len(numbers)))
-        state = tail.next, tail.seed, tail.offset, tail.open
-        tail.seal()
-        with pytest.raises(ValueError, match="no run is open"):
-            tail.step(1, 1, 1)
-        tail.release_segment()
-        segment.close()
-        contents.append((disk.read("s"), state))
-    assert all(content == contents[0] for content in contents)
+def test_the_wal_tail_writes_the_specified_bytes(make: Any, tmp_path: Path) -> None:
+    rng = random.Random(5)
+    kinds: dict[str, Callable[[Path], Any]] = {"plain": PlainDisk, "mapped": MappedDisk}
+    disk = kinds[make](tmp_path / "wal") if isinstance(make, str) else make()
+    tail, segment = WalTail(7, 123, 3), disk.create("s", 1 << 17)
+    tail.begin(segment, 80)
+    pieces, seed = [bytes(80)], 123
+    for number in range(7, 107):
+        payload = rng.randbytes(rng.randint(1, 90))
+        if rng.random() < 0.5:
+            assert tail.append(payload, 0) == number and not tail.open
+            record, seed = record_of(payload, len(payload), number, 3, seed)
+            pieces.append(record)
+        else:
+            first = rng.getrandbits(40), 1, 2
+            assert tail.append_run(payload, *first) == number and tail.open
+            record, crc = record_of(payload, (len(payload) + SLOTS_SIZE) | RUN, number, 3, seed)
+            slot, seed = slot_of(first, crc)
+            slots = [slot, slot]
+            for turn in range(1, rng.randint(1, 6)):
+                step = first[0] + turn, rng.getrandbits(40), 2**63 - 1
+                tail.step(*step)
+                slots[turn % 2], seed = slot_of(step, crc)
+            pieces += [record, *slots]
+        assert (tail.next, tail.seed, tail.offset) == (number + 1, seed, sum(map(len, pieces)))
+    tail.seal()
+    with pytest.raises(ValueError, match="no run is open"):
+        tail.step(1, 1, 1)
+    tail.release_segment()
+    segment.close()
+    assert disk.read("s") == b"".join(pieces).ljust(1 << 17, b"\0")
 
 
 def test_compiled_crc_matches_zlib() -> None:
     """Covers records of every length around the 8-byte stride of the compiled CRC."""
-    for which in implementations():
-        tail_type = importlib.import_module(
-            "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.wal_tail"
-        ).WalTail
-        seeds = []
-        for size in range(1, 70):
-            disk = MemoryDisk()
-            tail = tail_type(1, size, 0)
-            tail.begin(disk.create("s", 4096), 0)
-            tail.append(bytes(range(size)))
-            seeds.append(tail.seed)
-        assert len(set(seeds)) == len(seeds)
-        if which == "pure":
-            expected = seeds
-        else:
-            assert seeds == expected
+    for size in range(1, 70):
+        tail = WalTail(1, size, 0)
+        tail.begin(MemoryDisk().create("s", 4096), 0)
+        tail.append(bytes(range(size)))
+        assert tail.seed == record_of(bytes(range(size)), size, 1, 0, size)[1]
 
 
 # -- crashes
@@ -143,7 +144,6 @@ def copy_table(table: MemoryMap) -> MemoryMap:
     return copy
 
 
-@COMPILED
 def test_step_torn_at_any_byte_recovers_the_previous_step() -> None:
     for steps in (5, 6, 7):
         disk, table = MemoryDisk(), MemoryMap()
@@ -168,7 +168,6 @@ def test_step_torn_at_any_byte_recovers_the_previous_step() -> None:
         store.abandon()
 
 
-@COMPILED
 def test_run_without_a_valid_step_is_a_torn_tail_or_corruption() -> None:
     disk, table = MemoryDisk(), MemoryMap()
     store, slots = store_with_open_run(disk, table, 9)
@@ -186,7 +185,6 @@ def test_run_without_a_valid_step_is_a_torn_tail_or_corruption() -> None:
         open_store_on(corrupted, copy_table(table), seed=3)
 
 
-@COMPILED
 @pytest.mark.parametrize("steps", [5, 6])
 def test_records_after_a_run_are_lost_with_its_last_step(steps: int) -> None:
     """A power cut may keep a sector and lose the previous one. A later event is valid only with all earlier steps."""
@@ -211,7 +209,6 @@ def test_records_after_a_run_are_lost_with_its_last_step(steps: int) -> None:
 
 
 @pytest.mark.long
-@COMPILED
 @pytest.mark.parametrize("steps", [4, 5, 6])
 def test_bit_flip_in_a_synced_run_is_corruption_unless_the_last_step_is_confirmed(steps: int) -> None:
     """In an unsynced run, an invalid slot is just a step torn by the crash."""
@@ -243,7 +240,6 @@ def test_bit_flip_in_a_synced_run_is_corruption_unless_the_last_step_is_confirme
             again.abandon()
 
 
-@COMPILED
 @pytest.mark.parametrize("slot", [0, 1])
 @pytest.mark.parametrize("steps", [3, 4, 5])  # the third increment starts the run
 def test_zeroed_slot_is_not_mistaken_for_an_empty_one(steps: int, slot: int) -> None:
@@ -259,7 +255,6 @@ def test_zeroed_slot_is_not_mistaken_for_an_empty_one(steps: int, slot: int) -> 
         open_store_on(disk, table, seed=2)
 
 
-@COMPILED
 def test_empty_slots_and_segments_of_wal_format_4_are_not_corruption(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, table = MemoryDisk(), MemoryMap()
     with monkeypatch.context() as patch:
@@ -274,7 +269,6 @@ def test_empty_slots_and_segments_of_wal_format_4_are_not_corruption(monkeypatch
     assert value(open_store_on(disk, table, seed=2)) == 3
 
 
-@COMPILED
 @pytest.mark.parametrize("synced", [False, True])
 def test_discarded_step_stays_discarded_if_recovery_is_interrupted(
     synced: bool, monkeypatch: pytest.MonkeyPatch
@@ -299,7 +293,6 @@ def raise_interrupt(store: Store) -> None:
     raise KeyboardInterrupt
 
 
-@COMPILED
 def test_synced_or_checkpointed_run_is_not_overwritten() -> None:
     disk, table = MemoryDisk(), MemoryMap()
     store, _ = store_with_open_run(disk, table, 5)
@@ -334,7 +327,6 @@ OPERATIONS: list[tuple[Verb, Place, Callable[[random.Random], Any]]] = [
 ]
 
 
-@COMPILED
 @pytest.mark.parametrize("seed", first_few(range(12), 4))
 def test_fast_path_matches_the_slow_path(seed: int, tmp_path: Path) -> None:
     """Apply the same operations to two stores, one on the slow path only, and compare their complete state."""
@@ -383,7 +375,6 @@ def test_fast_path_matches_the_slow_path(seed: int, tmp_path: Path) -> None:
         check_invariants(again)
 
 
-@COMPILED
 def test_fast_path_leaves_a_corrupt_row_to_the_slow_path() -> None:
     key = element("s", 3)
     a, _, _ = damaged_pair([key])
@@ -397,7 +388,6 @@ def test_fast_path_leaves_a_corrupt_row_to_the_slow_path() -> None:
     assert a.buckets.damaged("default") == [key]
 
 
-@COMPILED
 def test_increments_take_the_fast_path_and_are_visible_to_readers() -> None:
     store = open_store()
     handle, backend = counter(store)
@@ -413,7 +403,6 @@ def test_increments_take_the_fast_path_and_are_visible_to_readers() -> None:
     assert backend.slow_writes < 12 and value(store) == 1001
 
 
-@COMPILED
 def test_interleaved_write_is_ordered_after_earlier_increments(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s")
     handle, _ = counter(store)
@@ -435,7 +424,6 @@ def add_element(txn: Any) -> None:
     orset.ADD.run(txn, top("o", orset.CODE), values.encode(1))
 
 
-@COMPILED
 def test_write_from_a_listener_closes_the_current_run(tmp_path: Path) -> None:
     """The listener's write is now the last record, so the next increment must not be added to its run."""
     store = open_store(tmp_path / "s")

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from crdtsync.errors import RowDamaged, StoreDamaged
-from crdtsync.kernels.pure.blocks import Block
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.integrity.lmdb_pages import HEADER, OVERFLOW
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.block_layout import block_pairs
 from tests.storage.helpers import (
     add,
     bucket_of,
@@ -105,7 +105,7 @@ def lose_leaf(path: Path, keep_log: bool) -> None:
 def block_on(page: bytes) -> list[tuple[bytes, bytes]]:
     """Return the entries of the block on an overflow page, or none for any other page."""
     try:
-        return Block(page[HEADER.size :]).pairs() if HEADER.unpack_from(page)[2] == OVERFLOW else []
+        return block_pairs(page[HEADER.size :]) if HEADER.unpack_from(page)[2] == OVERFLOW else []
     except ValueError:
         return []
 

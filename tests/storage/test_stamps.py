@@ -38,7 +38,5 @@ def test_register_timestamp_matches_the_hybrid_clock(before: int, now: int) -> N
         wall[0] = at
         expected = HybridClock(lambda: wall[0]).stamp(stamp())
         record = store.core.writer.write("default", lwwregister.SET, place, payload)
-        assert bool(record) == (kernels.IMPLEMENTATION == "native")
-        if record:
-            assert stamp() == expected
+        assert record and stamp() == expected
     store.close()

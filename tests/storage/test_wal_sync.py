@@ -15,7 +15,6 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk, MemorySegment
 from crdtsync.storage.wal.framing import decode_header
-from tests.platforms.marks import needs
 from tests.storage.helpers import add, begin_segment, open_store, open_store_on, rows_of, state_of
 from tests.storage.test_recovery import copy_of
 from tests.system.integration.waiting import until
@@ -192,7 +191,6 @@ def test_bad_last_record_is_corruption_once_the_header_marks_it_synced(tmp_path:
         assert len(rows_of(open_store(tmp_path / "s"))) == 4
 
 
-@needs("compiled kernels")
 def test_fast_path_sync_needs_a_single_segment_and_no_running_sync(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each", segment_bytes=1 << 12)
     write_and_wait(store, 2)
@@ -210,7 +208,6 @@ def test_fast_path_sync_needs_a_single_segment_and_no_running_sync(tmp_path: Pat
     assert not store.core.writer.sync()
 
 
-@needs("compiled kernels")
 def test_failed_fast_path_sync_fails_the_wal(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)

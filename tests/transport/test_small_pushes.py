@@ -18,8 +18,6 @@ from crdtsync.transport.field_codecs import DEFAULT_LIMITS, Limits
 from tests.lengths import cases
 from tests.transport.strategies import BUCKET, CLOCK, NAME, NUMBER, U64, packed_rows
 
-pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="the pure kernels leave this to protobuf")
-
 PUSHES = st.builds(
     m.Part, transfer=U64, bucket=BUCKET, push=st.just(True), node=NAME, start=NUMBER, number=st.just(0), base=CLOCK,
     rows=packed_rows(), last=st.just(True), target=CLOCK, floor=CLOCK, stamp_floor=U64,

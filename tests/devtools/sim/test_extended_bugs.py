@@ -9,7 +9,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from crdtsync import kernels
 from crdtsync.datatypes import escrow, expiry, ledger, ranked, record, reservations
 from crdtsync.devtools.sim import __main__ as program
 from crdtsync.devtools.sim import run
@@ -21,9 +20,6 @@ from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.sync.leftovers import Leftovers
 from crdtsync.storage.txn import Txn
 
-pytestmark = pytest.mark.skipif(
-    kernels.IMPLEMENTATION != "native", reason="the checkers do not depend on the kernel implementation"
-)
 Patch = pytest.MonkeyPatch
 
 

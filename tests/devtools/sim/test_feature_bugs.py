@@ -16,20 +16,18 @@ from crdtsync.replication.cluster.holdings import Holdings
 from crdtsync.replication.cluster.loading import Loader
 from crdtsync.replication.edge.leases import Leases
 from crdtsync.replication.retirement import Retirement
+from crdtsync.rows.images import cell_carry
 from crdtsync.storage import fold
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.feed.changes import LogScan
 from crdtsync.storage.sync.replay_merge import ReplayMerge
 
-pytestmark = pytest.mark.skipif(
-    kernels.IMPLEMENTATION != "native", reason="the checkers do not depend on the kernel implementation"
-)
 Patch = pytest.MonkeyPatch
 LONG = pytest.mark.long
 
 
 def drop_the_decrements_in_a_fold(patch: Patch) -> None:
-    patch.setattr(fold, "cell_carry", lambda image, actor, seq, up, down: kernels.cell_carry(image, actor, seq, up, 0))
+    patch.setattr(fold, "cell_carry", lambda image, actor, seq, up, down: cell_carry(image, actor, seq, up, 0))
 
 
 def never_fold(patch: Patch) -> None:

@@ -29,9 +29,6 @@ from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal.journal import Journal, SyncPoint
 from crdtsync.storage.wal.replay import ReplayResult
 
-pytestmark = pytest.mark.skipif(
-    kernels.IMPLEMENTATION != "native", reason="the checkers do not depend on the kernel implementation"
-)
 Patch = pytest.MonkeyPatch
 
 

@@ -8,13 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from crdtsync import kernels
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.plan import DISASTERS_FROM, FEATURES, FEATURES_FROM, PAGES_FROM, Plan, basic, draw
 from tests.lengths import ALL_CASES, cases, first_few, long_cases
 
 CHUNK = cases(50)
-SEEDS = 200 if ALL_CASES and kernels.IMPLEMENTATION == "native" else CHUNK  # the pure kernels are many times slower
+SEEDS = 200 if ALL_CASES else CHUNK
 FEATURE_SEEDS = 3
 RARE_FAULTS = (
     "old copy", "clone", "lost disk", "flip in the table", "flip in the journal", "evict", "evict by force", "absence",
@@ -41,7 +40,6 @@ def test_seeds_pass_and_cover_the_main_faults(first: int) -> None:
         assert faults[fault], f"no seed from {first} to {first + CHUNK} injected: {fault}"
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="the pure kernels are many times slower")
 @pytest.mark.long
 def test_seeds_with_all_features_pass_and_use_them() -> None:
     met: Counter[str] = Counter()
@@ -87,7 +85,6 @@ DISASTER_SEEDS = (
 )
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="the pure kernels are many times slower")
 @pytest.mark.parametrize("seed", first_few(DISASTER_SEEDS))
 @pytest.mark.long
 def test_regression_seeds_with_disasters_pass(seed: int) -> None:
@@ -103,7 +100,6 @@ def test_seeds_with_rollbacks_and_restores_pass(first: int) -> None:
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="only the compiled kernels pack a page")
 @pytest.mark.long
 def test_seeds_with_packed_records_reach_them() -> None:
     met: Counter[str] = Counter()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from crdtsync import kernels
 from crdtsync.devtools.sim import __main__ as program
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.faults import Nemesis
@@ -22,10 +21,6 @@ from crdtsync.devtools.sim.plan import (
 from crdtsync.devtools.sim.shrink import Case, kind_of, shrink, simpler
 from tests.devtools.sim.test_planted_bugs import skip_a_delta
 from tests.lengths import cases
-
-pytestmark = pytest.mark.skipif(
-    kernels.IMPLEMENTATION != "native", reason="shrinking does not depend on the kernel implementation"
-)
 
 
 @pytest.mark.timeout(600)

@@ -2,7 +2,7 @@
 
     pip install atheris && python -m tests.system.fuzz.guided --seconds 300 [--target image]
 
-Only Python code is instrumented. That includes the pure kernels, which the targets compare with the compiled ones.
+Only Python code is instrumented. The kernels get the same inputs, but do not guide their choice.
 The minimized corpus is written to corpus/TARGET.txt, which also seeds every other run of the targets.
 """
 

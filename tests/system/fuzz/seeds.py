@@ -12,13 +12,13 @@ from crdtsync import kernels
 from crdtsync.clocks.tokens import make_token
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.disk import SimDisk
-from crdtsync.kernels import encode_row
 from crdtsync.replication.messages import Message, Part
 from crdtsync.rows import values
 from crdtsync.rows.packed import PackedRows
 from crdtsync.storage.sync.rescue_file import encode_rescue
 from crdtsync.storage.table.encoding import physical
 from crdtsync.transport.wire import encode
+from tests.kernels.encodings import encode_row
 
 SEED = 3  # this simulation sends every message type
 FRAMES_PER_TYPE = 12  # frames kept per message type
@@ -92,7 +92,7 @@ def stored_rows() -> list[bytes]:
     stored = []
     for rowkey, image in rows():
         key = physical(1, rowkey)
-        stored.append(len(key).to_bytes(2, "big") + key + encode_row(key, rowkey, image))
+        stored.append(len(key).to_bytes(2, "big") + key + encode_row(key, image))
     return stored
 
 

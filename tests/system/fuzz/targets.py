@@ -1,20 +1,20 @@
 """The fuzz targets, each with its decoder, its seed inputs and its allowed errors.
 
-A target takes bytes and suppresses the allowed errors, so any exception is a failure. Where a decoder has a compiled
-and a pure implementation, the target also asserts that they agree.
+A target takes bytes and suppresses the allowed errors, so any exception is a failure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from crdtsync.clocks.tokens import read_token
 from crdtsync.config import Config, make_config
 from crdtsync.errors import BadFrame, BadTransfer, ConfigError, InvalidToken, StoreDamaged, UnsupportedFormat
+from crdtsync.kernels import keys_unpack
 from crdtsync.rows import keys, values
 from crdtsync.rows.packed import PackedRows
 from crdtsync.storage.sync.rescue_file import decode_rescue
@@ -24,17 +24,12 @@ from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.framing import Position, decode_header, decode_record, segment_name, synced_after
 from crdtsync.storage.wal.replay import replay
 from crdtsync.transport.wire import decode_all
-from tests.laws import implementations, load, outcome
+from tests.kernels.encodings import raw
+from tests.kernels.properties import check_columns, check_joins, check_operations, check_row, or_refusal
 
 from . import outside, seeds, serving
 
 SETTINGS = Config()
-READERS = (
-    "row_kind", "row_context", "row_dead", "row_log_dots", "row_live_dots", "row_payloads", "row_latest", "row_cell",
-    "row_cell_value",
-)  # fmt: skip
-PURE, COMPILED = load("pure"), load(implementations()[-1])
-ALLOWED_ERRORS = ("ValueError", "OverflowError")  # allowed kernel errors for malformed bytes
 
 
 class Target(NamedTuple):
@@ -45,31 +40,18 @@ class Target(NamedTuple):
     share: float = 1.0  # fraction of a campaign's input count; slow targets get less
 
 
-def same(name: str, *arguments: Any) -> Any:
-    """Assert that both implementations of a kernel agree, even on error text. Return the result, or None on error."""
-    compiled, plain = outcome(getattr(COMPILED, name), *arguments), outcome(getattr(PURE, name), *arguments)
-    assert compiled == plain, f"{name}{arguments}: compiled {compiled}, pure {plain}"
-    kind, result = compiled
-    assert kind in ALLOWED_ERRORS or not kind.endswith("Error"), f"{name}{arguments}: {kind}: {result}"
-    return None if kind in ALLOWED_ERRORS else result
-
-
 def image(data: bytes) -> None:
-    """Run every reader of an encoded row."""
-    for name in READERS:
-        same(name, data)
-    same("row_covered", data, {0: 5, 1: 2**63})
+    """Run every reader and operation on an encoded row."""
+    check_row(data, {0: 5, 1: 2**63})
+    check_operations(data)
 
 
 def join(data: bytes) -> None:
     """Join two encoded rows. The input starts with the length of the first."""
     size = int.from_bytes(data[:2], "big")
     first, second = data[2 : 2 + size], data[2 + size :]
-    ids = list(range(100, 400))
     for clock in ({}, {0: 9, 1: 9, 2: 9}):
-        same("row_join", first, second, clock, ids)
-    same("row_repair", first, second, ids)
-    same("row_conflict", first, second)
+        check_joins(first, second, clock)
 
 
 def _pairs() -> list[bytes]:
@@ -80,13 +62,8 @@ def _pairs() -> list[bytes]:
 def columns(data: bytes) -> None:
     """Unpack a chunk's columns, then run every step that precedes the join of its rows."""
     part = _part(data)
-    rows = same("rows_unpack", part.count, part.keys, part.images, len(part.actors))
-    if rows is not None:
-        mapping = list(range(1, len(part.actors) + 1))
-        same("rows_remap", rows, mapping)
-        same("rows_actors", rows)
-        same("rows_beyond", rows, {0: 3, 1: 9})
-        same("rows_digest", rows)
+    for _, row in check_columns(part.count, part.keys, part.images, len(part.actors)) or ():
+        check_row(row, {0: 3, 1: 9})
     try:
         check_part(part, SETTINGS)
     except BadTransfer:
@@ -165,14 +142,9 @@ def token(data: bytes) -> None:
 
 def rowkey(data: bytes) -> None:
     """Check that any row key that the kernels accept can be parsed."""
-    if same("keys_unpack", 1, _framed(data), 8) is not None:
+    if or_refusal(keys_unpack, 1, raw(0, len(data), data), 8) is not None:
         parsed = keys.parse(data)
         assert data.startswith(parsed.prefix) and keys.object_prefix(data) == parsed.prefix
-
-
-def _framed(key: bytes) -> bytes:
-    """Return a key column that holds one row key (see docs/reference/store-format.md)."""
-    return bytes(PURE.varint_encode(0) + PURE.varint_encode(len(key)) + key)
 
 
 def rescue(data: bytes) -> None:

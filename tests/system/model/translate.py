@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from crdtsync import kernels
 from crdtsync.datatypes import lwwregister, map, mvregister, orset, pncounter
-from crdtsync.kernels.pure.row_codec import decode
 from crdtsync.membership.records import EVICTED, EXPIRED, JOINING, LEFT, MEMBER, Ballot, MemberRecord
 from crdtsync.membership.votes import config_of
 from crdtsync.rows import values
+from crdtsync.rows.images import decode
 from crdtsync.rows.keys import parse, top
 
 from . import members as records
