@@ -20,6 +20,15 @@ def seeds(count: int) -> range:
     return range(cases(count))
 
 
+def outcome(call: Callable[..., Any], *args: Any) -> tuple[str, Any]:
+    """Return a call's result or error in a comparable form."""
+    try:
+        result = call(*args)
+    except (ValueError, TypeError, OverflowError, LookupError) as error:
+        return type(error).__name__, str(error)
+    return type(result).__name__, result
+
+
 def check_join_laws(join: Callable[[State, State], State], states: Sequence[State]) -> None:
     """Assert that `join` is commutative, associative, idempotent and inflationary on all triples of `states`."""
     for x in states:
