@@ -63,14 +63,14 @@ class Filter:
         event, origin = reading.arrival.event, reading.arrival.origin
         if origin.baseline and self._flow.name in origin.filling:
             return False
-        if not origin.baseline and self._is_unconfirmed(work):
+        if not origin.baseline and self.is_unconfirmed(work):
             return False
         if not (self._flow.deletes and work.entity(self._flow.entity).layout.withdraws):
             return False
         is_complete = not reading.filtered or self._columns <= event.data.keys()
         return is_complete and (self.lists_records or event.type == "update")
 
-    def _is_unconfirmed(self, work: Work) -> bool:
+    def is_unconfirmed(self, work: Work) -> bool:
         """Whether the flow has changed, and a verification has yet to judge the rows that it no longer selects."""
         report = verifications.load_report(work.state, self._flow.name, self._route.fingerprint)
         return report is not None and report.has_changed and (report.finished is None or report.question is not None)

@@ -173,6 +173,9 @@ class RecordReader:
         link = work.link(record, route.link_prefix)
         if link.known or not (flow.where or flow.transform or link.has_refused_creation):
             return False
+        # A new filter may be a mistake.  If it has hidden the echo of the hub's insert, the row would come back.
+        if link.may_exist and self._filter.is_unconfirmed(work):
+            return False
         observe(link, route.rules, {EXISTS: False}, arrival.version, arrival.time, own=True)
         record.dirty[route.link_prefix] = route.rules
         return True
