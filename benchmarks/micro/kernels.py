@@ -1,35 +1,25 @@
-"""Nanoseconds per call of each kernel (per row for column kernels), compiled and in pure Python.
+"""Nanoseconds per call of each kernel (per row for column kernels).
 
     python -m benchmarks.micro.kernels [--repetitions N] [KERNEL ...]
 
-Times are medians of the repetitions, in thread CPU time, which a busy machine disturbs less. Both implementations get
-the same arguments and must return the same results.
+Times are medians of the repetitions, in thread CPU time, which a busy machine disturbs less.
 """
 
 from __future__ import annotations
 
 import argparse
-import importlib
 import platform
 import statistics
 import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-PURE_PARTS = ("varint", "rows", "operations", "joins", "keys", "columns", "chunks", "digest")
+from crdtsync import kernels
+
 ROWS = 1000  # rows of the column kernels
-NATIVE_NS = 2e7  # time that one repetition aims at, in ns
+REPETITION_NS = 2e7  # time that one repetition aims at, in ns
 IDS = (11, 5, 7, 3)
 Args = tuple[Any, ...]
-
-
-def pure_kernel(name: str) -> Callable[..., Any]:
-    """Return a kernel of crdtsync.kernels.pure by name."""
-    for part in PURE_PARTS:
-        module = importlib.import_module(f"crdtsync.kernels.pure.{part}")
-        if hasattr(module, name):
-            return getattr(module, name)  # type: ignore[no-any-return]
-    raise LookupError(name)
 
 
 def single_cases(k: Any) -> dict[str, Args]:
@@ -103,7 +93,7 @@ def per_call(call: Callable[..., Any], args: Args, repetitions: int) -> float:
     """Return the median nanoseconds per call, including loop overhead."""
     begin = time.thread_time_ns()
     call(*args)
-    calls = max(1, int(NATIVE_NS / max(time.thread_time_ns() - begin, 100)))
+    calls = max(1, int(REPETITION_NS / max(time.thread_time_ns() - begin, 100)))
     return statistics.median(loop(call, args, calls) for _ in range(repetitions))
 
 
@@ -120,21 +110,17 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument("kernels", nargs="*", help="kernels to measure (default: all)")
     parser.add_argument("--repetitions", type=int, default=7, help="default 7")
     options = parser.parse_args(argv)
-    native = importlib.import_module("crdtsync._native")
-    singles, columns = single_cases(native), column_cases(native)
+    singles, columns = single_cases(kernels), column_cases(kernels)
     print(f"Python {platform.python_version()}, {platform.machine()}, median of {options.repetitions} repetitions")
-    print(f"{'kernel':<22} {'native ns':>10} {'pure ns':>10} {'ratio':>7}")
+    print(f"{'kernel':<22} {'ns':>10}")
     for label, args in (singles | columns).items():
         name = label.split()[0]
         if options.kernels and name not in options.kernels:
             continue
-        compiled, plain = getattr(native, name), pure_kernel(name)
-        if compiled(*args) != plain(*args):
-            raise SystemExit(f"{label}: the two kernels differ")
         share = 1 if label in singles else ROWS
-        fast, slow = (per_call(call, args, options.repetitions) / share for call in (compiled, plain))
+        nanoseconds = per_call(getattr(kernels, name), args, options.repetitions) / share
         unit = "" if label in singles else "  per row"
-        print(f"{label:<22} {fast:>10.0f} {slow:>10.0f} {slow / fast:>6.0f}x{unit}")
+        print(f"{label:<22} {nanoseconds:>10.0f}{unit}")
 
 
 if __name__ == "__main__":

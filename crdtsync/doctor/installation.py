@@ -6,9 +6,8 @@ import platform
 from collections.abc import Iterator
 from importlib.util import find_spec
 
-from crdtsync import kernels
 from crdtsync.daemon.settings.service import ServiceSettings
-from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding
+from crdtsync.doctor.findings import ERROR, OK, Finding
 from crdtsync.support.extras import install_advice
 from crdtsync.version import __version__
 
@@ -35,14 +34,9 @@ def check_installation(service: ServiceSettings | None) -> Iterator[Finding]:
 
 def _check_kernels() -> Finding:
     installed = f"crdtsync {__version__} on Python {platform.python_version()}"
-    if kernels.IMPLEMENTATION != "native":
-        fix = "Unset CRDTSYNC_KERNELS, or install a C compiler and Python's headers and reinstall crdtsync."
-        if platform.system() == "Windows":
-            fix = "Windows has no compiled kernels. Run nodes that need the speed on Linux."
-        return Finding(WARNING, "kernels", f"{installed} uses the pure Python kernels, which are much slower.", fix)
     if missing := _missing(OTHER_EXTENSIONS):
-        message = f"{installed} lacks the compiled {' and '.join(missing)}, and uses much slower Python code instead."
-        return Finding(WARNING, "kernels", message, "Reinstall crdtsync, or in a checkout run `make env`.")
+        message = f"{installed} lacks the compiled {' and '.join(missing)}."
+        return Finding(ERROR, "kernels", message, "Reinstall crdtsync, or in a checkout run `make env`.")
     return Finding(OK, "kernels", f"{installed}, with compiled kernels.")
 
 

@@ -23,9 +23,9 @@ from msgspec.structs import replace
 
 from crdtsync.clocks.stability import stable
 from crdtsync.clocks.vector import covers, join, merged
-from crdtsync.config import KIB, Config
+from crdtsync.config import Config
 from crdtsync.errors import BadTransfer, Overloaded
-from crdtsync.kernels import IMPLEMENTATION, rows_pack, rows_unpack
+from crdtsync.kernels import rows_pack, rows_unpack
 from crdtsync.membership.placement import ABSENT, DROPPING, HELD, Placement, access_of
 from crdtsync.membership.records import EVICTED, Holding, MemberRecord, Roster, join_records
 from crdtsync.replication.edge.leases import Leases
@@ -33,10 +33,6 @@ from crdtsync.replication.messages import Clock, Part
 from crdtsync.replication.store_protocol import ApplyResult, Delta, GcResult, ReplicaStore
 from crdtsync.replication.sync.fragments import FragmentBuffer, fragment, fragment_bytes_max, is_fragment
 from crdtsync.rows.packed import NO_ROWS, PackedRows
-
-# The engine sends no heartbeat while it reads a snapshot's chunk, and the pure kernels need seconds for one of the
-# usual size. The receiver would drop the link before the chunk arrives, and ask for the same chunk again.
-PURE_CHUNK_BYTES_MAX = 32 * KIB
 
 # Verdicts of `receive`.
 STAGED = "staged"  # accepted; more chunks follow
@@ -102,8 +98,6 @@ class OutgoingSnapshot:
         if not self._read:
             # A snapshot is split only between objects, so `rows_max` means one object per chunk.
             part_bytes = 1 if rows_max else self._settings.part_bytes
-            if IMPLEMENTATION == "pure":
-                part_bytes = min(part_bytes, PURE_CHUNK_BYTES_MAX)
             rows, self._after = self._read_next(part_bytes)
             self._read.extend(fragment(rows, self._settings))
         rows = self._read.popleft()

@@ -31,8 +31,7 @@ class Done(NamedTuple):
 
 def environment(**variables: str) -> dict[str, str]:
     """Return the current environment without crdtsync settings, plus `variables`."""
-    kept = {"CRDTSYNC_KERNELS"}
-    return {k: v for k, v in os.environ.items() if not k.startswith("CRDTSYNC_") or k in kept} | variables
+    return {k: v for k, v in os.environ.items() if not k.startswith("CRDTSYNC_")} | variables
 
 
 def command(*arguments: str, stdin: str = "", **variables: str) -> Done:

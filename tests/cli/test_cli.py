@@ -86,7 +86,7 @@ def test_help_imports_no_heavy_modules() -> None:
 
 def test_version_as_json() -> None:
     report = json.loads(crdtsync("version", "--output", "json").stdout)
-    assert set(report) == {"crdtsync", "kernels", "python", "system"}
+    assert set(report) == {"crdtsync", "python", "system"}
 
 
 @pytest.mark.long

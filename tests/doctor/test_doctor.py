@@ -20,7 +20,6 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync import kernels
 from crdtsync.config import MIB, Config
 from crdtsync.doctor import cluster, disk, installation
 from crdtsync.security.issue import Pair
@@ -34,11 +33,9 @@ ANY_PORTS = ("--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0", "--connect-tim
 
 @pytest.fixture
 def folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """A path short enough for an admin socket, on what appears to be a roomy ext4 disk with compiled kernels."""
+    """A path short enough for an admin socket, on what appears to be a roomy ext4 disk."""
     monkeypatch.setattr(disk, "file_system", lambda path: "ext4")
     monkeypatch.setattr(disk, "LOW_SPACE", 0)
-    monkeypatch.setattr(kernels, "IMPLEMENTATION", "native")
-    monkeypatch.setattr(installation, "OTHER_EXTENSIONS", ())
     with tempfile.TemporaryDirectory() as path:
         yield Path(path)
 
@@ -102,20 +99,17 @@ def test_a_settings_file_is_checked(folder: Path) -> None:
     expect(problems("--config", folder / "a.toml"), "error settings", "Did you mean listen?")
 
 
-def test_pure_kernels_and_missing_extras(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_extras(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "uvicorn", None)
     assert problems(folder, *ANY_PORTS) == []
     expect(problems(folder, *ANY_PORTS, "--http", "127.0.0.1:0"), "error extras", "crdtsync[server]")
-    monkeypatch.setattr(kernels, "IMPLEMENTATION", "pure")
-    expect(problems(folder, *ANY_PORTS), "warning kernels", "C compiler")
 
 
 @pytest.mark.parametrize("module", ["crdtsync.hub._native", "crdtsync.redis._native"])
 def test_a_missing_extension(monkeypatch: pytest.MonkeyPatch, module: str) -> None:
-    monkeypatch.setattr(kernels, "IMPLEMENTATION", "native")
     monkeypatch.setitem(sys.modules, module, None)
     finding = next(installation.check_installation(None))
-    assert finding.level == "warning" and module in finding.message
+    assert finding.level == "error" and module in finding.message
 
 
 def test_unusable_directories(folder: Path) -> None:

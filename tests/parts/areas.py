@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).parents[2]
 ALONE = "tests/storage/test_lack_of_memory.py"  # makes allocations fail, so it needs a process without other threads
-OTHER_BUILDS = ("pure", "sanitized")  # parts that repeat tests on other kernels.  The Makefile has a rule for each
+OTHER_BUILDS = ("sanitized",)  # parts that repeat tests on another build.  The Makefile has a rule for each
 
 
 class Area(NamedTuple):

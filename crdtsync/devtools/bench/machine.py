@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import crdtsync
-from crdtsync import kernels
 from crdtsync.errors import ExtraMissing
 from crdtsync.support.extras import install_advice
 
@@ -51,8 +50,8 @@ def file_system(directory: Path, partitions: Any) -> str:
 
 
 def versions() -> dict[str, str]:
-    """Return the versions of Python and the dependencies, and the kernel implementation in use."""
-    found = {"python": platform.python_version(), "kernels": kernels.IMPLEMENTATION}
+    """Return the versions of Python and the dependencies."""
+    found = {"python": platform.python_version()}
     for name in PACKAGES:
         try:
             found[name] = metadata.version(name)

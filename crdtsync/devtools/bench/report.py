@@ -93,8 +93,7 @@ def _machine(run: Run) -> str:
     machine = run.machine
     return (
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_bytes'] / 2**30:.0f} GiB, "
-        f"{machine['system']}, {machine['file_system']}; Python {run.versions['python']}, "
-        f"{run.versions['kernels']} kernels"
+        f"{machine['system']}, {machine['file_system']}; Python {run.versions['python']}"
     )
 
 

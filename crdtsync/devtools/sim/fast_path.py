@@ -18,7 +18,7 @@ from crdtsync.devtools.sim.workload import Operation
 from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.handles import PNCounter
 from crdtsync.handles.batches import CURRENT
-from crdtsync.kernels import BY_STEP, IMPLEMENTATION, SLOW_PATH, cell_add
+from crdtsync.kernels import BY_STEP, SLOW_PATH, cell_add
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 from crdtsync.storage.txn import Txn
@@ -43,13 +43,7 @@ class FastPath:
     def takes(self, bucket: str, operations: list[Operation]) -> bool:
         """Decide whether these operations take the fast path."""
         verb, place = operations[0].plain, operations[0].place
-        if (
-            IMPLEMENTATION == "pure"
-            or len(operations) > 1
-            or verb is None
-            or verb.fast_path == SLOW_PATH
-            or place.levels
-        ):
+        if len(operations) > 1 or verb is None or verb.fast_path == SLOW_PATH or place.levels:
             return False
         known = self.node.up and self.node.own_index() is not None and bucket in self.node.store.core.named
         return known and self._rng.random() < SHARE

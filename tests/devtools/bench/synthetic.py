@@ -45,6 +45,6 @@ def run(systems: dict[str, Measured], targets: tuple[Target, ...] = TARGETS, see
     return Run(
         workload=workload, size="default", params={"seconds": 1.0}, seed=seed, repetitions=repetitions, warm_up=1,
         started="2026-01-01T00:00:00+00:00", seconds=1.0, command=["crdtsync", "bench", "run", "made up"],
-        machine=machine, versions={"python": "3", "kernels": "native"}, commit="abc", units=RATE, systems=systems,
+        machine=machine, versions={"python": "3"}, commit="abc", units=RATE, systems=systems,
         skipped=skipped,
     )  # fmt: skip

@@ -18,7 +18,6 @@ from crdtsync.devtools.ports import free_address
 from crdtsync.errors import EnvironmentFault
 
 STILL_QUEUED = 3  # the exit code of a command whose request the hub has not finished
-KEPT = ("CRDTSYNC_KERNELS", "CRDTSYNC_PURE")
 
 
 class HubProcess:
@@ -31,7 +30,7 @@ class HubProcess:
         self.peers, self.webhooks, self.programs, self.http = (free_address() for _ in range(4))
         self.process: subprocess.Popen[bytes] | None = None
         self.environment = {  # settings meant for another node, such as CRDTSYNC_JOIN, must not reach this one
-            name: value for name, value in environment().items() if not name.startswith("CRDTSYNC_") or name in KEPT
+            name: value for name, value in environment().items() if not name.startswith("CRDTSYNC_")
         }
         self.environment |= {f"CRDTSYNC_{name.upper()}": str(value) for name, value in scale.node_settings.items()}
         self._start_seconds = 2 * scale.patience  # after a kill it checks all its data
