@@ -24,7 +24,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights check test test-client test-alone test-long test-sanitized long-pure long-sanitized long-postgres18 durations bench bench-publish bench-everyday bench-quick bench-large bench-micro lint mypy stubs types docs proto-check proto lock wheels env clean
+.PHONY: demo demo-flights check test test-client test-alone test-long test-sanitized long-sanitized long-postgres18 durations bench bench-publish bench-everyday bench-quick bench-large bench-micro lint mypy stubs types docs proto-check proto lock wheels env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.groceries
@@ -117,8 +117,7 @@ ASK = $(firstword $(wildcard $(BIN)/python) $(PYTHON)) -m tests.parts
 listed = $(or $(shell $(ASK) $1),$(error `$(ASK) $1` has failed. It needs Python 3.11 or newer))
 AREAS = $(call listed,--areas)
 PARTS = $(call listed,--parts)
-PYTEST = CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(STORE)
-PURE_PYTEST = CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -q $(STORE)
+PYTEST = $(BIN)/python -m pytest -q $(STORE)
 DATA := $(VENV)/.flights $(VENV)/.groceries
 # Many tests wait for processes, so it takes four jobs to keep two cores busy.  One that fails does not stop the others.
 JOBS ?= 4
@@ -173,27 +172,14 @@ long-%: export LONG_PERCENT := $(LONG_PERCENT)
 ifeq ($(LONG_PERCENT),100)
 long-%: export ALL_CASES := 1
 LONG_MARKS := long or not long
-# Left out are load tests of real processes, which the pure kernels only slow, and tests that use no kernels.
-NOT_PURE := browser cli client daemon deploy hub security web test_style.py test_typing.py \
-	$(addprefix devtools/,bench demo hub_sim) $(addprefix system/,floods integration nemesis power) \
-	$(addprefix system/model/,edges placement retirement test_model.py)
-ON_PURE := tests $(NOT_PURE:%=--ignore tests/%)
 else
 LONG_MARKS := long or fault_matrix
-# The direct callers of the kernels.
-ON_PURE := $(addprefix tests/,clocks datatypes handles membership rows service storage transport) \
-	tests/node/test_batches.py tests/node/test_fast_paths.py tests/redis/test_bad_input.py tests/redis/test_store.py
 endif
 
 # tests/hub/conftest.py groups the tests that share a server.  Reordered groups would start the slow tests last.
 long-%: $(VENV)/.kernels $(DATA)
 	ALL_CASES=1 $(PYTEST) -m '$(LONG_MARKS)' --timeout 7200 -n 4 --dist loadgroup --no-loadscope-reorder \
 		--part $* $$($(ASK) --paths $*)
-
-HUB_ON_PURE := $(addprefix tests/hub/,test_settled.py connectors/test_postgres.py connectors/test_redis.py)
-long-pure: $(VENV)/.kernels $(DATA)
-	$(PURE_PYTEST) $(ALONE)
-	$(PURE_PYTEST) -n 3 --dist worksteal $(ON_PURE) $(HUB_ON_PURE) --ignore $(ALONE)
 
 # The PostgreSQL connector's tests on version 18, under a role like that of a hosted service.
 long-postgres18: $(VENV)/.kernels $(DATA)
@@ -214,12 +200,12 @@ long-sanitized: env
 	cp -r crdtsync native tests setup.py pyproject.toml README.md LICENSE $(SANITIZED)
 	rm -f $(SANITIZED)/crdtsync/_native*.so $(SANITIZED)/crdtsync/*/_native*.so $(SANITIZED)/native/*.c
 	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(abspath $(BIN)/python) setup.py -q build_ext --inplace
-	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
+	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc \
 		$(abspath $(BIN)/python) -m pytest -q $(STORE) -n 2 --dist worksteal tests/kernels tests/rows tests/datatypes \
 		tests/system/fuzz tests/system/hostile $(PAGES) $(HUB_ROUTINES) $(REDIS_ROUTINES) --timeout 3600
 
 # Run tests and store their durations, on an otherwise idle machine.  OF chooses, as in OF='quick-hub long-hub'.
-OF = $(AREAS:%=quick-%) $(AREAS:%=long-%) long-pure long-sanitized long-postgres18
+OF = $(AREAS:%=quick-%) $(AREAS:%=long-%) long-sanitized long-postgres18
 durations:
 	@$(MAKE) --no-print-directory --keep-going -j1 STORE='--store-durations=$(CURDIR)/tests/parts/durations/$$@.txt' $(OF)
 

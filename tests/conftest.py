@@ -1,4 +1,4 @@
-"""Setup for all tests: blocks outside connections, and requires the compiled kernels unless pure ones are selected."""
+"""Setup for all tests: blocks outside connections, and configures Hypothesis and the garbage collector."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ import pytest
 from hypothesis.internal.conjecture import providers
 
 import crdtsync
-from crdtsync import kernels
 from crdtsync.storage.wal import mmap_disk
 from tests.broken_rules import BrokenRules
 from tests.dialer import FakeDialer
@@ -100,10 +99,6 @@ def unwritten_segments(request: pytest.FixtureRequest) -> Iterator[None]:
         yield
 
 
-def pytest_report_header() -> str:
-    return f"crdtsync kernels: {kernels.IMPLEMENTATION}"
-
-
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
     """Exclude the collected tests and their modules, which live until exit, from garbage collection."""
@@ -120,9 +115,3 @@ def pytest_configure(config: pytest.Config) -> None:
     # A shell starts background jobs with SIGINT ignored, and the subprocesses that tests interrupt would inherit that.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    wanted = os.environ.get("CRDTSYNC_KERNELS") or "native"
-    if wanted != kernels.IMPLEMENTATION:
-        raise pytest.UsageError(
-            f"The {wanted} kernels were requested, but the {kernels.IMPLEMENTATION} ones are loaded. "
-            "Build them with `make env`, or run on the pure ones with CRDTSYNC_KERNELS=pure."
-        )

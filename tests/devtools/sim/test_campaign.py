@@ -9,16 +9,11 @@ from collections import Counter
 import msgspec
 import pytest
 
-from crdtsync import kernels
 from crdtsync.devtools.sim import __main__ as program
 from crdtsync.devtools.sim import run, runner
 from crdtsync.devtools.sim.campaign import FAULTS, Report, campaign
 from crdtsync.devtools.sim.plan import draw, without
 from tests.devtools.sim.test_planted_bugs import skip_a_delta
-
-pytestmark = pytest.mark.skipif(
-    kernels.IMPLEMENTATION != "native", reason="the counts do not depend on the kernel implementation"
-)
 
 
 @pytest.mark.long
