@@ -150,7 +150,7 @@ def _open(
             web.add_hub(running)
     if settings.service.redis:  # after the hub has said which keys are its records
         from crdtsync.redis import serve_redis
-        from crdtsync.redis.compiled import use_huge_pages
+        from crdtsync.redis._native import use_huge_pages
         from crdtsync.support.portable.allocators import tune_malloc
 
         if hub is None:

@@ -12,7 +12,7 @@ The path of a request:
     commands/            one module for each group of commands, and the table of all
     scripts/             the sandbox for Lua scripts
     channels/, inbox     publish and subscribe; how other threads hand work to the server's
-    compiled             the compiled versions of the parser's and the commands' usual cases
+    _native              the usual cases of the parser and the commands, compiled from native/_redis.pyx
 
 The data model:
 

@@ -23,6 +23,7 @@ from typing import Any, TypeVar
 
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, NotDurable, Overloaded, ValueTooLarge
 from crdtsync.redis import replies
+from crdtsync.redis._native import Shortcuts
 from crdtsync.redis.blocking import block
 from crdtsync.redis.commands.arguments import wrong_arity
 from crdtsync.redis.commands.channels import WHILE_SUBSCRIBED
@@ -31,7 +32,6 @@ from crdtsync.redis.commands.scripts import ScriptCommands
 from crdtsync.redis.commands.spec import Command, InMulti, Kind, Steps
 from crdtsync.redis.commands.table import COMMANDS
 from crdtsync.redis.commands.transactions import discarded, run_queued
-from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.hub_records import entity_of
 from crdtsync.redis.indexes import NotIndexed

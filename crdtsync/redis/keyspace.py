@@ -19,7 +19,7 @@ from crdtsync.datatypes import decimalcounter, expiry, gset, lwwregister, orset,
 from crdtsync.errors import ValueTooLarge
 from crdtsync.kernels import row_dead, rows_size
 from crdtsync.redis import names, text
-from crdtsync.redis.compiled import Shortcuts
+from crdtsync.redis._native import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.indexes import Index, NotIndexed
 from crdtsync.redis.limits import WHOLE_KEY_BYTES_MAX

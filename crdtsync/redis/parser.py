@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections import deque
 
-from crdtsync.redis.compiled import requests_parse
+from crdtsync.redis._native import requests_parse
 from crdtsync.redis.limits import ARGUMENT_OVERHEAD, ARGUMENTS_MAX, INLINE_BYTES_MAX, REQUEST_BYTES_MAX
 
 Request = list[bytes]  # the command's name, and its arguments

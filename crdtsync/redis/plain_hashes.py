@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from crdtsync.kernels import keys_named, row_dead
-from crdtsync.redis.compiled import other_rows
+from crdtsync.redis._native import other_rows
 from crdtsync.rows.keys import MAP, name_of
 
 if TYPE_CHECKING:

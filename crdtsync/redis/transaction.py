@@ -17,7 +17,7 @@ from crdtsync.datatypes.removal import DELETE, remove_some
 from crdtsync.errors import BatchTooLarge, CounterOverflow, CrdtsyncError, NotDurable, ValueTooLarge
 from crdtsync.kernels import cell_add, latest_set, presence_add, row_dead, row_latest, value_pack
 from crdtsync.redis import names
-from crdtsync.redis.compiled import Shortcuts
+from crdtsync.redis._native import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.keyspace import SET, TILDE, Keyspace
 from crdtsync.redis.limits import REMOVED_AT_ONCE, REQUEST_BYTES_MAX, SCRIPT_MEMORY_MAX

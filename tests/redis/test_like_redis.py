@@ -5,7 +5,6 @@ import time
 import pytest
 
 import crdtsync
-from crdtsync import kernels
 from crdtsync.redis import contents, indexes, keyspace, serve_redis
 from crdtsync.redis.commands.channels import CHANNELS
 from crdtsync.redis.commands.refused import REASONS
@@ -106,7 +105,7 @@ def test_random_commands_on_packed_hashes(tmp_path, redis, seed):
 
     def load(node, stage):
         node.update_many({f"{stage}:{number}": fields for number in range(70)})
-        assert node.local.store.buckets.get("default").active.records or kernels.IMPLEMENTATION == "pure"
+        assert node.local.store.buckets.get("default").active.records
         redis.pipeline(*(["HSET", f"{stage}:{number}", *pairs] for number in range(70)))
 
     settings = {"checkpoint_interval": 1000}

@@ -1,7 +1,6 @@
 """The compiled versions of the usual commands give the replies and rows that their handlers give."""
 
 import gc
-import os
 import random
 import re
 import subprocess
@@ -16,7 +15,8 @@ import pytest
 from crdtsync import kernels
 from crdtsync.datatypes import expiry
 from crdtsync.node.reaper import Reaper
-from crdtsync.redis import compiled, keyspace, transaction
+from crdtsync.redis import keyspace, transaction
+from crdtsync.redis._native import Shortcuts
 from crdtsync.rows import values
 from crdtsync.storage.txn import Txn
 from tests.lengths import long_seeds
@@ -86,6 +86,16 @@ def deadlines(node):
     return found
 
 
+class Declining:
+    """Leaves every command to its handler."""
+
+    def answer(self, request, null):
+        return None
+
+    def run(self, requests, count, answered, null, room, scripts):
+        return room
+
+
 class Noting:
     """Counts the commands that the shortcuts answer."""
 
@@ -98,7 +108,6 @@ class Noting:
         return room
 
 
-@pytest.mark.skipif(not compiled.AVAILABLE, reason="there are only the handlers")
 @pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 500))])
 def test_shortcuts_equal_handlers(crdtsync_cluster, node, wire_to, monkeypatch, seed):
     monkeypatch.setattr(Reaper, "_step", lambda *_: False)  # a lone node would remove expired keys before a cluster
@@ -106,8 +115,8 @@ def test_shortcuts_equal_handlers(crdtsync_cluster, node, wire_to, monkeypatch, 
 
     def shortcuts(space, *arguments):
         if space.database.local is node.local:
-            return compiled._NoShortcuts()
-        return Noting(compiled.Shortcuts(space, *arguments), taken)
+            return Declining()
+        return Noting(Shortcuts(space, *arguments), taken)
 
     for module in keyspace, transaction:
         monkeypatch.setattr(module, "Shortcuts", shortcuts)
@@ -198,10 +207,9 @@ def test_a_large_hash_notices_a_counter_from_another_writer(node, wire):
 
 
 @pytest.mark.long
-def test_a_system_without_the_extension_and_without_epoll_is_served():
+def test_a_system_without_epoll_is_served():
     script = """if True:
-        import select, sys
-        sys.modules["crdtsync.redis._native"] = None
+        import select
         for name in [name for name in dir(select) if name.lower().startswith("epoll")]:
             delattr(select, name)
         import crdtsync, crdtsync.redis, redis
@@ -209,8 +217,7 @@ def test_a_system_without_the_extension_and_without_epoll_is_served():
             with redis.Redis.from_url(crdtsync.redis.serve_redis(node, "127.0.0.1:0").url) as client:
                 print(client.pipeline().set("n", 4).incr("n").execute())
     """
-    environment = os.environ | {"CRDTSYNC_KERNELS": ""}
-    done = subprocess.run([sys.executable, "-c", script], env=environment, capture_output=True, text=True, timeout=120)
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=120)
     assert (done.stdout, done.stderr) == ("[True, 5]\n", "")
 
 

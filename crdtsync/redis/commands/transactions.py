@@ -7,8 +7,8 @@ from functools import partial
 from typing import Any
 
 from crdtsync.errors import CrdtsyncError
+from crdtsync.redis._native import Shortcuts
 from crdtsync.redis.commands.spec import ALL_KEYS, Command, Group, InMulti, Kind, Steps
-from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.hub_records import entity_of
 from crdtsync.redis.indexes import NotIndexed
 from crdtsync.redis.keyspace import Keyspace, read

@@ -9,7 +9,7 @@ from importlib.util import find_spec
 from typing import Any, NoReturn
 
 from crdtsync.errors import Misuse
-from crdtsync.redis.compiled import Bridge
+from crdtsync.redis._native import Bridge
 from crdtsync.redis.limits import REQUEST_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_MEMORY_MAX
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import ErrorReply
