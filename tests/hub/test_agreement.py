@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 import crdtsync
 from crdtsync.hub import parse
+from crdtsync.hub._native import HashSet
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.operations import comparison
@@ -32,8 +32,6 @@ from tests.hub.test_compiled_stages import KEY_VALUES, VALUES, without_compiled_
 from tests.hub.test_settled import FILES, Run
 from tests.hub.test_shared_links import KEYS, Hub
 from tests.lengths import cases, first_few, long_seeds
-
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines take this shortcut")
 
 FLOWS = {  # the entity's keys, and the flow's
     "all columns": ("", ""),
@@ -171,7 +169,7 @@ def test_a_packed_event_has_the_key_of_the_decoded_one():
 @settings(max_examples=cases(100))
 @given(st.lists(st.integers(0, 2**64 - 1) | st.sampled_from([0, 255, 511, 2**64 - 1]), max_size=30))
 def test_a_hash_set_is_a_set(values):
-    found, expected = compiled.native.HashSet(), set()
+    found, expected = HashSet(), set()
     for value in values * 2:
         assert (value in found) == (value in expected)
         found.add(value)

@@ -11,7 +11,7 @@ import crdtsync
 from crdtsync.devtools.hub_sim import runner
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records import invariants
 from crdtsync.hub.records.merged import ConflictMark, Winner
@@ -31,7 +31,6 @@ ENTITY = '[entities.item.fields]\nx = "lww"\ny = "lww"\nn = "sum"\n'
 FILE = ENTITY + system("a") + system("b") + flow("a", "both") + flow("b", "both")
 LATER = 2**62  # than any version of a record
 ROW = {EXISTS: True}
-needs_compiled = pytest.mark.skipif(not compiled.AVAILABLE, reason="it is about the compiled routines")
 
 
 class Hub:
@@ -165,7 +164,6 @@ BROKEN_SETTLED_ROWS = {
 }
 
 
-@needs_compiled
 @pytest.mark.parametrize("rule", BROKEN_SETTLED_ROWS)
 def test_a_broken_row_of_the_compiled_routines_is_reported(hub, broken_rules, monkeypatch, rule):
     parts_of, name = batches.parts_of, state.merged_prefix("item") + "K"
@@ -182,7 +180,6 @@ def test_a_broken_row_of_the_compiled_routines_is_reported(hub, broken_rules, mo
     assert f"breaks a rule: {rule}" in broken_rules.take()
 
 
-@needs_compiled
 def test_a_sample_of_a_first_copy_is_checked(broken_rules, monkeypatch):
     monkeypatch.setattr(invariants, "broken_by_settled", lambda *_: ["none is kept"])
     monkeypatch.delattr(batches.Committer, "_logged")  # only other batches need it

@@ -1,9 +1,6 @@
-"""The hub's encoding: the compiled routines against their references, and against the msgpack package."""
+"""The hub's encoding: golden bytes, round trips, and the msgpack package as a second opinion."""
 
 import enum
-import os
-import subprocess
-import sys
 from collections import OrderedDict, namedtuple
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
@@ -65,13 +62,9 @@ VALUES = st.recursive(
 LENGTHS = [*range(1, 34), 255, 256, 511, 512, 513, 65_535, 65_536]
 
 
-@pytest.fixture(scope="module")
-def native():
-    if "native" not in laws.implementations():
-        pytest.skip("this build has no compiled routines")
-    from crdtsync.hub import _native
-
-    return _native.Codec(codec.EXTENSIONS, codec.reference_pack)
+def assert_packed_as_by_msgpack(value):
+    """The codec leaves a subclass of dict, with all that it holds, to the msgpack package."""
+    assert codec.pack({"a": value}) == codec.pack(OrderedDict(a=value))
 
 
 def nested(depth):
@@ -91,78 +84,75 @@ def test_the_bytes_of_stored_values_never_change():
 
 @settings(max_examples=laws.cases(300), deadline=None)
 @given(VALUES)
-def test_compiled_and_reference_agree(native, value):
-    packed = native.pack(value)
-    assert packed == codec.reference_pack(value)
-    expected = repr(msgpack.unpackb(packed, ext_hook=codec.reference_ext_hook, strict_map_key=False))
-    assert repr(codec.unpack(packed)) == expected
-    assert repr(msgspec.msgpack.decode(packed, ext_hook=native.ext_hook)) == expected
+def test_values_are_packed_and_unpacked_as_by_msgpack(value):
+    assert_packed_as_by_msgpack(value)
+    packed = codec.pack(value)
+    assert repr(codec.unpack(packed)) == repr(msgpack.unpackb(packed, ext_hook=codec.ext_hook, strict_map_key=False))
+    assert codec.pack(codec.unpack(packed)) == packed
 
 
-def test_every_width_of_a_number_or_a_length_agrees(native):
+@settings(max_examples=laws.cases(100), deadline=None)
+@given(st.decimals() | st.datetimes() | st.dates() | st.times() | st.timedeltas() | st.uuids() | st.integers(2**64))
+def test_a_value_of_an_extension_type_comes_back(value):
+    back = codec.unpack(codec.pack(value))
+    assert (type(back), str(back)) == (type(value), str(value))
+
+
+def test_every_width_of_a_number_or_a_length_agrees():
     values = [sign * 2**bits + step for bits in range(66) for sign in (1, -1) for step in (-1, 0, 1)]
     for length in LENGTHS:
         values += ["x" * length, "é" * length, b"x" * length, Decimal("1" * length)]
         values += [[0] * length, (0,) * length, dict.fromkeys(range(length))]
     for value in values:
-        assert native.pack(value) == codec.reference_pack(value)
+        assert_packed_as_by_msgpack(value)
 
 
 @pytest.mark.parametrize(
-    "value",
+    ("value", "plain"),
     [
-        Colour.RED,
-        Size.LARGE,
-        Moment(2024, 1, 1),
-        OrderedDict(a=Decimal(1)),
-        namedtuple("Pair", "a b")(1, date.max),
-        bytearray(b"x"),
-        memoryview(b"x"),
-        msgpack.ExtType(0, b"1"),
-        {1},
-        object(),
-        "\ud800",
+        (Colour.RED, "red"),
+        (Size.LARGE, Size.LARGE.value),
+        (Moment(2024, 1, 1), datetime(2024, 1, 1)),
+        (OrderedDict(a=Decimal(1)), {"a": Decimal(1)}),
+        (namedtuple("Pair", "a b")(1, date.max), [1, date.max]),
+        (bytearray(b"x"), b"x"),
+        (memoryview(b"x"), b"x"),
+        (msgpack.ExtType(0, b"1"), Decimal(1)),
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_subclasses_and_refusals_agree(native, value):
-    assert laws.outcome(native.pack, ["before", value]) == laws.outcome(codec.reference_pack, ["before", value])
+def test_a_subclass_is_packed_as_its_plain_value(value, plain):
+    assert codec.pack(["before", value]) == codec.pack(["before", plain])
 
 
-def test_nesting_is_bounded(native):
+def test_other_types_and_text_that_is_not_unicode_are_refused():
+    for value in {1}, object():
+        with pytest.raises(TypeError, match=f"cannot store a value of type {type(value).__name__}"):
+            codec.pack(["before", value])
+    with pytest.raises(UnicodeEncodeError):
+        codec.pack(["before", "\ud800"])
+
+
+def test_nesting_is_bounded():
     endless = Row("loop")
     endless.value = {"again": [endless]}
-    for pack in (native.pack, codec.reference_pack):
-        for value in (nested(1025), endless):
-            with pytest.raises(ValueError, match="recursion limit"):
-                pack(value)
-    deepest = native.pack(nested(1024))
-    assert native.pack(codec.unpack(deepest)) == deepest
+    for value in nested(1025), endless, OrderedDict(a=nested(1025)), OrderedDict(a=endless):
+        with pytest.raises(ValueError, match="recursion limit"):
+            codec.pack(value)
+    deepest = codec.pack(nested(1024))
+    assert codec.pack(codec.unpack(deepest)) == deepest
 
 
-def test_bytes_that_are_cut_off_or_unknown_are_refused(native):
+def test_bytes_that_are_cut_off_or_unknown_are_refused():
     packed = codec.pack({"a": [Decimal("1.5"), datetime(2024, 1, 1), "text", 2**40]})
     for damaged in [*(packed[:end] for end in range(len(packed))), packed + b"\0", b"\xd4\x63x", b"\xd4\x00\xff"]:
         with pytest.raises(ValueError):
             codec.unpack(damaged)
     for code, payload in ((99, b"1"), (-2, b"1"), (0, b"\xff"), (1, b"soon"), (1, b"")):
-        refusal = laws.outcome(native.ext_hook, code, payload)
-        assert refusal == laws.outcome(codec.reference_ext_hook, code, payload) and refusal[0].endswith("Error")
+        with pytest.raises(ValueError):
+            codec.ext_hook(code, payload)
 
 
 def test_a_struct_comes_back_with_its_values():
     row = Row("x", {"price": Decimal("1.50"), "at": datetime(2024, 1, 1, tzinfo=UTC)})
     assert repr(codec.decoder(Row)(codec.pack(row))) == repr(row)
-
-
-@pytest.mark.parametrize(("forced", "expected"), [("", "True"), ("pure", "True"), ("native", "setup.py build_ext")])
-def test_the_reference_stands_in_for_a_missing_extension(forced, expected):
-    script = """if True:
-        import os, sys, crdtsync
-        os.environ["CRDTSYNC_KERNELS"], sys.modules["crdtsync.hub._native"] = sys.argv[1], None
-        from crdtsync.hub.store import codec
-        print(codec.pack is codec.reference_pack)
-    """
-    environment = {**os.environ, "CRDTSYNC_KERNELS": ""}
-    done = subprocess.run([sys.executable, "-c", script, forced], env=environment, capture_output=True, text=True)
-    assert expected in done.stdout + done.stderr

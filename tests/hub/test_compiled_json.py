@@ -1,6 +1,7 @@
 """The routines of native/hub_json.pxi give what the parsers of JSON columns give, or leave the text to them."""
 
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -9,12 +10,13 @@ from hypothesis import strategies as st
 
 import crdtsync
 from crdtsync.hub import parse
+from crdtsync.hub._native import packed_events, parse_row
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.mysql import values as mysql
 from crdtsync.hub.connectors.mysql.charsets import utf8
 from crdtsync.hub.connectors.mysql.rows import compiled_columns
-from crdtsync.hub.connectors.postgres.copying import compiled_copy_text, reference_copy_text
-from crdtsync.hub.kit import codec, compiled, jsontext
+from crdtsync.hub.connectors.postgres.copying import copy_text
+from crdtsync.hub.kit import codec, jsontext
 from crdtsync.hub.kit.json_null import JsonText, loads_exactly, loads_with_digits, loads_with_null, parsed
 from crdtsync.hub.kit.packed import PackedEvent, PackedWrite, event_row
 from crdtsync.hub.mapping.pages import Origin
@@ -23,8 +25,6 @@ from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from tests.hub.helpers import flow, packed, system
 from tests.lengths import cases
-
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="the hub's routines are not compiled")
 
 TARGET = '[systems.b]\ntype = "postgres"\ndsn = "postgresql://127.0.0.1:1/none"' + flow("b", "out", 'resource = "t"')
 TEXTS = st.text('ab1.0,"\\/\n\x7fé€😀', max_size=4) | st.just(300).map(lambda size: "x" * size)
@@ -66,8 +66,8 @@ def with_unusual_texts(test):
 def test_a_column_of_postgresql_is_packed_as_its_parser_reads_it(text):
     for parser in jsontext.loads, loads_with_null, loads_with_digits, loads_exactly:
         columns = [("document", parser)]
-        (event,) = compiled.native.packed_events("", columns, [(text,)], 1, PackedEvent)
-        assert event_row(event)[1] == codec.pack(compiled.native.parse_row(columns, (text,))), parser
+        (event,) = packed_events("", columns, [(text,)], 1, PackedEvent)
+        assert event_row(event)[1] == codec.pack(parse_row(columns, (text,))), parser
 
 
 @pytest.mark.parametrize("keeps_text", [False, True])
@@ -105,4 +105,5 @@ def test_maps_and_copied_rows_get_the_same_documents(some):
         writes = [item.write for item in OneWay(pipeline, route).plan(keys).items]
     columns = [SimpleNamespace(parser=parser, nullable=True, is_plain_array=False) for parser in (int, jsontext.loads)]
     assert PackedWrite in map(type, writes)
-    assert compiled_copy_text(writes, ("id", "c"), 1, columns) == reference_copy_text(writes, ("id", "c"), 1, columns)
+    from_stored_rows = copy_text(writes, ("id", "c"), 1, columns)
+    assert from_stored_rows == copy_text([replace(write) for write in writes], ("id", "c"), 1, columns)  # decoded

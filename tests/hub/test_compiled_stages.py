@@ -15,18 +15,19 @@ from msgspec.structs import replace
 
 import crdtsync
 from crdtsync.hub import parse
+from crdtsync.hub._native import has_value_of
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.json_null import EXACT_FORMS, JSON_NULL, JsonText
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
+from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
+from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.settled import Settled
-from crdtsync.hub.records.stored import changed_since, reference_changed_since
+from crdtsync.hub.records.stored import changed_since
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.stages.commit import batches
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.arrivals import arrivals_of
 from crdtsync.hub.stages.inbound.intake import Intake
@@ -38,7 +39,6 @@ from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, packed, system
 from tests.lengths import cases, first_few
 
-COMPILED = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines take this shortcut")
 ORIGIN = Origin("stream", 2000.0)
 STORABLE = st.one_of(
     st.none(),
@@ -79,8 +79,12 @@ FLOWS = {
 
 @contextmanager
 def without_compiled_stages():
+    """Have the shortcuts decline everything, as they do for a flow with a transform."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(compiled, "AVAILABLE", False)
+        patch.setattr(Mapper, "reading_columns", lambda _: None)
+        patch.setattr(Mapper, "writing_columns", lambda _: None)
+        patch.setattr("crdtsync.hub.records.work.SettledRows", lambda *_: None)
+        patch.setattr(Side, "not_plainly_equal", lambda _, store, records, rows, **__: records)
         yield
 
 
@@ -163,7 +167,6 @@ VALUES = [None, -300, 1.5, Decimal("1.50"), "2", True, date(2024, 1, 1), JSON_NU
 VALUES += [{"a": [1, {"b": Decimal("2.0")}]}, [[1], []], {}, timedelta(1), b"x", float("nan"), Decimal("NaN"), " "]
 
 
-@COMPILED
 @pytest.mark.parametrize("key", ["id", ["id", "part"], ["id", "part", "x"]], ids=["one", "composite", "all columns"])
 def test_a_backfill_takes_the_shortcut_with_any_key(key):
     rows = [{"part": 1, "id": value, "x": UUID(int=9)} for value in KEY_VALUES]
@@ -171,7 +174,6 @@ def test_a_backfill_takes_the_shortcut_with_any_key(key):
     assert scanned(table_file(key), rows, is_compiled=True) == (expected, 0, 0)
 
 
-@COMPILED
 @pytest.mark.parametrize("type", ["", "string", "integer", "float", "decimal", "boolean", "date", "datetime", "list"])
 def test_a_backfill_takes_the_shortcut_with_any_valid_value(type):
     config = table_file("id", f"fields.x = {{ type = '{type}' }}" if type else "")
@@ -180,7 +182,6 @@ def test_a_backfill_takes_the_shortcut_with_any_valid_value(type):
     assert scanned(config, rows, is_compiled=True) == (expected, dead_letters, dead_letters)
 
 
-@COMPILED
 def test_other_records_stay_in_the_shortcut_after_a_deletion():
     changes = [("J", 1), ("K", 1), ("J", None), ("K", 2), ("J", 3), ("L", 1)]
     events = [
@@ -215,15 +216,17 @@ def test_writes(name, direction, rows):
         assert len(found[1]) == len(rows)
 
 
-@COMPILED
-@settings(max_examples=cases(30), deadline=None)
-@given(st.lists(st.dictionaries(st.text(max_size=1), STORABLE, max_size=3), max_size=3))
-def test_the_search_for_exact_forms(records):
-    assert batches.has_value_of(records, EXACT_FORMS) == batches.reference_has_value_of(records, EXACT_FORMS)
+def test_the_search_for_exact_forms():
+    ordinary = [{}, {"a": None, "b": "null", "c": [JSON_NULL]}, b"\x80"]
+    assert not has_value_of(ordinary, EXACT_FORMS)
+    for exact in JSON_NULL, JsonText("[ 1 ]"):
+        assert has_value_of([*ordinary, {"a": 1, "b": exact}], EXACT_FORMS)
+    assert not has_value_of([{"a": True}], [int])
 
 
-@COMPILED
 def test_the_records_that_have_changed_since_their_versions():
     rows = [None, Settled(2000, 0.0, "", True, False, {}).pack(), Merged(2000, 0.0, "", True, False, {}).pack()]
-    for versions in {}, {"a": 1000, "b": 1000, "c": 2000}, {"b": 2000, "c": 1999}, {"b": 3000, "c": 3000}:
-        assert changed_since("abc", rows, versions) == reference_changed_since("abc", rows, versions)
+    assert changed_since("abc", rows, {}) == {"b", "c"}
+    assert changed_since("abc", rows, {"a": 1000, "b": 1000, "c": 2000}) == {"b"}
+    assert changed_since("abc", rows, {"b": 2000, "c": 1999}) == {"c"}
+    assert changed_since("abc", rows, {"b": 3000, "c": 3000}) == set()

@@ -141,7 +141,7 @@ class HubProcess:
         command = [sys.executable, "-m", "crdtsync", "start", self.folder / "node", "--hub", self.folder / "hub.toml"]
         command += ["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--serve", "", "--metrics", ""]
         command += ["--log-level", "error"]
-        environment = {k: v for k, v in os.environ.items() if not k.startswith("CRDTSYNC_") or k == "CRDTSYNC_KERNELS"}
+        environment = {k: v for k, v in os.environ.items() if not k.startswith("CRDTSYNC_")}
         self.process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL)
 
     def listens(self):

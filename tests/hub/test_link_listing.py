@@ -5,7 +5,6 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.stages.core.layouts import Standing
@@ -24,7 +23,7 @@ STREAM, SCAN = Origin("stream", 2000), Origin("scan", 2000, "a.item", baseline=T
         (STREAM, False, False, False),
         (SCAN, False, True, False),
         (SCAN, True, False, False),
-        (SCAN, True, True, compiled.AVAILABLE),
+        (SCAN, True, True, True),
     ],
 )
 def test_only_the_first_copy_of_a_lone_hub_lists_link_rows(monkeypatch, origin, is_filling, is_alone, lists):
@@ -46,7 +45,6 @@ def test_only_the_first_copy_of_a_lone_hub_lists_link_rows(monkeypatch, origin, 
         assert [node.get(f"item:{id}") for id in ids] == [{"x": 1}] * len(ids)
 
 
-@pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 def test_a_first_copy_finds_a_parent_of_the_same_page_without_leaving_the_shortcut():
     text = '[entities.item]\nfields.parent = { references = "item" }' + system("a") + flow("a", "in")
     with crdtsync.open(None) as node:
@@ -57,7 +55,6 @@ def test_a_first_copy_finds_a_parent_of_the_same_page_without_leaving_the_shortc
         assert node.get("item:3") == {"parent": 2}
 
 
-@pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 def test_a_first_copy_looks_for_other_spellings_of_its_new_keys(monkeypatch):
     guessed = []
     monkeypatch.setattr(Spellings, "matter", True)

@@ -5,7 +5,6 @@ import dataclasses
 from collections import Counter
 from datetime import UTC, time, timedelta, timezone
 from decimal import Decimal
-from unittest import mock
 
 import pytest
 from hypothesis import given, settings
@@ -13,8 +12,8 @@ from hypothesis import strategies as st
 
 import crdtsync
 from crdtsync.hub import parse
+from crdtsync.hub._native import read_events
 from crdtsync.hub.connector import Event, Page, Result, Write
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.connector_faults import check_page, check_results
 from crdtsync.hub.kit.json_null import JSON_NULL, JsonText
 from crdtsync.hub.kit.packed import PackedEvent, PackedWrite
@@ -24,9 +23,8 @@ from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from tests.hub.helpers import flow, packed, system
+from tests.hub.test_compiled_stages import without_compiled_stages
 from tests.lengths import cases
-
-needs_compiled = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 
 ORIGIN = Origin("stream", 2000.0)
 SOURCE = system("a") + flow("a", "in")
@@ -54,7 +52,6 @@ def test_changes_to_the_data_of_a_packed_event_count():
         assert (node.get("item:1"), node.get("item:2")) == ({"x": 2}, {"x": 3})
 
 
-@needs_compiled
 @pytest.mark.parametrize("fields", ["", "fields = { x = 'lww', y = 'lww' }"])
 def test_no_event_is_decoded_even_if_its_columns_are_new(fields):
     events = [packed(change(n, x=n)) for n in (1, 2, 3)] + [packed(change(n, id=2, y="é", x=n)) for n in (4, 5)]
@@ -79,7 +76,6 @@ def test_values_and_keys_that_need_a_look_get_it(key, value):
     assert effects(packed) == effects(copy.copy)
 
 
-@needs_compiled
 @pytest.mark.parametrize(
     ("texts", "unchanged"),
     [
@@ -96,7 +92,7 @@ def test_a_returned_row_is_decoded_only_if_it_differs_from_the_write(texts, unch
         Intake(pipeline, "a").apply([change(1, x=7, y=None)], ORIGIN)
         writer = TwoWay(pipeline, pipeline.routes["b.item"])
         columns = [("id", int), ("x", int), ("y", None)]
-        (event,) = compiled.native.read_events("", columns, [texts], 5, True, PackedEvent)
+        (event,) = read_events("", columns, [texts], 5, True, PackedEvent)
         items, results = writer.plan(["1"]).items, [Result(event=event)]
         check_results(results, [item.write for item in items])
         writer.confirm(items, results, Counter())
@@ -112,7 +108,6 @@ VALUES = st.one_of(
 )
 
 
-@needs_compiled
 @settings(max_examples=cases(50), deadline=None)
 @given(st.lists(st.dictionaries(st.sampled_from(["x", 'q"', "é"]), VALUES, min_size=1), min_size=1, max_size=3))
 def test_packed_writes_give_redis_the_same_commands(records):
@@ -122,10 +117,9 @@ def test_packed_writes_give_redis_the_same_commands(records):
         route, keys = pipeline.routes["cache.item"], [f'k"{number}' for number in range(len(records))]
         Intake(pipeline, "a").apply([change(1, id=key, **row) for key, row in zip(keys, records, strict=True)], ORIGIN)
         items = OneWay(pipeline, route).plan(keys).items
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(compiled, "AVAILABLE", False)
+        with without_compiled_stages():
             expected = OneWay(pipeline, route).plan(keys).items
-            commands = cache.packed_store(route.flow, [item.write for item in expected])
+            commands = list(map(cache.pack, cache.store(route.flow, [item.write for item in expected])))
     assert cache.packed_store(route.flow, [item.write for item in items]) == commands
     assert {type(item.write) for item in items} == {PackedWrite}
     assert [(item.values, item.write) for item in items] == [(item.values, item.write) for item in expected]
@@ -145,7 +139,6 @@ COLUMNS = st.recursive(
 ROWS = st.dictionaries(st.sampled_from(["b", "a", "ab", "é", "z"]), COLUMNS | TEXTS.map(JsonText) | st.just(JSON_NULL))
 
 
-@needs_compiled
 @pytest.mark.long
 @settings(max_examples=60, deadline=None)
 @given(st.lists(ROWS, min_size=1, max_size=12))
@@ -159,7 +152,7 @@ def test_the_maps_of_new_records_are_those_that_the_stages_write(rows):
             Intake(pipeline, "a").apply(events, origin(pipeline))
             return repr([sorted(node.map(f"item:{n}").value.items()) for n in range(len(rows))])
 
-    with mock.patch.object(compiled, "AVAILABLE", False):
+    with without_compiled_stages():
         expected = maps(lambda _: ORIGIN, lambda event: event)
     assert maps(lambda _: ORIGIN, packed) == expected
     assert maps(lambda pipeline: Origin("scan", 2000.0, next(iter(pipeline.routes)), baseline=True), packed) == expected

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records import shared_links
 from crdtsync.hub.records.invariants import broken_by_record
@@ -42,8 +41,6 @@ from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, next_due, packed, system
 from tests.hub.schedules import Clock
 from tests.lengths import cases, first_few, long_seeds
-
-COMPILED = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines take this shortcut")
 
 KEYS = "12"  # whole numbers, whose creations need no events in their responses
 VALUES = [None, 1, 2, 3, Decimal("4.50"), "five", {"n": 6}]
@@ -261,9 +258,8 @@ def test_both_forms_agree(play, shortcuts, name, first):
         expected = list(play(seed, name, settles=False))
         for step, (found, wanted) in enumerate(zip(play(seed, name, settles=True), expected, strict=True)):
             assert found == wanted, f"seed {seed}, step {step}"
-    if compiled.AVAILABLE:
-        assert shortcuts["take", "applied"]
-        assert name == "one source" or (shortcuts["take", "unchanged"] and shortcuts["confirm", True])
+    assert shortcuts["take", "applied"]
+    assert name == "one source" or (shortcuts["take", "unchanged"] and shortcuts["confirm", True])
 
 
 TWO_WAY = "[entities.item]" + system("a") + system("b") + flow("a", "both") + flow("b", "both")
@@ -306,7 +302,6 @@ def test_a_record_that_changes_and_then_expands_within_a_page_keeps_all_its_valu
         assert [change.new for change in pipeline.change_log.changes("item")] == [{"x": 1, "y": 1}, {"x": 2}, {"y": 3}]
 
 
-@COMPILED
 def test_only_writes_of_services_are_read_back_from_settled_records():
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY))
@@ -322,7 +317,6 @@ def test_only_writes_of_services_are_read_back_from_settled_records():
         assert {change.key for change in consumer.next(0)} == {"item:J", "item:K"}
 
 
-@COMPILED
 def test_one_expanded_record_does_not_have_the_settled_ones_of_its_page_read_back():
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY))
@@ -336,7 +330,6 @@ def test_one_expanded_record_does_not_have_the_settled_ones_of_its_page_read_bac
         assert all(node.get(f"item:{key}")["x"] == 2 for key in keys)
 
 
-@COMPILED
 def test_a_two_way_flow_is_handed_the_records_that_it_has_to_write():
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY))

@@ -7,7 +7,6 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records import shared_links
 from crdtsync.hub.records.shared_links import SHARED
@@ -18,8 +17,6 @@ from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from tests.hub.helpers import flow, system
-
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines share links")
 
 FILE = "[entities.item]" + system("a") + system("b") + flow("a", "both") + flow("b", "both")
 KEYS = [str(number) for number in range(1, 31)]

@@ -22,10 +22,6 @@ from crdtsync.devtools.hub_sim.shrink import shrink
 from crdtsync.devtools.sim.__main__ import print_verdict, seed_range
 from crdtsync.devtools.sim.campaign import Report, outcomes
 from crdtsync.devtools.sim.runner import Verdict
-from crdtsync.hub.kit import compiled
-
-# The hub takes other steps without its compiled routines, so a seed has another course.
-KERNELS = f"CRDTSYNC_KERNELS={'native' if compiled.AVAILABLE else 'pure'}"
 
 
 def main(arguments: list[str], name: str) -> int:
@@ -50,7 +46,7 @@ def main(arguments: list[str], name: str) -> int:
         if options.shrink and not verdict.ok:
             return _shrink(plan, options.save)
     if options.shrink:
-        print(f"seed {plan.seed} does not fail in order {plan.order} with {KERNELS}")
+        print(f"seed {plan.seed} does not fail in order {plan.order}")
         return 0
     return print_verdict(_with_replay(verdict, source, plan.order, options.plant), options.trace)
 
@@ -70,7 +66,7 @@ def _with_replay(verdict: Verdict, source: list[str], order: int, plant: str) ->
     if verdict.ok:
         return verdict
     arguments = [*source, "--order", str(order), *(["--plant", plant] if plant else []), "--trace"]
-    command = f"{KERNELS} crdtsync simulate --hub {shlex.join(arguments)}"
+    command = f"crdtsync simulate --hub {shlex.join(arguments)}"
     return replace(verdict, problem=f"{verdict.problem}\nReplay it: {command}")
 
 

@@ -1,7 +1,6 @@
 """The encoding of the hub's own rows: MessagePack, with extension types for the values that it lacks.
 
-Digests of packed values are stored, so the bytes of a value never change.  `pack` and `ext_hook` are compiled if the
-hub's extension is built, and are otherwise the `reference_` functions.
+Digests of packed values are stored, so the bytes of a value never change.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from uuid import UUID
 import msgpack
 import msgspec
 
-from crdtsync.hub.kit import compiled
+from crdtsync.hub._native import Codec
 from crdtsync.hub.kit.json_null import JSON_NULL, JsonNull, JsonText
 
 T = TypeVar("T")
@@ -64,15 +63,8 @@ def _extend(value: Any) -> Any:
     return tuple.__new__(msgpack.ExtType, (code, EXTENSIONS[code][1](value).encode()))  # its constructor is slow
 
 
-def reference_ext_hook(code: int, payload: bytes | memoryview) -> Any:
-    """The value of an extension type."""
-    if not 0 <= code < len(EXTENSIONS):
-        raise ValueError(f"The row has a value of the unknown extension type {code}")
-    return EXTENSIONS[code][2](str(payload, "ascii"))
-
-
-def reference_pack(value: Any) -> bytes:
-    """Tuples and structs come back as lists.  Raises TypeError or ValueError for what cannot be stored."""
+def _pack_rare(value: Any) -> bytes:
+    """Pack a value of a type that the compiled codec does not know, such as a subclass or a huge integer."""
     try:
         packer = _local.packer
     except AttributeError:
@@ -81,12 +73,9 @@ def reference_pack(value: Any) -> bytes:
     return packed
 
 
-pack: Callable[[Any], bytes] = reference_pack
-ext_hook: Callable[[int, bytes | memoryview], Any] = reference_ext_hook
-if compiled.AVAILABLE:
-    COMPILED = compiled.native.Codec(EXTENSIONS, reference_pack)
-    pack, ext_hook = COMPILED.pack, COMPILED.ext_hook
-
+COMPILED = Codec(EXTENSIONS, _pack_rare)
+pack = COMPILED.pack  # tuples and structs come back as lists.  Raises TypeError or ValueError for what cannot be stored
+ext_hook = COMPILED.ext_hook
 _decode = msgspec.msgpack.Decoder(ext_hook=ext_hook).decode
 
 

@@ -7,16 +7,15 @@ decodes itself and becomes an ordinary `Event` or `Write`.  Until then its slot 
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import fields
 from operator import attrgetter
 from typing import Any, ClassVar, SupportsIndex
 
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub._native import NewRows, is_unread
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.messages import Event, Write
 
-PLAIN_NUMBER = re.compile("[1-9][0-9]{0,18}")
 WRITE_FIELDS = ("key_data", "data", "changed", "known", "id", "correlation")  # those that a packed write lacks
 
 _packed_data_of = vars(Event)["data"].__get__
@@ -57,7 +56,7 @@ class PackedEvent(_Packed, Event):
     """It holds the bytes that `codec.pack` makes of its data, or a `TextRow` of native/hub_postgres.pxi."""
 
     __slots__ = ()
-    compiled_codec: ClassVar[Any] = codec.COMPILED if compiled.AVAILABLE else None
+    compiled_codec: ClassVar[Any] = codec.COMPILED
 
     def decoded(self) -> Event:
         packed = _packed_data_of(self)
@@ -83,30 +82,14 @@ for _kind, _names in ((PackedEvent, ("data",)), (PackedWrite, WRITE_FIELDS)):
         setattr(_kind, _name, _decoding(_name))
 
 
-def reference_column_values(writes: Iterable[Write], column: str) -> list[Any]:
-    """What each write has in a column of its key or its data, or None."""
-    return [write.key_data[column] if column in write.key_data else write.data.get(column) for write in writes]
-
-
-def reference_plain_numbers(writes: Iterable[Write], column: str) -> list[int] | None:
-    """The `column_values` as numbers.  None unless each is spelled as a database would spell a generated id."""
-    texts = list(map(str, reference_column_values(writes, column)))
-    return list(map(int, texts)) if all(map(PLAIN_NUMBER.fullmatch, texts)) else None
-
-
 def first_of_new_rows(writes: Sequence[Write]) -> Write | None:
     """The first write of a `NewRows` of native/hub_new_rows.pxi, or None.  The others are like it."""
-    if compiled.AVAILABLE and isinstance(writes, compiled.native.NewRows) and compiled.native.is_unread(writes):
+    if isinstance(writes, NewRows) and is_unread(writes):
         return writes.first
     return None
 
 
-if compiled.AVAILABLE:
-    Sequence.register(compiled.native.NewRows)
-
-
-plain_numbers = compiled.native.plain_numbers if compiled.AVAILABLE else reference_plain_numbers
-column_values = compiled.native.column_values if compiled.AVAILABLE else reference_column_values
+Sequence.register(NewRows)
 
 _fields_after_data = attrgetter(*[each.name for each in fields(Event) if each.name != "old"][2:])
 

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub._native import ColumnReader
+from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX, LargeRecord
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
-
-if TYPE_CHECKING:
-    from crdtsync.hub._native import ColumnReader
 
 
 class FlowMapping:
@@ -20,10 +18,10 @@ class FlowMapping:
     def __init__(self, mapper: Mapper) -> None:
         self.flow, self._mapper = mapper.flow, mapper
         self.columns: ColumnReader | None = None  # compiled, if the flow reads plain columns
-        if compiled.AVAILABLE and (columns := mapper.reading_columns()) is not None:
+        if (columns := mapper.reading_columns()) is not None:
             fields = mapper.fields.entity.fields
             types: dict[str, str] = {name: fields[name].type or fields[name].merge for name in mapper.fields.typed}
-            self.columns = compiled.native.ColumnReader(
+            self.columns = ColumnReader(
                 codec.COMPILED, codec.unpack, self, columns.key, columns.fields, types, RECORD_BYTES_MAX, Reading
             )
 

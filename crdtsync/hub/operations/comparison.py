@@ -17,9 +17,9 @@ from typing import Any, Literal, NamedTuple
 from msgspec.structs import replace
 from xxhash import xxh3_64_intdigest
 
+from crdtsync.hub._native import HashSet
 from crdtsync.hub.commerce.orders.deleted import is_recent_and_open, may_show_deletions
 from crdtsync.hub.connector import Connector, Event, Write
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.kit.spelling import plain_form, split_key
 from crdtsync.hub.kit.turns import in_turn
@@ -76,7 +76,7 @@ class KeySet:
     """This set keeps only a hash of each key, so that it takes a few bytes for each."""
 
     def __init__(self) -> None:
-        self._hashes = compiled.native.HashSet() if compiled.AVAILABLE else set[int]()
+        self._hashes = HashSet()
         self.repeats = Counter[str]()  # how often a key was added again
 
     def update(self, keys: Iterable[str]) -> None:

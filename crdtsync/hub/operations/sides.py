@@ -12,12 +12,13 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import astuple, replace
 
+from crdtsync.hub._native import Agreement, packed_keys
 from crdtsync.hub.commerce.orders.elements import ElementMapper
 from crdtsync.hub.commerce.orders.stage import missed_elements
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Event
-from crdtsync.hub.kit import codec, compiled, expressions
+from crdtsync.hub.kit import codec, expressions
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.kit.spelling import originals
@@ -124,7 +125,7 @@ class Side:
     def packed_keys(self, events: list[Event]) -> Sequence[str | None]:
         """Return the key of each event that shows it without being decoded, and None for those that need `key`."""
         columns = FlowMapping(self.route.mapper).columns if self.flow.inbound else None
-        return [None] * len(events) if columns is None else compiled.native.packed_keys(columns, events)
+        return [None] * len(events) if columns is None else packed_keys(columns, events)
 
     def keyed(self, store: State, events: list[Event]) -> Records:
         """Return the events that show a record, with its key."""
@@ -185,12 +186,12 @@ class Side:
         `is_alone` is `Layout.alone`, with which a settled record has no link rows.
         """
         may_be_withheld = self.writer is not None and self.writer.flow.restriction is not None
-        if may_be_withheld or not (records and compiled.AVAILABLE):
+        if may_be_withheld or not records:
             return records
         mapper, shared = self.route.mapper, SharedLinks(store.rows, self.flow.entity)
         columns = None if mapper.fields.personal else FlowMapping(mapper).columns  # it does not encrypt
         may_differ = self.writer is None and not self._unsent.are_possible
-        agreement = compiled.native.Agreement(
+        agreement = Agreement(
             codec.COMPILED, codec.unpack, self.flow.link, shared, columns, self._packed_fields, may_differ
         )
         if is_alone:

@@ -11,7 +11,8 @@ from typing import Any
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub import _native
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.trace_context import TraceMark
 from crdtsync.hub.records import settled
 from crdtsync.hub.records.merged import Merged, Provenance, Published, Winner
@@ -84,15 +85,9 @@ def read_version(row: bytes | None) -> int:
     return 0 if row is None else _decode_version(row.removeprefix(settled.MARK)).version
 
 
-def reference_changed_since(keys: Iterable[str], rows: list[bytes | None], versions: dict[str, int]) -> set[str]:
-    """The keys whose rows have a later version than the given one, or have any if none is given."""
-    return {key for key, row in zip(keys, rows, strict=True) if read_version(row) > versions.get(key, 0)}
-
-
 def changed_since(keys: Iterable[str], rows: list[bytes | None], versions: dict[str, int]) -> set[str]:
-    if compiled.AVAILABLE:
-        return compiled.native.changed_since(keys, rows, versions, read_version)
-    return reference_changed_since(keys, rows, versions)
+    """The keys whose rows have a later version than the given one, or have any if none is given."""
+    return _native.changed_since(keys, rows, versions, read_version)
 
 
 def is_shown(row: bytes) -> bool:

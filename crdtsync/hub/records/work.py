@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import filterfalse
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec import Struct
 
+from crdtsync.hub._native import CreatedBatch, SettledRows
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.kit import codec
 from crdtsync.hub.records import stored
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import PostedMovement, Record
@@ -25,9 +26,6 @@ from crdtsync.hub.store.logs.change_log import Change, PackedChange
 from crdtsync.hub.store.logs.copies import Copy, Head, Rename
 from crdtsync.hub.store.logs.site_renames import position
 from crdtsync.hub.store.state import LinkInfo, State
-
-if TYPE_CHECKING:
-    from crdtsync.hub._native import CreatedBatch, SettledRows
 
 Conversion = Callable[[Record], None]
 
@@ -111,8 +109,8 @@ class EntityWork:
         self.assumed_maps: dict[str, dict[str, Any]] = {}  # by key, what the merge takes in place of a stored map
         self.shared_links = SharedLinks(store.rows, entity) if layout.links_ever > 1 else None
         self.settled: SettledRows | None = None  # the records that the compiled shortcuts change without expanding them
-        if (layout.settles or layout.own_link) and compiled.AVAILABLE and convert is None:
-            self.settled = compiled.native.SettledRows(
+        if (layout.settles or layout.own_link) and convert is None:
+            self.settled = SettledRows(
                 codec.COMPILED,
                 codec.unpack,
                 self.rows,

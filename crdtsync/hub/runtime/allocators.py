@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from crdtsync.hub.kit import compiled
+from crdtsync.hub._native import use_huge_pages
 from crdtsync.support.portable.allocators import tune_malloc
 
 
 def tune_allocators() -> None:
     """Call it before the process starts threads."""
-    if compiled.AVAILABLE:
-        compiled.native.use_huge_pages()
+    use_huge_pages()
     tune_malloc()

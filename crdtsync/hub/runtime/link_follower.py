@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from crdtsync.hub.kit import compiled
+from crdtsync.hub._native import edited_links
 from crdtsync.hub.mapping.validation import Validator
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit.batches import REFUSED
@@ -176,9 +176,9 @@ class LinkFollower:
     def _merge_settled(self, work: Work, entity: str, prefix: str, keys: list[str]) -> list[str]:
         """Take the compiled shortcut.  Returns the keys that need the merge stage."""
         layout, shortcut = self._pipeline.layouts[entity], self._shortcuts.get(prefix)
-        if shortcut is None or prefix not in layout.branches or not compiled.AVAILABLE:
+        if shortcut is None or prefix not in layout.branches:
             return keys
-        edited = compiled.native.edited_links(keys, self._store.rows.packed(prefix, keys))
+        edited = edited_links(keys, self._store.rows.packed(prefix, keys))
         if not (edited and layout.settles):
             return list(edited)
         records = work.entity(entity)

@@ -19,7 +19,6 @@ from crdtsync.devtools.hub_sim.shrink import shrink
 from crdtsync.devtools.sim.campaign import FAULT
 from crdtsync.devtools.sim.shrink import kind_of
 from crdtsync.hub.stages.inbound.source import Source
-from crdtsync.kernels import IMPLEMENTATION
 from tests.lengths import long_cases
 
 PLANS, ORDERS, PLANS_IN_A_TEST = long_cases(300, at_least=100), 3, 5
@@ -181,7 +180,7 @@ def test_shrinking_keeps_only_what_the_failure_needs(tmp_path):
     replayed = simulate("--case", file, "--plant", "no-brake")
     assert replayed.returncode == 1
     assert "FAILED brake: " in replayed.stdout
-    command = f"CRDTSYNC_KERNELS={IMPLEMENTATION} crdtsync simulate --hub --case {file} --order 2 --plant no-brake"
+    command = f"crdtsync simulate --hub --case {file} --order 2 --plant no-brake"
     assert f"Replay it: {command} --trace" in replayed.stdout
 
 

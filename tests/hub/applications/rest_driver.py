@@ -59,7 +59,7 @@ class Table:
 class HubProcess:
     def __init__(self, folder, text, environment):
         self.folder, self.process, self.log = folder, None, folder / "hub.log"
-        inherited = {k: v for k, v in os.environ.items() if not k.startswith("CRDTSYNC_") or k == "CRDTSYNC_KERNELS"}
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith("CRDTSYNC_")}
         self.environment, self.file = inherited | environment, folder / "hub.toml"
         self.file.write_text(text)
 

@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.records.work import EntityWork
 from crdtsync.hub.runtime import concurrency, link_follower
 from crdtsync.hub.stages.outbound.ordered import grouping
@@ -149,7 +148,6 @@ def test_kills_and_outages_lose_no_sale_and_divide_no_checkout(chain, seed, shap
     shops.assert_right()
 
 
-@pytest.mark.skipif(not compiled.AVAILABLE, reason="It needs the compiled routines.")
 @pytest.mark.parametrize("stock", first_few(["", 'fields.stock = "sum"'], 1), ids=["plain", "counter"])
 def test_ordinary_changes_expand_no_record_at_any_site(chain, monkeypatch, stock):
     shops, expanded, expand = chain("leeds", "york", stock=stock), [], EntityWork.record

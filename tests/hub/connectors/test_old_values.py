@@ -8,7 +8,6 @@ import pytest
 import crdtsync.hub
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.hub_objects import REPLICA_IDENTITY_OF
 from crdtsync.hub.kit.packed import PackedEvent, event_from_row, event_row
 from tests.hub.kinds.conftest import database
@@ -77,7 +76,7 @@ def test_updates_have_the_old_values_of_counters(stock, kind):
     )
     assert [event.old for event in events] == [{"quantity": 10}, {"quantity": None}, {"quantity": 7}, None, None]
     assert [event.previous for event in events[:3]] == [None, None, {"id": 1}]
-    assert type(events[0]) is (PackedEvent if compiled.AVAILABLE and kind != "sqlite" else Event)
+    assert type(events[0]) is (PackedEvent if kind != "sqlite" else Event)
     assert events[0].data == {"id": 1, "name": "hat", "quantity": 7}
 
 

@@ -1,7 +1,10 @@
-"""The decoder of PostgreSQL's replication stream: the compiled routines against their references.  No server runs."""
+"""The decoder of PostgreSQL's replication stream.  No server runs."""
 
 import json
 import struct
+from datetime import UTC, datetime
+from decimal import Decimal
+from itertools import pairwise
 from types import SimpleNamespace
 from uuid import UUID
 
@@ -9,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from crdtsync.hub._native import parse_row, read_events
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
@@ -82,96 +86,98 @@ MESSAGES = st.one_of(
 )
 
 
-def use(patch, implementation):
-    """Make the decoder use one implementation, and return its parsers."""
-    if implementation == "pure":
-        patch.setattr(pgoutput, "simple_change", None)
-        patch.setattr(pgoutput, "read_tuple", pgoutput.reference_read_tuple)
-        return values.PARSERS | {1700: values.parse_numeric, 2950: UUID}
-    from crdtsync.hub import _native
-
-    patch.setattr(pgoutput, "simple_change", _native.simple_change)
-    patch.setattr(pgoutput, "read_tuple", _native.read_tuple)
-    return values.PARSERS | {1700: _native.parse_numeric, 2950: _native.parse_uuid}
-
-
-def decoder_of_items(parsers, identity=("id",), lsn_offset=0):
+def decoder_of_items(encoding="", identity=("id",), lsn_offset=0):
     """A decoder that knows the table `items`."""
     flow = Flow("erp", "item", "in", resource="items", options=Options())
     table = Relation("public", "items", "items", "items", "items", {}, [], TABLE, False, True, list(identity), False)
     relation = b"R" + struct.pack(">I", TABLE) + b"public\0items\0d" + struct.pack(">H", len(TYPES))
     for name, oid in TYPES.items():
         relation += bytes([name in identity]) + name.encode() + b"\0" + struct.pack(">Ii", oid, -1)
-    decoder = pgoutput.Decoder("slot", lsn_offset, parsers.get)
+    decoder = pgoutput.Decoder("slot", lsn_offset, values.PARSERS.get)
+    decoder.codec = encoding
     decoder.sources = [Source("items", table, [flow])]
     decoder.sources[0].counters = ["price"]
     decoder.feed(relation)
     return decoder
 
 
-def decode(implementation, messages, identity=("id",)):
+def received(payload, at=2):
+    return payload and SimpleNamespace(payload=payload, data_size=len(payload), data_start=at)
+
+
+def decode(encoding, messages, identity=("id",)):
     """The events of messages about the table `items`."""
-    with pytest.MonkeyPatch.context() as patch:
-        decoder = decoder_of_items(use(patch, implementation), identity)
-        for message in messages:
-            decoder.feed(message)
+    decoder, unread = decoder_of_items(encoding, identity), map(received, messages)
+    pgoutput.read_page(lambda: next(unread, None), lambda: False, decoder, 1, 0, (10**6, 10**6, 10**9))
     return decoder.events
 
 
-each_implementation = pytest.mark.parametrize("implementation", laws.implementations())
-needs_native = pytest.mark.skipif("native" not in laws.implementations(), reason="this build has no compiled routines")
+# With an encoding, the server sends text as it is stored, and no change is decoded by a compiled routine.
+AS_STORED = "utf-8"
+each_encoding = pytest.mark.parametrize("encoding", ["", AS_STORED], ids=["converted", "as stored"])
 
 
-@needs_native
+@each_encoding
+def test_a_row_has_the_types_of_its_columns(encoding):
+    odd = ("1x", None, "NaN", "infinity", "G" * 36, UNCHANGED)
+    usual, unusual = decode(encoding, [begin(9), change(b"I", ROW), change(b"U", odd)])
+    at = datetime(2024, 2, 29, 1, 2, 3, 450_000, UTC)
+    expected = {"id": 7, "name": "Hat é", "price": Decimal("1.50"), "at": at, "token": UUID(int=7), "active": True}
+    assert repr(usual.data) == repr(expected)
+    assert unusual.data == {"id": "1x", "name": None, "price": "NaN", "at": "infinity", "token": "G" * 36}
+    assert (usual.type, usual.transaction, usual.time, usual.version) == ("insert", "9", 946_684_805, 1000 * 4096 + 1)
+
+
+def test_stored_text_is_read_in_the_encoding_of_the_database():
+    message = change(b"I", ("7", "abc", *ROW[2:])).replace(b"abc", b"\xe9\x80\x81")
+    (event,) = decode("cp1252", [begin(1), message])
+    assert event.data["name"] == "é€\udc81"
+
+
 @settings(max_examples=laws.cases(150), deadline=None)
 @given(st.lists(MESSAGES, max_size=6), st.sampled_from([("id",), ("id",), ("name",)]))
-def test_compiled_and_reference_decode_alike(messages, identity):
-    compiled, reference = (decode(name, [begin(1), *messages], identity) for name in ("native", "pure"))
-    assert repr(compiled) == repr(reference)
+def test_converted_and_stored_text_give_the_same_events(messages, identity):
+    converted, stored = (decode(encoding, [begin(1), *messages], identity) for encoding in ("", AS_STORED))
+    assert repr(converted) == repr(stored)
 
 
-@needs_native
 @settings(max_examples=laws.cases(150), deadline=None)
 @given(ROWS | st.just(ROW))
 def test_a_whole_row_stays_packed_in_the_bytes_of_the_codec(cells):
-    (compiled,), (reference,) = (decode(name, [begin(1), change(b"U", cells)]) for name in ("native", "pure"))
-    assert type(compiled) is (Event if UNCHANGED in cells or not PackedEvent.compiled_codec else PackedEvent)
-    if type(compiled) is PackedEvent:
-        assert vars(Event)["data"].__get__(compiled) == codec.pack(reference.data)
+    (converted,), (stored,) = (decode(encoding, [begin(1), change(b"U", cells)]) for encoding in ("", AS_STORED))
+    assert type(converted) is (Event if UNCHANGED in cells else PackedEvent)
+    if type(converted) is PackedEvent:
+        assert vars(Event)["data"].__get__(converted) == codec.pack(stored.data)
 
 
-@needs_native
 @settings(max_examples=laws.cases(150), deadline=None)
 @given(ROWS)
-def test_compiled_and_reference_parse_the_rows_of_queries_alike(cells):
-    from crdtsync.hub import _native
-
+def test_a_query_and_the_log_give_the_same_row(cells):
     texts = [None if cell is UNCHANGED else cell for cell in cells]
-    rows = []
-    for implementation, parse_row in (("native", _native.parse_row), ("pure", values.reference_parse_row)):
-        with pytest.MonkeyPatch.context() as patch:
-            parsers = use(patch, implementation)
-        columns = [(name, parsers.get(oid)) for name, oid in TYPES.items()]
-        rows.append(parse_row(columns, texts))
-        with pytest.raises(ValueError):
-            parse_row(columns, texts[:-1])
-    assert repr(rows[0]) == repr(rows[1]) and rows[0]["token"] == rows[1]["token"]
-
-
-@needs_native
-def test_the_row_of_an_own_write_is_parsed_when_it_is_read():
-    from crdtsync.hub import _native
-
     columns = [(name, values.PARSERS.get(oid)) for name, oid in TYPES.items()]
-    packed, parsed = (_native.read_events("items", columns, [ROW], 5, True, kind) for kind in (PackedEvent, Event))
+    (logged,) = decode(AS_STORED, [begin(1), change(b"I", texts)])
+    assert repr(parse_row(columns, texts)) == repr(logged.data)
+    with pytest.raises(ValueError):
+        parse_row(columns, texts[:-1])
+
+
+@settings(max_examples=laws.cases(150), deadline=None)
+@given(st.uuids().map(str) | st.text("0af-G", min_size=36, max_size=36), st.decimals(allow_nan=False))
+def test_uuids_and_numbers_are_parsed_as_by_the_standard_library(text, number):
+    assert laws.outcome(values.PARSERS[TYPES["token"]], text) == laws.outcome(UUID, text)
+    assert repr(values.PARSERS[values.NUMERIC](str(number))) == repr(number if number.is_finite() else str(number))
+
+
+def test_the_row_of_an_own_write_is_parsed_when_it_is_read():
+    columns = [(name, values.PARSERS.get(oid)) for name, oid in TYPES.items()]
+    packed, parsed = (read_events("items", columns, [ROW], 5, True, kind) for kind in (PackedEvent, Event))
     assert type(packed[0]) is PackedEvent and packed == parsed
 
 
-@needs_native
-def test_damaged_bytes_have_the_same_outcome_in_both():
-    def outcome(implementation, message):
+def test_damaged_bytes_have_the_same_outcome_unless_they_are_no_text():
+    def outcome(encoding, message):
         try:
-            return repr(decode(implementation, [begin(1), message]))
+            return repr(decode(encoding, [begin(1), message]))
         except (ValueError, ArithmeticError, struct.error) as error:
             return type(error)
 
@@ -179,32 +185,38 @@ def test_damaged_bytes_have_the_same_outcome_in_both():
     for at in range(len(message)):
         for byte in b"\0\xfft":
             damaged = message[:at] + bytes([byte]) + message[at + 1 :]
-            assert outcome("native", damaged) == outcome("pure", damaged)
+            assert outcome("", damaged) in (UnicodeDecodeError, outcome(AS_STORED, damaged))
 
 
-@each_implementation
-def test_a_row_that_is_cut_off_is_refused(implementation):
+@pytest.mark.parametrize("message", [begin(1)[:-1], commit(1)[:-1]], ids=["BEGIN", "COMMIT"])
+def test_a_boundary_that_is_cut_off_is_refused(message):
+    with pytest.raises(ValueError, match="wrong size"):
+        decode("", [message])
+
+
+@each_encoding
+def test_a_row_that_is_cut_off_is_refused(encoding):
     for message in (change(b"I", ROW), with_old_row(b"U", b"O", ROW, ROW)):
         for end in range(6, len(message)):
             with pytest.raises(ValueError, match="cut off"):
-                decode(implementation, [begin(1), message[:end]])
+                decode(encoding, [begin(1), message[:end]])
 
 
-@each_implementation
-def test_the_events_of_a_transaction_share_its_id(implementation):
+@each_encoding
+def test_the_events_of_a_transaction_share_its_id(encoding):
     messages = [begin(731), change(b"I", ROW), with_old_row(b"D", b"K", ROW, ()), change(b"I", ROW)]
-    *first, second = decode(implementation, [*messages, begin(2**32 - 1), change(b"U", ROW)])
+    *first, second = decode(encoding, [*messages, begin(2**32 - 1), change(b"U", ROW)])
     assert [event.transaction for event in (*first, second)] == ["731", "731", "731", "4294967295"]
     assert first[0].transaction is first[1].transaction
 
 
-@each_implementation
-def test_late_changes_of_a_huge_transaction_share_a_version_and_are_current(implementation):
-    *_, before, last, beyond = decode(implementation, [begin(1), *[change(b"I", ROW)] * (NUMBER_MAX + 1)])
+@each_encoding
+def test_late_changes_of_a_huge_transaction_share_a_version_and_are_current(encoding):
+    *_, before, last, beyond = decode(encoding, [begin(1), *[change(b"I", ROW)] * (NUMBER_MAX + 1)])
     assert before.version + 1 == last.version == beyond.version and beyond.current and not last.current
 
 
-@each_implementation
+@each_encoding
 @pytest.mark.parametrize(
     ("content", "own"),
     [
@@ -221,45 +233,53 @@ def test_late_changes_of_a_huge_transaction_share_a_version_and_are_current(impl
         ("not a mark", False),
     ],
 )
-def test_a_mark_covers_its_keys_until_the_transaction_ends(implementation, content, own):
-    events = decode(implementation, [begin(1), mark(content), change(b"I", ROW), begin(2), change(b"U", ROW)])
+def test_a_mark_covers_its_keys_until_the_transaction_ends(encoding, content, own):
+    events = decode(encoding, [begin(1), mark(content), change(b"I", ROW), begin(2), change(b"U", ROW)])
     assert [event.own for event in events] == [own, False]
 
 
-def pages(implementation, stream, stored, limits):
+def pages(encoding, stream, stored, limits):
     """The decoder's state after each page.  In `stream`, a payload of None stands for a moment without a message."""
-    unread = [
-        payload and SimpleNamespace(payload=payload, data_size=len(payload), data_start=at) for payload, at in stream
-    ]
-    read_page = pgoutput.reference_read_page if implementation == "pure" else pgoutput.read_page
-    states = []
-    with pytest.MonkeyPatch.context() as patch:
-        decoder = decoder_of_items(use(patch, implementation), lsn_offset=7)
+    unread, states = [received(payload, at) for payload, at in stream], []
+    decoder = decoder_of_items(encoding, lsn_offset=7)
 
-        def waits():
-            return bool(unread) and decoder.in_transaction
+    def waits():
+        return bool(unread) and decoder.in_transaction
 
-        while unread:
-            sync_can_wait = read_page(lambda: unread.pop(0) if unread else None, waits, decoder, 1, stored, limits)
-            states.append((repr(decoder.events), decoder.lsn, decoder.in_transaction, len(unread), sync_can_wait))
-            decoder.events = []
+    while unread:
+        sync_can_wait = pgoutput.read_page(lambda: unread.pop(0) if unread else None, waits, decoder, 1, stored, limits)
+        states.append(
+            (list(map(repr, decoder.events)), decoder.lsn, decoder.in_transaction, len(unread), sync_can_wait)
+        )
+        decoder.events = []
     return states
 
 
-@needs_native
 @settings(max_examples=laws.cases(150), deadline=None)
 @given(
     st.lists(st.tuples(MESSAGES | st.none() | st.builds(commit, st.integers(0, 2**50)), st.integers(0, 3)), max_size=8),
     st.sampled_from([0, 1000, 2**50, None]),
     st.tuples(st.integers(1, 12), st.integers(1, 4), st.sampled_from([100, 10_000])),
 )
-def test_compiled_and_reference_end_pages_alike(stream, stored, limits):
+def test_pages_keep_their_limits_and_together_have_all_events(stream, stored, limits):
     marked = [begin(1), mark([TABLE, ["id"], [["7"]]]), *(change(b"I", (key, *ROW[1:])) for key in "787")]
     stream = [(payload, 2) for payload in marked] + stream
-    assert pages("native", stream, stored, limits) == pages("pure", stream, stored, limits)
+    found, (messages_max, events_max, _) = pages("", stream, stored, limits), limits
+    assert found == pages(AS_STORED, stream, stored, limits)
+    ((events, *state, _),) = pages("", [(each, 2) for each, _ in stream if each], 0, (100, 100, 10**9))
+    assert [event for page, *_ in found for event in page] == events and list(found[-1][1:4]) == state
+    assert all(len(page) <= events_max for page, *_ in found)
+    assert all(before - after <= messages_max for before, after in pairwise([len(stream), *(p[3] for p in found)]))
 
 
-@each_implementation
+@each_encoding
+def test_the_position_follows_the_transactions_and_a_page_ends_at_its_size(encoding):
+    stream = [(each, 2) for each in (begin(1, 500), change(b"I", ROW), commit(600), begin(2, 550), commit(700))]
+    positions = [(lsn, is_open) for _, lsn, is_open, *_ in pages(encoding, stream, 0, (100, 100, 1))]
+    assert positions == [(500, True), (500, True), (600, False), (600, True), (700, False)]
+
+
+@each_encoding
 @pytest.mark.parametrize(
     ("starts", "stored", "first_page"),
     [
@@ -270,7 +290,7 @@ def test_compiled_and_reference_end_pages_alike(stream, stored, limits):
         ([2, 2], None, (0, False)),  # not full
     ],
 )
-def test_a_page_waits_for_the_disk_after_a_message_at_a_confirmed_lsn(implementation, starts, stored, first_page):
+def test_a_page_waits_for_the_disk_after_a_message_at_a_confirmed_lsn(encoding, starts, stored, first_page):
     stream = list(zip([begin(1), *[change(b"I", ROW)] * 3], starts, strict=False))
-    (*_, unread, sync_can_wait), *_ = pages(implementation, stream, stored, (100, 2, 10_000))
+    (*_, unread, sync_can_wait), *_ = pages(encoding, stream, stored, (100, 2, 10_000))
     assert (unread, sync_can_wait) == first_page

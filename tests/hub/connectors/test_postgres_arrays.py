@@ -15,9 +15,7 @@ pytest.importorskip("psycopg2")
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import rowsets
 from crdtsync.hub.connectors.postgres.relations import Column
-from crdtsync.hub.kit import compiled, jsontext
-
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
+from crdtsync.hub.kit import jsontext
 
 COLUMNS = {
     "id": Column(False, False, "text", None, True, None),
@@ -57,12 +55,12 @@ def row_sets(keys, rows):
 
 @settings(max_examples=laws.cases(300), deadline=None)
 @given(st.data(), st.lists(NAMES, min_size=1, max_size=2), st.lists(TEXTS, max_size=4))
-def test_compiled_and_reference_give_the_same_sql(data, shapes, keys):
+def test_a_column_gets_the_same_sql_if_the_compiled_pass_declines_it(data, shapes, keys):
     shaped = st.one_of([st.fixed_dictionaries(dict.fromkeys(names, VALUES)) for names in shapes])
     rows = [data.draw(shaped) for _ in keys]
     found = row_sets(keys, rows)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(compiled, "AVAILABLE", False)
+        patch.setattr(rowsets, "array_literals", lambda *_: None)
         assert found == row_sets(keys, rows)
 
 

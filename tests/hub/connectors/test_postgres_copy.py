@@ -1,5 +1,7 @@
 """COPY gives new rows the results of the ordinary statements, and leaves all that it cannot do to those."""
 
+import re
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
@@ -16,11 +18,12 @@ from tests.hub.connectors.test_postgres_writer import VALUES as SAMPLES
 
 pytest.importorskip("psycopg2")
 
+from crdtsync.hub._native import ItemBuilder, NewRows, column_values, is_unread, plain_numbers
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import copying, writer
 from crdtsync.hub.connectors.postgres.database import Transaction
 from crdtsync.hub.connectors.postgres.relations import Column
-from crdtsync.hub.kit import codec, compiled, packed
+from crdtsync.hub.kit import codec, packed
 from crdtsync.hub.kit.json_null import JSON_NULL, JsonText
 from crdtsync.hub.kit.spelling import EMPTY_KEY, joined_key
 from crdtsync.hub.mapping.pages import Item, PackedItem
@@ -28,7 +31,6 @@ from crdtsync.hub.records.settled import Settled
 
 # ruff: noqa: F811
 
-needs_compiled = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 
 ITEMS = "CREATE TABLE items (sku text PRIMARY KEY, a int CHECK (a >= 0))"
 COPY_COLUMNS = COLUMNS | {
@@ -62,7 +64,7 @@ def new_rows(count=10):
 
 def item_builder():
     types = Write, Item, packed.PackedWrite, PackedItem
-    return compiled.native.ItemBuilder(
+    return ItemBuilder(
         codec.COMPILED, codec.unpack, ("id", "part"), None, lambda name: name != "withheld", types, "undo-", EMPTY_KEY
     )
 
@@ -72,16 +74,26 @@ def packed_writes(keys, rows, correlation=""):
     return [item and item.write for item in item_builder().packed_records(keys, stored, "flow", lambda _: "digest")]
 
 
+def cells_in(text):
+    """Read the rows of a COPY in the text format, as the server does."""
+
+    def cell(raw):
+        return re.sub(r"\\(.)", lambda match: {"t": "\t", "n": "\n", "r": "\r", "\\": "\\"}[match[1]], raw)
+
+    *lines, rest = text.decode().split("\n")
+    assert not rest and b"\r" not in text
+    return [[None if raw == "\\N" else cell(raw) for raw in line.split("\t")] for line in lines]
+
+
 def whole_page(keys, row):
-    page = compiled.native.NewRows(item_builder(), "flow", lambda _: "digest")
+    page = NewRows(item_builder(), "flow", lambda _: "digest")
     assert page.add_rows(dict.fromkeys(keys, Settled(1, 0.0, "", True, False, row).pack()))
     return page
 
 
-@needs_compiled
 @settings(max_examples=laws.cases(100), deadline=None)
 @given(st.data(), st.lists(st.tuples(TEXTS | st.just("a/%2F"), TEXTS), min_size=1, max_size=3))
-def test_compiled_and_reference_give_the_same_text(data, keys):
+def test_each_cell_reads_as_the_text_of_its_value(data, keys):
     shapes = st.lists(st.sampled_from(sorted(COPY_COLUMNS.keys() - {"id", "part"})), unique=True, max_size=3)
     names = data.draw(shapes)
     orders = [data.draw(st.permutations(names) | st.just(names) | shapes) for _ in keys]
@@ -91,41 +103,56 @@ def test_compiled_and_reference_give_the_same_text(data, keys):
     all_names = ("id", "part", *names)
     columns = [None if COPY_COLUMNS[name].generated else COPY_COLUMNS[name] for name in all_names]
 
-    def text(routine, writes):
-        try:
-            return routine(writes, all_names, 2, columns)
-        except copying._NeedsJson:
-            return None
+    records = [write.data | write.key_data for write in plain]
+    written = [(name, column) for name, column in zip(all_names, columns, strict=True) if column is not None]
 
-    expected = text(copying.reference_copy_text, plain)
-    assert text(copying.compiled_copy_text, plain) == text(copying.compiled_copy_text, stored) == expected
+    def text(writes):
+        with suppress(copying._NeedsJson):
+            return copying.copy_text(writes, all_names, 2, columns)
+
+    expected = None
+    if all(row.keys() == set(names) for row in rows):
+        with suppress(copying._NeedsJson):
+            expected = [[copying._text(record[name], column) for name, column in written] for record in records]
+    assert text(plain) == text(stored)
+    assert (text(plain) and cells_in(text(plain))) == expected
     for name in COPY_COLUMNS:
-        found = packed.column_values(stored, name)
-        assert codec.pack(found) == codec.pack(packed.reference_column_values(plain, name))
+        assert codec.pack(column_values(stored, name)) == codec.pack([each.get(name) for each in records])
     assert {type(write) for write in stored} == {packed.PackedWrite}
     assert [write.key_data for write in stored] == [write.key_data for write in plain]
 
 
-@needs_compiled
-@pytest.mark.parametrize("items", [[], [0, 300], [-1], ["", 'a"\\', "NULL", "{é,}"], ["\t"], ["a"] * 20, ["a", None]])
-def test_compiled_and_reference_give_the_same_text_of_an_array(items):
+@pytest.mark.parametrize(
+    ("items", "literal"),
+    [([], "{}"), ([0, 300], '{"0","300"}'), ([-1], '{"-1"}'), (["\t"], '{"\t"}'), (["a", None], '{"a",NULL}'),
+     (["", 'a"\\', "NULL", "{é,}"], r'{"","a\"\\","NULL","{é,}"}'), (["a"] * 20, "{" + '"a",' * 19 + '"a"}')],
+)  # fmt: skip
+def test_the_text_of_an_array(items, literal):
     names = ("id", "part", "list")
     columns, writes = [COPY_COLUMNS[name] for name in names], packed_writes(["1/2"], [{"list": items}])
-    text = copying.compiled_copy_text(writes, names, 2, columns)
-    assert text == copying.reference_copy_text(writes, names, 2, columns)
+    assert cells_in(copying.copy_text(writes, names, 2, columns)) == [["1", "2", literal]]
 
 
-@needs_compiled
-@pytest.mark.parametrize("keys", [["1/20", "300/4"], ["1/0", "2/1"], ["1%2F2/3"], ["/5"], ["5/"]])
-def test_the_parts_of_a_pages_keys_are_read_without_making_its_writes(keys):
-    page, plain = whole_page(keys, {"a": 1}), list(whole_page(keys, {"a": 1}))
-    for name in "id", "part":
-        assert packed.plain_numbers(page, name) == packed.reference_plain_numbers(plain, name)
-        assert packed.column_values(page, name) == packed.reference_column_values(plain, name)
-    assert compiled.native.is_unread(page)
+@pytest.mark.parametrize(
+    ("keys", "name", "parts", "numbers"),
+    [
+        (["1/20", "300/4"], "id", ["1", "300"], [1, 300]),
+        (["1/20", "300/4"], "part", ["20", "4"], [20, 4]),
+        (["1/0", "2/1"], "part", ["0", "1"], None),
+        (["1%2F2/3"], "id", ["1/2"], None),
+        (["1%2F2/3"], "part", ["3"], [3]),
+        (["/5"], "id", [""], None),
+        (["/5"], "part", ["5"], [5]),
+        (["5/"], "id", ["5"], [5]),
+        (["5/"], "part", [""], None),
+    ],
+)
+def test_the_parts_of_a_pages_keys_are_read_without_making_its_writes(keys, name, parts, numbers):
+    page = whole_page(keys, {"a": 1})
+    assert (column_values(page, name), plain_numbers(page, name)) == (parts, numbers)
+    assert is_unread(page)
 
 
-@needs_compiled
 def test_an_undo_and_a_key_with_too_few_parts_are_not_packed():
     assert packed_writes(["a/b"], [{}], "undo-1") == packed_writes(["a"], [{}]) == [None]
 
@@ -229,16 +256,17 @@ def test_rows_of_a_table_that_is_read_are_copied_if_they_need_no_event(db, copie
     assert {(result.status, result.event is not None) for result in results} == {("ok", wants_event)}
 
 
-@needs_compiled
 @settings(max_examples=laws.cases(100), deadline=None)
 @given(st.lists(st.integers(-1, 10**20) | st.text("019 ²", min_size=1, max_size=3) | VALUES, max_size=2))
-def test_compiled_and_reference_find_the_same_numbers(cells):
+def test_plain_numbers_are_those_that_a_database_would_generate(cells):
     keys, rows = [f"{cell}/x" if type(cell) is int else "07/x" for cell in cells], [{"a": cell} for cell in cells]
-    stored = packed_writes(keys, rows)
+    stored, plain = packed_writes(keys, rows), [write.decoded() for write in packed_writes(keys, rows)]
     for name in "id", "part", "a", "absent":
-        plain = [write.decoded() for write in packed_writes(keys, rows)]
-        expected = packed.reference_plain_numbers(plain, name)
-        assert packed.plain_numbers(stored, name) == packed.plain_numbers(plain, name) == expected
+        texts = [str(write.record.get(name)) for write in plain]
+        numbers = plain_numbers(stored, name)
+        assert numbers == plain_numbers(plain, name)
+        assert (numbers is not None) == all(re.fullmatch("[1-9][0-9]{0,18}", text) for text in texts)
+        assert numbers is None or list(map(str, numbers)) == texts
 
 
 def test_arrays_of_a_domain_over_an_array_are_written_as_they_were_read(db):

@@ -1,4 +1,4 @@
-"""The compiled MSET of the Redis cache against its reference.  No server runs."""
+"""The compiled MSET of the Redis cache against `store`, which takes what it declines.  No server runs."""
 
 import pytest
 from hypothesis import given, settings
@@ -13,10 +13,7 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.redis import cache
 from crdtsync.hub.connectors.redis.client import pack
 from crdtsync.hub.connectors.redis.settings import RedisOptions
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.spec import Flow
-
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 
 FLOW = Flow("cache", "item", "out", resource="é:{key}:json", options=RedisOptions(mode="write-through"))
 TEXTS = st.text(max_size=5) | st.text("a'\"\\\n\0\x1f\x7f/", max_size=5) | st.just("x" * 700)
@@ -26,7 +23,7 @@ DATA = st.dictionaries(TEXTS | st.sampled_from(["id", 1]), VALUES, max_size=3)
 
 @settings(max_examples=laws.cases(200), deadline=None)
 @given(st.dictionaries(TEXTS, st.none() | DATA | DATA, max_size=4))
-def test_compiled_and_reference_pack_the_same_commands(records):
+def test_both_pack_the_same_commands(records):
     writes = [Write(key, {"id": key}, data or {}, data or {}, data is None) for key, data in records.items()]
     assert cache.packed_store(FLOW, writes) == [pack(command) for command in cache.store(FLOW, writes)]
 

@@ -6,7 +6,6 @@ from decimal import Decimal
 import pytest
 
 import crdtsync
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.start_answers import resolve_all
 from crdtsync.hub.operations.why import why
@@ -357,7 +356,6 @@ def test_records_end_up_settled(sites, is_dump):
     until(lambda: all(map(is_settled, sites.store.rows.packed(state.merged_prefix("stock"), ["1", "2", "3"]))))
 
 
-@pytest.mark.skipif(not compiled.AVAILABLE, reason="needs the compiled routines")
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_first_copy_into_an_empty_database_is_compiled(sites, monkeypatch, kind):
     staged, take = [], RecordReader.take

@@ -3,7 +3,6 @@
 import pytest
 
 from crdtsync.hub import Unavailable
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.operations import actions
 from crdtsync.hub.stages.outbound.ordered.finder import Finder
 from crdtsync.hub.store import state
@@ -70,7 +69,6 @@ def read_first_echoes(pair):
     pair.wait(0.5)
 
 
-@pytest.mark.skipif(not compiled.AVAILABLE, reason="The stages take every event for one with effects.")
 def test_no_delivery_waits_for_the_rest_of_an_echo(pair):
     connect(pair)
     pair.stall("stream/copy")

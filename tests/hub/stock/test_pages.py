@@ -9,7 +9,6 @@ import crdtsync.hub
 from crdtsync.hub import Event
 from crdtsync.hub.commerce.stock.movements import MovementReader
 from crdtsync.hub.commerce.stock.new_documents import NewDocuments
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.stages.commit.batches import Committer
@@ -144,7 +143,7 @@ def test_the_shortcuts_agree_with_the_general_path(systems, monkeypatch, kind, s
         expected = general.state()
         for part, found in quick.state().items():
             assert found == expected[part], part
-    assert taken["documents"] and taken["merges"] and (taken["rows"] or kind == "locations" or not compiled.AVAILABLE)
+    assert taken["documents"] and taken["merges"] and (taken["rows"] or kind == "locations")
 
 
 def selling(hub, systems):

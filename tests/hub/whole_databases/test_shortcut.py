@@ -4,11 +4,8 @@ from collections import Counter
 
 import pytest
 
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.stages.inbound.express import Express
 from tests.hub.whole_databases.copying import become_equal, cases, databases  # noqa: F401
-
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines take this shortcut")
 
 SCHEMA = """
     CREATE TYPE mood AS ENUM ('calm', 'cross');

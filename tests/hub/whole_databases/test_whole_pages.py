@@ -5,7 +5,6 @@ from collections import Counter
 import pytest
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.schema.tables import awaited_keys
 from crdtsync.hub.stages.commit import followers
@@ -19,8 +18,6 @@ from crdtsync.hub.stages.outbound.writer import Writer
 from tests.hub.helpers import until
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step  # noqa: F401
 from tests.hub.whole_databases.databases import has, status_of
-
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines take pages")
 
 ROWS = 300
 SCHEMA = (

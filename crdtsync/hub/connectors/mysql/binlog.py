@@ -15,11 +15,11 @@ from enum import IntEnum
 
 import zstandard
 
+from crdtsync.hub._native import mysql_log_events
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.database import Database, text_literal
 from crdtsync.hub.connectors.mysql.gtids import GtidSet, Intervals
 from crdtsync.hub.connectors.sql.borrower import silence_seconds
-from crdtsync.hub.kit import compiled
 from crdtsync.support.portable.sockets import is_readable
 
 HEADER = 19  # bytes of an event: its time, kind, server, size, end in the file and flags
@@ -160,10 +160,8 @@ class BinaryLog:
                 continue
             data, at = b"".join(self._chunks), 0
             while True:
-                if compiled.AVAILABLE and not parts:
-                    ordinary, at = compiled.native.mysql_log_events(
-                        data, at, zlib.crc32 if without_checksum.stop else None
-                    )
+                if not parts:
+                    ordinary, at = mysql_log_events(data, at, zlib.crc32 if without_checksum.stop else None)
                     yield from ordinary
                 if (end := at + 4) > len(data):
                     break

@@ -10,6 +10,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from crdtsync.hub._native import mysql_change_events
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.connectors.mysql import marks, row_events, statements
 from crdtsync.hub.connectors.mysql.binlog import FLAGS_AT, HEADER, KIND_AT, Kind
@@ -23,7 +24,7 @@ from crdtsync.hub.connectors.mysql.statements import Migration, Statement
 from crdtsync.hub.connectors.mysql.tables import Name
 from crdtsync.hub.connectors.mysql.transactions import BEGINNINGS, Beginning, Tally, beginning_of
 from crdtsync.hub.connectors.mysql.watch import Watch
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
 
 HELD_EVENTS, HELD_BYTES = 10_000, 8 << 20  # of one transaction.  A larger one is passed on before its commit
@@ -318,7 +319,7 @@ class Decoder:
         if layout.cascades:
             self._cascades.note_rows(layout.name, map(codec.unpack, rows), are_new=operation == "insert")
         resource, version = layout.sources[0].resource, transaction.version
-        self.events += compiled.native.mysql_change_events(
+        self.events += mysql_change_events(
             rows, resource, operation, changes.own == resource, transaction.beginning, version, PackedEvent
         )
         transaction.version += len(rows)

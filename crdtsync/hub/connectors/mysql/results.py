@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pymysql
 from pymysql.constants import CR
 
-from crdtsync.hub.kit import compiled
-
-if TYPE_CHECKING:
-    from crdtsync.hub._native import MySQLColumns
+from crdtsync.hub._native import MySQLColumns, mysql_result_rows
 
 RawRow = tuple[bytes | None, ...] | bytes  # its values, or all of them as a `MySQLColumns` has packed them
 
@@ -35,9 +32,9 @@ def row_groups(cursor: Any, packer: MySQLColumns | None) -> Iterator[tuple[list[
     """
     connection, result, columns = cursor.connection, cursor._result, len(cursor.description or ())
     while True:
-        if compiled.AVAILABLE and result.unbuffered_active and connection.open:
+        if result.unbuffered_active and connection.open:
             waiting, sequence = _waiting(connection), connection._next_seq_id
-            rows, size = compiled.native.mysql_result_rows(waiting, columns, sequence, packer)
+            rows, size = mysql_result_rows(waiting, columns, sequence, packer)
             connection._rfile.read(size)
             connection._next_seq_id = (connection._next_seq_id + len(rows)) % 256
             yield rows, size

@@ -10,20 +10,18 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from crdtsync.hub._native import MySQLColumns
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.mysql import details, values
 from crdtsync.hub.connectors.mysql.charsets import Charsets
 from crdtsync.hub.connectors.mysql.tables import QUOTED, Relation
 from crdtsync.hub.connectors.mysql.values import Parser
 from crdtsync.hub.connectors.sql.table_sources import TableSource
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.spec import Flow
-
-if TYPE_CHECKING:
-    from crdtsync.hub._native import MySQLColumns
 
 NUMBER_BITS = 20  # a transaction with more changes counts as several; see `Position.offset`
 
@@ -33,9 +31,9 @@ def version_at(count: int, offset: int) -> int:
 
 
 def compiled_columns(columns: Iterable[tuple[str, Parser | None, int, int, int, int, int]]) -> MySQLColumns | None:
-    """None without the compiled routines, and if a name is not valid text."""
+    """None if a name is not valid text."""
     with suppress(UnicodeError):
-        return compiled.native.MySQLColumns(codec.COMPILED, list(columns)) if compiled.AVAILABLE else None
+        return MySQLColumns(codec.COMPILED, list(columns))
     return None
 
 
@@ -61,10 +59,11 @@ class RowFormat:
     def parse(self, row: Sequence[bytes | None] | bytes) -> dict[str, Any]:
         """Further values after the columns are ignored.  Bytes are a row that `compiled` has packed."""
         packed = row if isinstance(row, bytes) else self.compiled and self.compiled.packed(row)
-        data: dict[str, Any] = codec.unpack(packed) if packed else self.reference_parse(row)
+        data: dict[str, Any] = codec.unpack(packed) if packed else self.parse_unusual(row)
         return data
 
-    def reference_parse(self, row: Sequence[Any]) -> dict[str, Any]:
+    def parse_unusual(self, row: Sequence[Any]) -> dict[str, Any]:
+        """Parse a row that `compiled` declines, since it is large or has a name or value that cannot be packed."""
         pairs = zip(self._parsers, row, strict=False)
         return {name: None if raw is None else parse(raw) for (name, parse), raw in pairs}
 
@@ -120,5 +119,5 @@ class Source(TableSource):
     def events(self, rows: Iterable[Sequence[bytes | None] | bytes], version: int) -> list[Event]:
         """For the rows of a scan, which stay packed where they can."""
         if self.plain and (columns := self.format.compiled):
-            return columns.read_events(rows, self.format.reference_parse, self.resource, version, PackedEvent)
+            return columns.read_events(rows, self.format.parse_unusual, self.resource, version, PackedEvent)
         return [self.event(self.format.parse(row), version) for row in rows]

@@ -11,6 +11,7 @@ from typing import Any
 import psycopg2
 from psycopg2 import errors
 
+from crdtsync.hub._native import parse_row
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors.postgres import paging, values
 from crdtsync.hub.connectors.postgres.database import Database
@@ -88,7 +89,7 @@ def _fill(db: Database, pager: paging.Pager, source: Source, events: list[Event]
     parsers = [(name, parser) for name, parser in table.parsers if name in names]
     for number, *texts, _ in rows:
         event = events[int(number)]
-        event.data = values.parse_row(parsers, texts) | event.data
+        event.data = parse_row(parsers, texts) | event.data
     return int(rows[-1][0]) + 1 if is_full else len(events)
 
 

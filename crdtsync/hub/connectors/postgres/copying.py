@@ -10,14 +10,13 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from crdtsync.hub._native import CopyText
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.relations import Column, Relation
 from crdtsync.hub.connectors.sql import quoted
-from crdtsync.hub.kit import compiled, jsontext
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.packed import first_of_new_rows
-
-ESCAPES = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 
 Columns = list[Column | None]  # None for one that is generated, and so left out
 
@@ -40,28 +39,17 @@ def copy_of(table: Relation, keys: list[str], writes: Sequence[Write]) -> Copy |
     if None in columns[: len(keys)]:
         return None
     try:
-        data = (compiled_copy_text if compiled.AVAILABLE else reference_copy_text)(writes, names, len(keys), columns)
+        data = copy_text(writes, names, len(keys), columns)
     except (_NeedsJson, UnicodeError):
         return None
     written = quoted(name for name, column in zip(names, columns, strict=True) if column is not None)
     return None if data is None else Copy(f"COPY {table.sql} ({written}) FROM STDIN", data)
 
 
-def compiled_copy_text(writes: Sequence[Write], names: tuple[str, ...], keys: int, columns: Columns) -> bytes | None:
-    parsers = jsontext.loads, datetime.fromisoformat
-    return compiled.native.CopyText(names, keys, columns, *parsers, _text, values.dumps).of(writes)
-
-
-def reference_copy_text(writes: Sequence[Write], names: tuple[str, ...], keys: int, columns: Columns) -> bytes | None:
+def copy_text(writes: Sequence[Write], names: tuple[str, ...], keys: int, columns: Columns) -> bytes | None:
     """The first `keys` names are those of the key.  None if a row has other names."""
-    lines, fields = [], set(names[keys:])
-    for write in writes:
-        if write.data.keys() != fields:
-            return None
-        row = write.data | write.key_data
-        texts = (_text(row[name], column) for name, column in zip(names, columns, strict=True) if column is not None)
-        lines.append("\t".join("\\N" if text is None else text.translate(ESCAPES) for text in texts) + "\n")
-    return "".join(lines).encode()
+    parsers = jsontext.loads, datetime.fromisoformat
+    return CopyText(names, keys, columns, *parsers, _text, values.dumps).of(writes)
 
 
 def _text(value: Any, column: Column) -> str | None:

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 import psycopg2
 from psycopg2 import errors
 
+from crdtsync.hub._native import column_values, plain_numbers
 from crdtsync.hub.connector import Problem, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import Drawn, Numbering, Span
@@ -26,7 +27,6 @@ from crdtsync.hub.connectors.postgres.own_rights import closed
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.rows import version_at
-from crdtsync.hub.kit.packed import column_values, plain_numbers
 from crdtsync.hub.spec import Flow
 
 STEPS_MAX = 200_000  # take about 50 ms

@@ -1,8 +1,7 @@
 """A parser for version 1 of the pgoutput protocol, which sends complete transactions in commit order.
 
-The manual describes the messages under "Logical Replication Message Formats".  If the hub's extension is built, its
-`simple_change` decodes the commonest changes in place of `Decoder._change`, and its `read_page` also decodes BEGIN and
-COMMIT.
+The manual describes the messages under "Logical Replication Message Formats".  The compiled `read_page` decodes
+BEGIN, COMMIT and the commonest changes, and gives all other messages to `Decoder.feed`.
 """
 
 from __future__ import annotations
@@ -16,13 +15,13 @@ from typing import Any
 
 import msgspec
 
+from crdtsync.hub import _native
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.migrations import Logged, present_names
 from crdtsync.hub.connectors.postgres.position import Commit
-from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_MAX, Source, lsn_of, version_at
+from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, Source, lsn_of
 from crdtsync.hub.connectors.postgres.shapes import Attribute
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.packed import PackedEvent
 
 EPOCH = 946_684_800  # PostgreSQL counts microseconds from 2000
@@ -36,8 +35,6 @@ NO_KEY = [""]  # in a mark.  No row shows this column, so earlier releases also 
 Limits = tuple[int, int, int]  # of a page: its messages, events and bytes
 
 _uint32 = struct.Struct(">I").unpack_from
-_uint64 = struct.Struct(">Q").unpack_from
-_begin = struct.Struct(">QqI").unpack_from
 _parse_mark = msgspec.json.Decoder(tuple[int, list[str], list[list[str]]]).decode
 
 
@@ -114,10 +111,8 @@ class _Transaction:
     mark: _Mark | None = None
 
 
-def reference_read_tuple(
-    message: bytes, at: int, columns: values.Columns, codec: str = ""
-) -> tuple[dict[str, Any], int]:
-    """The row at an offset, and where it ends.  An unchanged TOAST value is left out.  See `Decoder.codec`."""
+def _read_stored_tuple(message: bytes, at: int, columns: values.Columns, codec: str) -> tuple[dict[str, Any], int]:
+    """Read a row whose text the server has not converted, since `read_tuple` takes only UTF-8.  See `Decoder.codec`."""
     data: dict[str, Any] = {}
     at += 2
     for name, parser in columns:
@@ -144,10 +139,6 @@ def _require(message: bytes, size: int) -> None:
         raise ValueError("A row in the replication stream is cut off")
 
 
-read_tuple = compiled.native.read_tuple if compiled.AVAILABLE else reference_read_tuple
-simple_change = compiled.native.simple_change if compiled.AVAILABLE else None
-
-
 class Decoder:
     """Turns messages into `events`."""
 
@@ -165,7 +156,7 @@ class Decoder:
         self.attributes_of: Callable[[int], Sequence[Attribute]] = lambda _: ()  # a table now, by its OID
         self.codec = ""  # set while the server sends text as it is stored; see `Database.texts`
         self._slot, self._offset, self._parser = slot, lsn_offset, parser
-        self._layouts: dict[int, _Layout] = {}
+        self._tables: dict[int, _Layout] = {}
         self._relations: dict[int, bytes] = {}  # the last message about each table's layout
         self._transaction = _Transaction()
 
@@ -206,21 +197,15 @@ class Decoder:
         for message in self._relations.values():
             self._relation(message)
 
+    @property
+    def _layouts(self) -> dict[int, _Layout]:
+        """The tables whose changes `read_page` may decode by itself.  It takes only UTF-8."""
+        return {} if self.codec else self._tables
+
     def feed(self, message: bytes) -> None:
-        if simple_change is not None and not self.codec:
-            event = simple_change(message, self._layouts, self._transaction, PackedEvent)
-            if event is not None:
-                self.events.append(event)
-                return
+        """Decode a message that `read_page` has declined."""
         kind = message[0]
-        if kind == BEGIN:
-            commit, microseconds, number = _begin(message, 1)
-            self.lsn, self.in_transaction = max(self.lsn, commit), True
-            version = version_at(commit, self._offset)
-            self._transaction = _Transaction(str(number), EPOCH + microseconds / 1e6, version, version + NUMBER_MAX)
-        elif kind == COMMIT:
-            self.lsn, self.in_transaction = max(self.lsn, _uint64(message, 10)[0]), False
-        elif kind in OPERATIONS:
+        if kind in OPERATIONS:
             self._change(kind, message)
         elif kind == RELATION:
             self._relations[_uint32(message, 1)[0]] = message
@@ -229,14 +214,16 @@ class Decoder:
             self._mark(message)
         elif kind == TRUNCATE:
             self._truncate(message)
+        elif kind in (BEGIN, COMMIT):
+            raise ValueError("A BEGIN or COMMIT in the replication stream has the wrong size")
 
     def _change(self, kind: int, message: bytes) -> None:
         (oid,) = _uint32(message, 1)
-        layout = self._layouts.get(oid)
+        layout = self._tables.get(oid)
         if layout is None or (layout.source.outbox and kind != INSERT):
             return
         source, transaction, previous, old = layout.source, self._transaction, None, None
-        read = partial(reference_read_tuple, codec=self.codec) if self.codec else read_tuple
+        read = partial(_read_stored_tuple, codec=self.codec) if self.codec else _native.read_tuple
         data, end = read(message, 6, layout.columns)
         if message[5] != NEW:
             old = {name: data[name] for name in layout.identity if name in data} if message[5] == KEY_ONLY else data
@@ -286,10 +273,10 @@ class Decoder:
         (oid,) = _uint32(message, 1)
         schema, at = self._string(message, 5)
         name, at = self._string(message, at)
-        self._layouts.pop(oid, None)
+        self._tables.pop(oid, None)
         if (source := self._source_of(oid, schema, name)) is None:
             return None
-        layout = self._layouts[oid] = _Layout(source, [], [])
+        layout = self._tables[oid] = _Layout(source, [], [])
         self.has_new_layout = True
         at, logged, types = at + 3, [], []
         while at < len(message):
@@ -333,12 +320,12 @@ class Decoder:
 
     def _truncate(self, message: bytes) -> None:
         for (oid,) in struct.iter_unpack(">I", message[6:]):
-            if (layout := self._layouts.get(oid)) and not layout.source.outbox:
+            if (layout := self._tables.get(oid)) and not layout.source.outbox:
                 resource = layout.source.resource
                 self.gaps.append(Gap(f"The table {resource} was truncated.", "emptied", resource, self._transaction.id))
 
 
-def reference_read_page(
+def read_page(
     read: Callable[[], Any],
     waits: Callable[[], bool],
     decoder: Decoder,
@@ -350,37 +337,8 @@ def reference_read_page(
 
     `stored` is the LSN of the last page, or None if that page may not be on disk.  Returns whether the page is full
     and the next may be read before it is on disk.
+
+    After a message at a `confirmed` LSN, psycopg2 would answer a keepalive by confirming all that it has read.  The
+    rows of overlapping transactions are such messages, so a page ends there unless earlier transactions are on disk.
     """
-    messages_max, events_max, bytes_max = limits
-    feed, events, size = decoder.feed, decoder.events, 0
-    may_confirm = True
-    for _ in range(messages_max):
-        message = read()
-        if message is None:
-            if not waits():
-                return False
-            continue
-        feed(message.payload)
-        size += message.data_size
-        # After a message at a confirmed LSN, psycopg2 would answer a keepalive by confirming all that it has read.
-        # The rows of overlapping transactions are such messages, so earlier transactions must be on disk first.
-        may_confirm = message.data_start <= confirmed
-        if may_confirm and (stored is None or (events and decoder.lsn > stored)):
-            break
-        if len(events) >= events_max or size >= bytes_max:
-            break
-    return not may_confirm
-
-
-def read_page(
-    read: Callable[[], Any],
-    waits: Callable[[], bool],
-    decoder: Decoder,
-    confirmed: int,
-    stored: int | None,
-    limits: Limits,
-) -> bool:
-    """`reference_read_page`, compiled if the hub's extension is built."""
-    if compiled.AVAILABLE and not decoder.codec:
-        return compiled.native.read_page(read, waits, decoder, confirmed, stored, limits, _Transaction, PackedEvent)
-    return reference_read_page(read, waits, decoder, confirmed, stored, limits)
+    return _native.read_page(read, waits, decoder, confirmed, stored, limits, _Transaction, PackedEvent)

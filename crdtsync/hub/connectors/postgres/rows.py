@@ -12,12 +12,11 @@ from decimal import Decimal
 from functools import cached_property
 from typing import Any
 
+from crdtsync.hub._native import packed_events, read_events
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.sql.table_sources import TableSource
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.spec import Flow
 
@@ -89,17 +88,12 @@ class Source(TableSource):
 
     def scanned(self, rows: Iterable[Sequence[Any]], version: int) -> list[Event]:
         """`read`, for rows that may reach the store without being decoded.  Further columns are left out."""
-        if not (compiled.AVAILABLE and self.plain):
+        if not self.plain:
             return self.read([row[: len(self.table.parsers)] for row in rows], version)
-        return compiled.native.packed_events(self.resource, self.table.parsers, rows, version, PackedEvent)
+        return packed_events(self.resource, self.table.parsers, rows, version, PackedEvent)
 
     def read(self, rows: Iterable[Sequence[Any]], version: int, *, own: bool = False) -> list[Event]:
         """The events for rows that a query returned as text."""
-        resource, columns = self.resource, self.table.parsers
-        if compiled.AVAILABLE:
-            kind = PackedEvent if own else Event  # of the hub's own write, mostly only the changed columns are read
-            events = compiled.native.read_events(resource, columns, rows, version, own, kind)
-        else:
-            parsed = (values.parse_row(columns, texts) for texts in rows)
-            events = [Event(resource, data, version=version, current=True, own=own) for data in parsed]
+        kind = PackedEvent if own else Event  # of the hub's own write, mostly only the changed columns are read
+        events = read_events(self.resource, self.table.parsers, rows, version, own, kind)
         return events if self.plain else [self.complete(event) for event in events]

@@ -15,11 +15,12 @@ from types import NoneType
 from typing import Any
 from uuid import UUID
 
+from crdtsync.hub._native import array_literals
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.relations import Column, Relation
-from crdtsync.hub.kit import compiled, jsontext
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.json_null import EXACT_FORMS, JSON_NULL
 
 Rows = list[Mapping[str, Any]]  # the columns other than the key
@@ -59,10 +60,8 @@ def row_sets(
 
 def _compiled_arrays(table: Relation, names: tuple[str, ...], rows: Rows) -> dict[str, str] | None:
     """What `_array` gives for the columns that have only ordinary values, if all rows have just these names."""
-    if not compiled.AVAILABLE:
-        return None
     columns = [table.columns[name] for name in names]
-    literals = compiled.native.array_literals(rows, names, columns, jsontext.loads, values.dumps)
+    literals = array_literals(rows, names, columns, jsontext.loads, values.dumps)
     if literals is None:
         return None
     return {name: f"{text}::{table.columns[name].type}[]" for name, text in zip(names, literals, strict=True) if text}

@@ -9,10 +9,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+from crdtsync.hub._native import column_values, plain_numbers
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.postgres.relations import Column, Relation
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
-from crdtsync.hub.kit.packed import column_values, plain_numbers
 
 INTEGER = re.compile(r"\s*[-+]?[0-9]{1,100}\s*")
 

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import ROUND_HALF_UP, Context, Decimal
 from typing import Any
-from uuid import UUID
 
 import msgspec
 
-from crdtsync.hub.kit import compiled, jsontext, stand_ins
+from crdtsync.hub._native import parse_numeric, parse_uuid
+from crdtsync.hub.kit import jsontext, stand_ins
 from crdtsync.hub.kit.json_null import JSON_NULL, JsonText, parsed
 
 Parser = Callable[[str], Any]  # raises ValueError for what must stay text
@@ -27,11 +27,6 @@ NUMERIC_DIGITS_MAX = 1000  # of a column that has a scale
 INTERVAL = re.compile(r"P(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")
 ARRAY_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|([{}]|[^{},]+)', re.DOTALL)
 ESCAPE = re.compile(r"\\(.)", re.DOTALL)
-
-
-def parse_numeric(text: str) -> Decimal | str:
-    """NaN and Infinity stay text."""
-    return text if not text or text[-1] > "9" else Decimal(text)
 
 
 def interval(text: str) -> timedelta | str:
@@ -62,8 +57,8 @@ PARSERS: dict[int, Parser] = {  # by the type's OID
     **dict.fromkeys((1083, 1266), time.fromisoformat),
     **dict.fromkeys((1114, 1184), datetime.fromisoformat),
     1186: interval,
-    NUMERIC: compiled.native.parse_numeric if compiled.AVAILABLE else parse_numeric,
-    2950: compiled.native.parse_uuid if compiled.AVAILABLE else UUID,
+    NUMERIC: parse_numeric,  # NaN and Infinity stay text
+    2950: parse_uuid,
 }
 
 
@@ -90,14 +85,6 @@ def as_timestamp(text: str, digits: int, *, has_zone: bool) -> str:
     except (ValueError, OverflowError):  # such as "infinity"
         return text
     return str(moment.replace(tzinfo=UTC if has_zone else None))
-
-
-def reference_parse_row(columns: Columns, texts: Sequence[str | None]) -> dict[str, Any]:
-    """A row from the text of each column."""
-    return {name: parse(parser, text) for (name, parser), text in zip(columns, texts, strict=True)}
-
-
-parse_row = compiled.native.parse_row if compiled.AVAILABLE else reference_parse_row
 
 
 def _json_object(text: str) -> dict[str, Any]:

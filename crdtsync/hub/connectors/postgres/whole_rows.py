@@ -11,6 +11,7 @@ from typing import Any
 
 import psycopg2
 
+from crdtsync.hub._native import parse_row
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
@@ -197,7 +198,7 @@ class PostgresRows(SqlRows[Relation]):
     def data(self, table: Relation, resource: str, row: Row) -> dict[str, Any]:
         codec = self._db.unchecked_codec
         texts = [v.decode(codec, "surrogateescape") if type(v) is bytes else v for v in row] if codec else row
-        return values.parse_row(self.table_of(resource).parsers, texts)
+        return parse_row(self.table_of(resource).parsers, texts)
 
     # -- writing
 

@@ -23,6 +23,7 @@ from typing import Any
 import psycopg2
 from psycopg2 import errors
 
+from crdtsync.hub._native import column_values, ok_results, parse_row
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import ROW_EXISTS, ROW_MISSING
@@ -41,8 +42,7 @@ from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.connectors.sql.expectations import Expectations, with_stale
 from crdtsync.hub.connectors.sql.refusals import OK, Refused, Results, misfits, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
-from crdtsync.hub.kit import compiled
-from crdtsync.hub.kit.packed import column_values, first_of_new_rows
+from crdtsync.hub.kit.packed import first_of_new_rows
 from crdtsync.hub.spec import Flow
 
 # Find a batch's keys in the index and join them by hash, whatever the statistics say.  With those of a smaller or empty
@@ -366,7 +366,7 @@ class Writer:
         """Lock and read the rows of these writes, and return the edited columns of each that exists."""
         found = _by_index(self._look_up(transaction, batch, [self.all_columns], "FOR NO KEY UPDATE OF t"))
         expectations = Expectations(self.flow, partial(updates.fits, self.table))
-        rows = {index: values.parse_row(self.table.parsers, texts) for index, texts in found.items()}
+        rows = {index: parse_row(self.table.parsers, texts) for index, texts in found.items()}
         return {index: expectations.edited_columns(self.writes[index], row) for index, row in rows.items()}
 
     def _assign(self, transaction: Transaction, batch: list[int], left_alone: LeftAlone, stored: Stored) -> set[int]:
@@ -431,9 +431,7 @@ class Writer:
         are_placed = bool(stored) and self._places.keys() >= stored.keys()
         lsn = max(self._places.values()) if are_placed else transaction.query(f"SELECT {LOG_END}")[0][0]
         events = self.source.read(stored.values(), version_at(int(lsn), self.offset), own=True)
-        if compiled.AVAILABLE:
-            return compiled.native.ok_results(stored, events, Result)
-        return {index: Result("ok", "", event) for index, event in zip(stored, events, strict=True)}
+        return ok_results(stored, events, Result)
 
     def _history(self, transaction: Transaction, batch: list[int]) -> Results:
         table, writes, options = self.table, self.writes, self.flow.options

@@ -9,10 +9,11 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any
 
+from crdtsync.hub._native import packed_mset
 from crdtsync.hub.connector import Page, Write
 from crdtsync.hub.connectors.documents import PageSize, stored_event
 from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs, refused
-from crdtsync.hub.kit import compiled, jsontext
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 
 
@@ -55,9 +56,9 @@ def uses_mset(flow: Flow) -> bool:
 
 def packed_store(flow: Flow, writes: Sequence[Write]) -> list[bytes]:
     """The commands of `store`, packed.  A compiled pass packs the MSET, which spares copies of every record."""
-    if compiled.AVAILABLE and uses_mset(flow):
+    if uses_mset(flow):
         live = [write for write in writes if not write.deleted]
-        if live and (mset := compiled.native.packed_mset(live, *_around_key(flow), jsontext.dumps)):
+        if live and (mset := packed_mset(live, *_around_key(flow), jsontext.dumps)):
             if len(live) == len(writes):
                 return [mset]
             return [pack(remove(flow, [write for write in writes if write.deleted])), mset]

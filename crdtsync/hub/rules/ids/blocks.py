@@ -15,18 +15,16 @@ Such a row means exactly what its pairs would mean, each with `since` 0.  It nev
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from crdtsync.hub.kit import compiled
+from crdtsync.hub._native import split_keys
 
 SIZE = 50  # the stored rows depend on it, and `since` has to fit 63 bits in SQLite
 PAIRS_MIN = 4  # fewer get a row each, so that looking up one id reads few rows
 SINCE_MAX = -(1 << SIZE)  # of such a row.  The marks are above it
-NUMBERED = re.compile(r"(.+-)?(0|[1-9][0-9]{0,17})", re.DOTALL)
 
 Row = tuple[int, int, str]  # `id`, `since` and `hub_key`
 
@@ -66,15 +64,6 @@ class Block(NamedTuple):
         return f"{self.prefix}{id + self.distance}"
 
 
-def reference_split(keys: Iterable[str]) -> tuple[list[str], list[int]]:
-    """The prefixes and the numbers of keys such as `7` and `till-7`.  Any other key gets no prefix, and -1."""
-    found = list(map(NUMBERED.fullmatch, keys))
-    return [(each and each[1]) or "" for each in found], [int(each[2]) if each else -1 for each in found]
-
-
-split = compiled.native.split_keys if compiled.AVAILABLE else reference_split
-
-
 def ids_by_block(ids: Iterable[int]) -> dict[int, list[int]]:
     """By the first id of their block, all in ascending order."""
     found, ordered, at = {}, sorted(ids), 0
@@ -88,7 +77,7 @@ def ids_by_block(ids: Iterable[int]) -> dict[int, list[int]]:
 def keys_by_block(keys: Collection[str]) -> dict[str, list[tuple[str, int]]]:
     """By the `hub_key` of the rows that may have them, the keys that have a number, with that."""
     found = defaultdict(list)
-    for key, prefix, number in zip(keys, *split(keys), strict=True):
+    for key, prefix, number in zip(keys, *split_keys(keys), strict=True):
         found[prefix, number // SIZE].append((key, number))
     return {f"{prefix}{block * SIZE}+": some for (prefix, block), some in found.items() if block >= 0}
 
@@ -96,7 +85,7 @@ def keys_by_block(keys: Collection[str]) -> dict[str, list[tuple[str, int]]]:
 def packed(ids: Mapping[str, int]) -> list[Row]:
     """The rows for pairs that hold from the start.  `ids` are by key."""
     groups: dict[tuple[str, int, int, int], dict[str, int]] = defaultdict(dict)
-    for (key, id), prefix, number in zip(ids.items(), *split(ids), strict=True):
+    for (key, id), prefix, number in zip(ids.items(), *split_keys(ids), strict=True):
         groups[prefix, id // SIZE, number // SIZE, number - id][key] = id
     rows = []
     for (prefix, id_block, key_block, distance), some in groups.items():

@@ -12,13 +12,12 @@ from contextlib import suppress
 from operator import attrgetter
 from typing import Any
 
+from crdtsync.hub._native import column_values, split_keys
 from crdtsync.hub.config.ids import IdColumns
 from crdtsync.hub.connector import BrokenReference, Connector, Event, Result, Write
 from crdtsync.hub.connectors.numbering import ROW_MISSING
 from crdtsync.hub.connectors.sql import KEY_TAKEN, key_columns
-from crdtsync.hub.kit.packed import column_values
 from crdtsync.hub.rules.extension import RowMatcher
-from crdtsync.hub.rules.ids.blocks import split
 from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.rules.ids.loose import LooseReferences
 from crdtsync.hub.rules.ids.pairs import ID_MAX, Keys, Pair, Pairs
@@ -113,7 +112,7 @@ class Writer:
     def _read(self, writes: Sequence[Write]) -> None:
         self._writes = list(writes)
         self._own_keys = list(map(str, column_values(writes, self._table.id))) if self._own else []
-        self._prefixes, self._numbers = split(self._own_keys)
+        self._prefixes, self._numbers = split_keys(self._own_keys)
         for column in self._references:
             values = self._values[column] = column_values(writes, column)
             self._parents[column] = [None if value is None else str(value) for value in values]

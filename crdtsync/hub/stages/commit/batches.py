@@ -9,7 +9,7 @@ from itertools import chain, repeat
 from typing import TYPE_CHECKING, TypeVar
 
 from crdtsync import errors
-from crdtsync.hub.kit import compiled
+from crdtsync.hub._native import CreatedBatch, has_value_of
 from crdtsync.hub.kit.deep_values import MAY_NEST, for_map
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.records.work import Work
@@ -27,7 +27,6 @@ from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
     from crdtsync import Consumer
-    from crdtsync.hub._native import CreatedBatch
 
 BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last part and the change log come on top
 COPIED_BATCH_BYTES = 1 << 20  # if a copy of the rows comes on top too
@@ -218,15 +217,6 @@ class Committer:
             for key, packed in kept.items():
                 bucket.lwwregister(key).set(packed)
         return cleared
-
-
-def reference_has_value_of(records: Iterable[Updates], kinds: Iterable[type]) -> bool:
-    """Whether a field of any record has exactly one of these types.  A record in the store's encoding has none."""
-    values = chain.from_iterable(each.values() for each in records if not isinstance(each, bytes))
-    return not set(kinds).isdisjoint(map(type, values))
-
-
-has_value_of = compiled.native.has_value_of if compiled.AVAILABLE else reference_has_value_of
 
 
 def _of(followers: dict[str, T], work: Work) -> list[T]:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec import Raw, Struct
 
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub._native import CreatedBatch, settled_columns
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
@@ -18,9 +19,6 @@ from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.links.edit import EchoedEdit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.copies import Copy, Head
-
-if TYPE_CHECKING:
-    from crdtsync.hub._native import CreatedBatch
 
 PackedRows = dict[str, bytes | None]  # by key; None deletes a row
 Updates = dict[str, Any] | bytes  # of a map's fields.  Bytes are a dict in the store's encoding; see `update_many`
@@ -71,17 +69,7 @@ def _counted(rows: PackedRows, updates: Mapping[str, Updates]) -> tuple[int, int
     return sum(map(len, filter(None, rows.values()))), sum(map(len, map(field_names, updates.values())))
 
 
-def reference_settled_columns(
-    keys: list[str], rows: PackedRows, updates: Mapping[str, Updates | None], row_prefix: str, map_prefix: str
-) -> tuple[PackedRows, dict[str, Updates], int, int]:
-    """The rows and the updates of some records by their keys in the store, and then what a part has `counted`."""
-    named_rows = {row_prefix + key: rows[key] for key in keys}
-    named_updates = {map_prefix + key: values for key in keys if (values := updates[key])}
-    return named_rows, named_updates, *_counted(named_rows, named_updates)
-
-
 _decode_names = codec.decoder(dict[str, Raw])
-settled_columns = compiled.native.settled_columns if compiled.AVAILABLE else reference_settled_columns
 
 
 def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:

@@ -7,10 +7,10 @@ results as `records.py` and the merge stage, which take whatever it leaves.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from crdtsync.hub._native import SettledReader
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit import trace_context as context
 from crdtsync.hub.mapping.pages import Finding, Invalid
 from crdtsync.hub.mapping.validation import Validator
@@ -21,9 +21,6 @@ from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.stages.merge.policies import is_plain
 from crdtsync.hub.store.links.edit import IGNORED, moved
 from crdtsync.hub.store.logs.change_log import PackedChange, PackedCreation
-
-if TYPE_CHECKING:
-    from crdtsync.hub._native import SettledReader
 
 
 class SettledEdits:
@@ -56,7 +53,7 @@ class SettledEdits:
             records.record(key)  # the routine leaves expanded records alone
         self._has_rivals = self._route.two_way or len(records.layout.links) > 1
         is_valid = partial(self._is_valid, work) if self._validator.needed else None
-        return compiled.native.SettledReader(
+        return SettledReader(
             records.settled, self, records.maps, records.changes, is_valid, next_version(0, work.clock.time())
         )
 

@@ -10,12 +10,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import xxhash
 
+from crdtsync.hub import _native
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.mapping.pages import Origin, Outcome
 from crdtsync.hub.mapping.stage import FlowMapping
@@ -31,9 +32,6 @@ from crdtsync.hub.stages.edits.stage import shortcut_of
 from crdtsync.hub.stages.inbound.arrivals import CLOCK_AHEAD_MAX
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import PAGE_BYTES_MAX
-
-if TYPE_CHECKING:
-    from crdtsync.hub._native import ColumnReader
 
 
 class FlowCounts(NamedTuple):
@@ -55,7 +53,7 @@ class Way(NamedTuple):
     """A flow that has plain columns."""
 
     flow: Flow
-    columns: ColumnReader
+    columns: _native.ColumnReader
     reader: RecordReader
 
 
@@ -83,7 +81,7 @@ class Express:
         ways, columns = self._ways_for(origin)
         if not ways or origin.follows_failure or type(events) is not list:
             return Taken(range(len(events)))
-        express = compiled.native.Express(codec.COMPILED, PackedEvent, columns, xxhash.xxh3_64_hexdigest, origin)
+        express = _native.Express(codec.COMPILED, PackedEvent, columns, xxhash.xxh3_64_hexdigest, origin)
         express.find_keys(events, origin.received + CLOCK_AHEAD_MAX)
         used = [(ways[resource], lane) for resource, lane in express.lanes.items() if lane.keys]
         for way, lane in used:
@@ -112,7 +110,7 @@ class Express:
         is_due = any(any(each.settled.due.values()) for each in work.entities.values() if each.settled is not None)
         return Taken(left, express.entries, counts, bool(left) or is_due or any(lane.applied for _, lane in used))
 
-    def _ways_for(self, origin: Origin) -> tuple[dict[str, Way], dict[str, ColumnReader]]:
+    def _ways_for(self, origin: Origin) -> tuple[dict[str, Way], dict[str, _native.ColumnReader]]:
         """Both by resource."""
         if origin.kind == "stream" and not origin.flow:
             return self._streamed, self._streamed_columns
@@ -126,7 +124,7 @@ def _hold_creations(records: EntityWork, flow: Flow, *, are_all_new: bool) -> No
     if records.settled is not None and not (records.layout.copies or records.layout.own_link):
         prefixes = records.prefix, f"{records.entity}:"
         keeps_rows = bool(records.layout.writers) or not are_all_new
-        records.settled.created = compiled.native.Created(flow.link, *prefixes, BATCH_BYTES, PAGE_BYTES_MAX, keeps_rows)
+        records.settled.created = _native.Created(flow.link, *prefixes, BATCH_BYTES, PAGE_BYTES_MAX, keeps_rows)
 
 
 def _share_links(work: Work, flow: Flow, page: Page, created: bytearray) -> None:

@@ -7,23 +7,19 @@ several moved ledgers, locations, or a level that something else has changed.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub._native import LedgerRows
+from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records.merged import VERSION_STEP, next_version
 from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.stages.merge.ledgers import COUNT_SLACK
 from crdtsync.hub.store.logs.change_log import PackedChange
 
-if TYPE_CHECKING:
-    from crdtsync.hub._native import LedgerRows
-
 
 class MovedRows:
     def __init__(self, fields: Fields, ledgers: frozenset[str]) -> None:
         """`ledgers` are those that are no location."""
-        self._least = {name: fields.entity.fields[name].min for name in ledgers} if compiled.AVAILABLE else {}
+        self._least = {name: fields.entity.fields[name].min for name in ledgers}
 
     def merge(self, work: Work, records: EntityWork) -> None:
         """Take the records that it can merge out of `records.moved`."""
@@ -45,6 +41,6 @@ class MovedRows:
     def _ledgers(self, now: float) -> dict[str, LedgerRows]:
         versions = next_version(0, now), VERSION_STEP
         return {
-            name: compiled.native.LedgerRows(codec.COMPILED, name, least, now, versions, COUNT_SLACK, PackedChange)
+            name: LedgerRows(codec.COMPILED, name, least, now, versions, COUNT_SLACK, PackedChange)
             for name, least in self._least.items()
         }

@@ -15,8 +15,8 @@ from collections import deque
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
+from crdtsync.hub._native import unchanged_since
 from crdtsync.hub.config.routes import Route, consumer_name
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.records.stored import read_version
 from crdtsync.hub.stages.commit.followers import FlowFollower, Page
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -268,8 +268,8 @@ class LatestChanges:
     def _latest(self, changes: list[ChangedRecord]) -> list[str]:
         """The keys of those changes that are still their record's last.  A later change delivers any other record."""
         rows = self._store.rows.packed(state.merged_prefix(self._cursor.entity), [change.key for change in changes])
-        if compiled.AVAILABLE and not self._awaited:
-            keys = compiled.native.unchanged_since(changes, rows, read_version)
+        if not self._awaited:
+            keys = unchanged_since(changes, rows, read_version)
             if len(keys) == len(changes):
                 return keys
         return [change.key for change, row in zip(changes, rows, strict=True) if self._is_due(change, row)]

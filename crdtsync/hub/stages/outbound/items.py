@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from crdtsync.hub._native import ItemBuilder
 from crdtsync.hub.connector import Write
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedWrite
 from crdtsync.hub.kit.spelling import EMPTY_KEY
 from crdtsync.hub.mapping.mapper import Mapper
@@ -15,16 +16,13 @@ from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.logs import undo_log
 
-if TYPE_CHECKING:
-    from crdtsync.hub._native import ItemBuilder
-
 
 def compiled_builder(mapper: Mapper) -> ItemBuilder | None:
     """For one batch of a flow that writes plain columns, what builds the items of settled records."""
-    if not compiled.AVAILABLE or (columns := mapper.writing_columns()) is None:
+    if (columns := mapper.writing_columns()) is None:
         return None
     types = Write, Item, PackedWrite, PackedItem
-    return compiled.native.ItemBuilder(
+    return ItemBuilder(
         codec.COMPILED, codec.unpack, columns.key, columns.fields, mapper.sends, types, undo_log.ID_PREFIX, EMPTY_KEY
     )
 

@@ -8,11 +8,11 @@ from functools import partial
 
 from xxhash import xxh3_64_hexdigest
 
+from crdtsync.hub._native import NewRows
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.spelling import EMPTY_KEY, plain_form
 from crdtsync.hub.mapping.pages import Invalid, Item, Plan
 from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged, Published
@@ -117,7 +117,7 @@ class OneWay:
             return None
         if (builder := compiled_builder(self._mapper)) is None:
             return None
-        rows = compiled.native.NewRows(builder, self._id, xxh3_64_hexdigest)
+        rows = NewRows(builder, self._id, xxh3_64_hexdigest)
         return rows if all(rows.add_changes(page.packed_changes()) for page in pages) else None
 
     def _planned(self, key: str, row: bytes | None, extra: int, force: bool) -> Item | None:

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 
 from xxhash import xxh3_64_hexdigest
 
+from crdtsync.hub._native import NewRows
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Write
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.stages.commit.followers import Page
@@ -66,7 +66,7 @@ class PageCreations:
         columns = self._route.mapper.writing_columns()
         if builder is None or columns is None or columns.fields is not None:
             return None
-        rows = compiled.native.NewRows(builder, creations.id, xxh3_64_hexdigest)
+        rows = NewRows(builder, creations.id, xxh3_64_hexdigest)
         return rows if all(map(rows.add_rows, pages)) else None
 
     def confirm(self, planned: PlannedPages, pages: Sequence[Page]) -> list[str]:

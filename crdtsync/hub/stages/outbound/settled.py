@@ -7,13 +7,13 @@ same results as `two_way.py`, which takes whatever they leave.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from xxhash import xxh3_64_hexdigest
 
+from crdtsync.hub._native import SettledWriter, has_key_data
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.spelling import EMPTY_KEY
 from crdtsync.hub.mapping.large import LargeRecord
 from crdtsync.hub.mapping.pages import Invalid, Item
@@ -23,9 +23,6 @@ from crdtsync.hub.records.work import EntityWork
 from crdtsync.hub.stages.outbound.items import compiled_builder, item_for_intent
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.links.intent import Creations, Intent
-
-if TYPE_CHECKING:
-    from crdtsync.hub._native import SettledWriter
 
 
 class SettledWrites:
@@ -45,7 +42,7 @@ class SettledWrites:
     def writer(self, records: EntityWork) -> SettledWriter | None:
         if records.settled is None or self._is_dry_run:
             return None
-        return compiled.native.SettledWriter(records.settled, self, compiled_builder(self._route.mapper))
+        return SettledWriter(records.settled, self, compiled_builder(self._route.mapper))
 
     def item_for(self, key: str, row: bytes, intent: Intent, ref: Any) -> Item | None:
         """For a flow that has no compiled builder."""
@@ -78,7 +75,7 @@ class SettledWrites:
 
     def kept_its_key(self, item: Item, event: Event) -> bool:
         """Whether the returned record certainly has the key as it was written.  It decodes nothing else."""
-        return self._is_symmetric and compiled.AVAILABLE and compiled.native.has_key_data(event, item.write.key_data)
+        return self._is_symmetric and has_key_data(event, item.write.key_data)
 
     def is_stored_unchanged(self, item: Item, event: Event) -> bool:
         """Whether the record that the system has returned has an item's values, and not its own form of them."""

@@ -8,9 +8,10 @@ from collections.abc import Iterator, Sequence
 
 from xxhash import xxh3_64_hexdigest
 
+from crdtsync.hub._native import Express
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.mapping.mapper import Mapper
@@ -58,7 +59,7 @@ class Splitter:
         if self._columns is None:
             return ()
         readers, origin = {"": self._columns}, Origin("stream", 0)
-        express = compiled.native.Express(codec.COMPILED, PackedEvent, readers, xxh3_64_hexdigest, origin)
+        express = Express(codec.COMPILED, PackedEvent, readers, xxh3_64_hexdigest, origin)
         express.find_keys(events, math.inf)
         return [key for lane in express.lanes.values() for key in lane.keys]
 

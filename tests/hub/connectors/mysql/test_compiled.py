@@ -1,4 +1,4 @@
-"""The routines of native/hub_mysql.pxi give what their references give, or leave the bytes to them."""
+"""The routines of native/hub_mysql.pxi give what the parsers of the columns give, or leave the bytes to them."""
 
 import random
 import struct
@@ -9,17 +9,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from crdtsync.hub.connectors.mysql import tables, values
+from crdtsync.hub._native import mysql_log_events, mysql_result_rows
+from crdtsync.hub.connectors.mysql import binlog, results, rows, tables, values
 from crdtsync.hub.connectors.mysql.charsets import Charsets
 from crdtsync.hub.connectors.mysql.row_events import BODY_AT, PLAIN, RowReader
 from crdtsync.hub.connectors.mysql.rows import compiled_columns
 from crdtsync.hub.connectors.mysql.table_maps import LoggedColumn, Type
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
 from tests.hub.connectors.mysql.support import ITEMS, flow, scan
 from tests.hub.connectors.mysql.test_values import OF_MARIADB, OF_MYSQL, VALUES, exactly
-
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="the hub's routines are not compiled")
 
 LOGGED = [
     *(LoggedColumn(kind, b"", unsigned=sign) for kind in (Type.TINY, Type.INT24, Type.LONGLONG) for sign in (0, 1)),
@@ -91,7 +90,7 @@ def test_every_day_of_a_time_stamp():
     assert takes_alike(reader_of(LoggedColumn(Type.TIMESTAMP2, b"\0")), event_of(body))
 
 
-def test_an_update_of_a_compared_column_is_left_to_the_reference():
+def test_an_update_of_a_compared_column_is_left_to_the_parsers():
     reader = reader_of(*[LoggedColumn(Type.TINY, b"")] * 2, compared={"c0"})
     assert takes_alike(reader, event_of(bytes([0, 1, 2, 2, 1]), is_update=True))
     assert not takes_alike(reader, event_of(bytes([0, 1, 2, 0, 3, 2]), is_update=True))
@@ -113,14 +112,14 @@ def test_any_text_in_a_result(kind):
 
 
 def test_only_whole_and_ordinary_packets_are_taken():
-    row, cut_rows = b"\1a\xfb\xfc\0\1" + b"x" * 256, compiled.native.mysql_result_rows
+    row, cut_rows = b"\1a\xfb\xfc\0\1" + b"x" * 256, mysql_result_rows
     data = packet(row, 255) + packet(row, 0)
     assert cut_rows(data, 3, 255) == ([(b"a", None, b"x" * 256)] * 2, len(data))
     assert {cut_rows(data[:size], 3, 255)[1] for size in range(len(data))} == {0, len(data) // 2}
     for other in packet(row, 2), packet(b"\xfe\0\0\2\0", 1), packet(b"\xff\1\1", 1), packet(row[:-1], 1):
         assert cut_rows(data + other, 3, 255)[1] == len(data)
 
-    event, cut_events = event_of(b"rows"), compiled.native.mysql_log_events
+    event, cut_events = event_of(b"rows"), mysql_log_events
     data = packet(b"\0" + event + struct.pack("<I", zlib.crc32(event)))
     assert cut_events(data * 3, len(data), zlib.crc32) == ([event] * 2, 3 * len(data))
     assert cut_events(data, 0, None) == ([data[5:]], len(data))
@@ -128,7 +127,7 @@ def test_only_whole_and_ordinary_packets_are_taken():
         assert cut_events(data + other, 0, zlib.crc32) == ([event], len(data))
 
 
-def test_the_events_of_a_server_are_the_same_without_the_routines(site, monkeypatch):
+def test_the_events_of_a_server_are_the_same_if_the_routines_decline_them(site, monkeypatch):
     types = VALUES | (OF_MARIADB if site.is_mariadb else OF_MYSQL)
     definitions = ", ".join(f"c{number} {kind}" for number, kind in enumerate(types))
     site.run(f"CREATE TABLE kinds (id int PRIMARY KEY, {definitions}, n int); {ITEMS}")
@@ -146,7 +145,9 @@ def test_the_events_of_a_server_are_the_same_without_the_routines(site, monkeypa
 
     packed = read()
     assert [type(event) for event in packed] == [PackedEvent] * 3012
-    monkeypatch.setattr(compiled, "AVAILABLE", False)
+    monkeypatch.setattr(binlog, "mysql_log_events", lambda data, at, checksum: ([], at))
+    monkeypatch.setattr(results, "mysql_result_rows", lambda *_: ([], 0))
+    monkeypatch.setattr(rows, "MySQLColumns", lambda *_: None)
     for ours, reference in zip(packed, read(), strict=True):
         assert type(reference) is not PackedEvent and exactly(ours.data) == exactly(reference.data)
         ours.time = reference.time  # its fraction is that of the arrival

@@ -2,12 +2,11 @@
 
 import pytest
 
+from crdtsync.hub._native import packed_events, parse_row
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent, event_row
-
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines pack rows")
 
 STAMPS = ["2024-02-29 03:04:05", "0001-01-01 00:00:00.5", "9999-12-31 23:59:59.999999", "2024-01-01 00:00:00.000120"]
 TEXTS = {  # by the type's OID
@@ -25,14 +24,14 @@ TEXTS = {  # by the type's OID
 
 
 def scanned(columns, rows):
-    return compiled.native.packed_events("t", columns, rows, 7, PackedEvent)
+    return packed_events("t", columns, rows, 7, PackedEvent)
 
 
 @pytest.mark.parametrize("oid", TEXTS)
 def test_a_packed_row_has_the_bytes_of_the_parsed_one(oid):
     columns, rows = [("a", values.PARSERS.get(oid)), ("b", None)], [(text, None) for text in TEXTS[oid]]
     packed = [event_row(event)[1] for event in scanned(columns, rows)]
-    assert packed == [codec.pack(values.reference_parse_row(columns, row)) for row in rows]
+    assert packed == [codec.pack(parse_row(columns, row)) for row in rows]
 
 
 @pytest.mark.parametrize("text", ["\udcff", "x" * 70_000], ids=["not Unicode", "large"])

@@ -8,8 +8,9 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
+from crdtsync.hub._native import parse_row
 from crdtsync.hub.connector import Result
-from crdtsync.hub.connectors.postgres import ids, updates, values
+from crdtsync.hub.connectors.postgres import ids, updates
 from crdtsync.hub.connectors.postgres.at_once.script import Script, requirement
 from crdtsync.hub.connectors.postgres.at_once.sequences import advancing_sql
 from crdtsync.hub.connectors.postgres.database import USUAL_PLANS
@@ -161,7 +162,7 @@ class MultisetScript(TableScript):
             script.statements.append(f"WITH t AS ({insertion}) SELECT {self._keeping_rows('0')} FROM t")
 
     def results(self) -> list[Result]:
-        stored = (values.parse_row(self.table.parsers, row[2:]) for row in self._stored)
+        stored = (parse_row(self.table.parsers, row[2:]) for row in self._stored)
         return self._multiset.results_of_first_copies(self.writes, stored)
 
 

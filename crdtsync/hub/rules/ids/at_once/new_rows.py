@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from crdtsync.hub._native import split_keys
 from crdtsync.hub.connectors.sql.drawing_ahead import Demand, Supply
 from crdtsync.hub.connectors.sql.single_requests import NeedsSteps
 from crdtsync.hub.rules.ids.at_once.drafts import Draft
 from crdtsync.hub.rules.ids.at_once.excerpts import Excerpt
-from crdtsync.hub.rules.ids.blocks import split
 from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.rules.ids.original_ids import SAMPLES
 from crdtsync.hub.rules.ids.tables import Tables
@@ -27,7 +27,7 @@ class NewRows:
         self._is_generated = entity in tables.generated
         self._draft_of = {key: draft for draft in drafts for key in draft.new}
         self._earlier = {key: earlier[key] for key in self._draft_of if key in earlier}
-        numbers = dict(zip(self._draft_of, split(list(self._draft_of))[1], strict=True))
+        numbers = dict(zip(self._draft_of, split_keys(list(self._draft_of))[1], strict=True))
         self.lacking = sorted(numbers, key=numbers.__getitem__)  # neighbouring keys get neighbouring ids
         self.drawn: dict[str, DrawnId] = {}  # by key
         self._supply: Supply | None = None
