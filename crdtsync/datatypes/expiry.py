@@ -27,14 +27,14 @@ from typing import Any, NamedTuple, cast
 
 from msgspec import DecodeError, Struct, msgpack
 
-from crdtsync.datatypes import lwwregister, orset, sortedset
+from crdtsync.datatypes import lwwregister, orset, pncounter, sortedset
 from crdtsync.datatypes.map import REMOVE as REMOVE_FIELD
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import BatchTooLarge, Overloaded
 from crdtsync.kernels import CELL, VALUES, row_dead, row_kind, row_latest, row_payloads, values_set
 from crdtsync.rows import times, values
-from crdtsync.rows.keys import Place, parse
+from crdtsync.rows.keys import Place, object_prefix, parse
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import (
     VALUE,
@@ -108,7 +108,9 @@ def clearing(scope: bytes) -> Restart:
 
 def can_be_kept(scope: bytes, rowkey: bytes, image: bytes) -> bool:
     """Return whether a row is live, and of the contents that a renewal keeps although another node has removed them."""
-    return row_kind(image) != CELL and rowkey != scope + lwwregister.CODE and not row_dead(image)
+    if row_kind(image) == CELL and not object_prefix(rowkey).endswith(pncounter.CODE):
+        return False
+    return rowkey != scope + lwwregister.CODE and not row_dead(image)
 
 
 def read_restart(rowkey: bytes) -> Restart | None:

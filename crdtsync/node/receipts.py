@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 from crdtsync.datatypes import pncounter, uploads
 from crdtsync.datatypes.uploads import RECEIPTS, REQUESTS, RequestReceipt, Step, Trace
 from crdtsync.kernels import row_cell, row_cell_value
-from crdtsync.node.light.duplicates import put_trace
 from crdtsync.rows import keys, request_ids, values
 from crdtsync.rows.amounts import STEP_MAX
 from crdtsync.rows.txn import put_value, remove_below
@@ -54,7 +53,7 @@ def run_once(store: Store, bucket: str, request: Request, run: Callable[[Txn], o
     if store.identity.cluster() and (steps := _steps(txn)):
         trace = uploads.encode(Trace(now_ms, False, steps, []))
         if len(trace) <= min(TRACE_BYTES_MAX, store.config.cluster.value_bytes_max):
-            put_trace(store, txn, write, trace)
+            store.traces.put(txn, write, trace)
     return False
 
 

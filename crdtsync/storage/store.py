@@ -45,6 +45,7 @@ from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.table.kv import MemoryMap, OrderedMap
 from crdtsync.storage.table.lmdb_copy import clean_up
 from crdtsync.storage.table.lmdb_kv import LmdbMap
+from crdtsync.storage.traces import Traces
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.util.sidefile import SideFile
 from crdtsync.storage.wal.disk import Disk, MemoryDisk
@@ -81,7 +82,8 @@ class Store:
 
         self.packer = packer = Packer(core.actors, core.config)
         self.deltas = DeltaReader(core, catalog, packer)
-        self.leftovers = Leftovers(core, writes)
+        self.traces = Traces(core, identity)
+        self.leftovers = Leftovers(core, writes, self.traces)
         self.applier = applier = DeltaApplier(core, catalog, identity, self.leftovers)
         self.staging = staging = SnapshotStaging(core, catalog, identity, applier, checkpointer)
         self.resync = Resync(core, staging, packer)

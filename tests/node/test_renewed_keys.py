@@ -3,9 +3,10 @@
 import pytest
 
 from tests.node.test_renewals import QUICK, quick_rounds, set_ahead  # noqa: F401
+from tests.system.integration.waiting import until
 
 
-def mistaken(crdtsync_cluster, monkeypatch, way="renewal", before_expiry=lambda cart: None):
+def mistaken(crdtsync_cluster, monkeypatch, way="renewal", before_expiry=lambda cart: None, counted=(0, 0)):
     """Return a cluster, a node at which "cart" is alive, and one that is cut off and sees it as expired."""
     if way.startswith("edge"):
         cluster = crdtsync_cluster(1, **QUICK)
@@ -17,6 +18,8 @@ def mistaken(crdtsync_cluster, monkeypatch, way="renewal", before_expiry=lambda 
     cart.update({"owner": "ada", "note": "old"})
     cart.orset("items").update({"jam", "tea"})
     cart.ledger("paid").post("first", 5)
+    for node, amount in zip((right, wrong), counted, strict=True):
+        node.map("cart").pncounter("count").increment(amount)
     right.expire("cart", 100)
     cluster.wait_converged()
     cluster.partition(0)
@@ -77,3 +80,43 @@ def test_a_deadline_that_the_writer_has_shortened_ends_the_key(crdtsync_cluster,
     wrong.expire("cart", 0)
     wrong.map("cart").update({"user": "bob"})
     assert healed(cluster, monkeypatch) == {"user": "bob"}
+
+
+@pytest.mark.parametrize("way", ["renewal", "snapshot", "edge renews", "fast clock", "edge with a fast clock"])
+def test_a_counter_keeps_its_amounts(crdtsync_cluster, monkeypatch, way):
+    cluster, right, wrong = mistaken(crdtsync_cluster, monkeypatch, way, counted=(5, -2))
+    right.map("cart").pncounter("count").increment(100)
+    wrong.map("cart").pncounter("count").increment(10)
+    assert wrong.get("cart") == {"count": 10}
+    assert healed(cluster, monkeypatch)["count"] == 113
+
+
+@pytest.mark.parametrize("then", [0, 1])
+def test_a_counter_that_was_reset_before_the_deadline_gets_nothing_of_the_resetter_back(
+    crdtsync_cluster, monkeypatch, then
+):
+    def reset(cart):
+        cart.pncounter("count").reset()
+        cart.pncounter("count").increment(then)
+
+    cluster, _, wrong = mistaken(crdtsync_cluster, monkeypatch, before_expiry=reset, counted=(5, 200))
+    wrong.map("cart").pncounter("count").increment(10)
+    assert healed(cluster, monkeypatch)["count"] == 10
+
+
+def test_a_counter_that_two_nodes_keep_counts_once(crdtsync_cluster, monkeypatch):
+    cluster = crdtsync_cluster(3, **QUICK)
+    wrong, *others = cluster
+    wrong.pncounter("visits").increment(5)
+    wrong.expire("visits", 100)
+    cluster.wait_converged()
+    cluster.partition(0)
+    for each in others:
+        each.expire("visits", 9000)
+    set_ahead(wrong, monkeypatch, 200)
+    wrong.pncounter("visits").increment()
+    monkeypatch.undo()
+    cluster.heal()
+    until(lambda: [each.pncounter("visits").value for each in cluster] == [6] * 3)
+    cluster.wait_converged(30)
+    assert [each.pncounter("visits").value for each in cluster] == [6] * 3

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
+from crdtsync.datatypes.uploads import TRACES
 from crdtsync.devtools.sim import models
 from crdtsync.devtools.sim.checkers import Checkers
 from crdtsync.devtools.sim.disk import SimCrash
@@ -17,7 +18,10 @@ from crdtsync.devtools.sim.history import Change, Dot
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.workload import RecordingTxn
 from crdtsync.devtools.sim.world import Violation
-from crdtsync.kernels import row_dead, row_live_dots
+from crdtsync.kernels import CELL, row_dead, row_kind, row_live_dots
+from crdtsync.rows.keys import object_prefix
+from crdtsync.rows.txn import first_live
+from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.txn import Txn
 
 
@@ -82,6 +86,13 @@ def record_removals(node: SimReplica, checkers: Checkers) -> None:
         writer.transact = partial(_recorded, node, checkers, writer.transact, outcome, writer is leftovers)
 
 
+def _is_kept(held: Bucket, rowkey: bytes, before: bytes | None, after: bytes) -> bool:
+    """Return whether a change writes a live row again, adds to a live counter, or is the trace of that."""
+    if row_kind(after) == CELL:
+        return first_live(held, object_prefix(rowkey)) is not None and not row_dead(after)
+    return rowkey.startswith(TRACES) or not (before is None or row_dead(before) or row_dead(after))
+
+
 def _recorded(
     node: SimReplica, checkers: Checkers, transact: Callable[..., Any], outcome: str, removes: bool,
     bucket: str, ops: Callable[[Any], Any], **options: bool,
@@ -94,7 +105,7 @@ def _recorded(
         result = ops(recording := RecordingTxn(txn, changes))
         if removes:
             models.check_sweep(recording, due)
-        elif any(before is None or row_dead(before) or row_dead(after) for _, before, after in changes):
+        elif not all(_is_kept(node.store.core.named[bucket], *change) for change in changes):
             raise Violation(f"expiry: {node.name} has added or removed a row of a renewed key in {bucket}")
         return result
 

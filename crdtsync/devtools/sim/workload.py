@@ -145,8 +145,12 @@ class RecordingTxn:
     def __init__(self, txn: Txn, changes: list[Change]) -> None:
         self.txn, self.changes, self.is_edge = txn, changes, txn.is_edge
         self.get, self.scan, self.next_event, self.stamp = txn.get, txn.scan, txn.next_event, txn.stamp
-        self.remove_later = txn.remove_later
+        self.remove_later, self.actor = txn.remove_later, txn.actor
         self.node, self.now_us, self.sync_before_publishing = txn.node, txn.now_us, txn.sync_before_publishing
+
+    @property
+    def next(self) -> int:
+        return self.txn.next
 
     def put(self, rowkey: bytes, image: bytes) -> None:
         self.changes.append((rowkey, self.txn.get(rowkey), image))

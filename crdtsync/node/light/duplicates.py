@@ -26,7 +26,7 @@ from crdtsync.kernels import (
 )
 from crdtsync.rows import keys
 from crdtsync.rows.amounts import STEP_MAX
-from crdtsync.rows.txn import put_value, remove_below, rows_below
+from crdtsync.rows.txn import remove_below, rows_below
 
 if TYPE_CHECKING:
     from crdtsync.storage.bucket import Bucket
@@ -47,14 +47,6 @@ class Correction(NamedTuple):
     prefix: bytes
     amount: int
     reset: bool
-
-
-def put_trace(store: Store, txn: StoreTxn, write: bytes, payload: bytes) -> None:
-    """Add a trace of this transaction's events to those under the prefix `write`."""
-    if txn.actor != store.core.writer.own:  # an incarnation's actor otherwise gets its id only at the first commit
-        store.identity.claim_writer(txn.actor)
-    actor = store.core.actors.ids[txn.actor]
-    put_value(txn, write + uploads.number_bytes(actor) + uploads.number_bytes(txn.next), payload)
 
 
 class Duplicates:
@@ -90,7 +82,7 @@ class Duplicates:
             self._remove_dot(txn, rowkey, actor, seq)
         if corrections:
             steps = [step for correction in corrections for step in _correct(txn, correction)]
-            put_trace(self._store, txn, self._write, uploads.encode(Trace(self._store.core.now_ms(), True, steps, [])))
+            self._store.traces.put(txn, self._write, uploads.encode(Trace(self._store.core.now_ms(), True, steps, [])))
 
     # -- sets and ledgers
 

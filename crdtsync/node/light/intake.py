@@ -21,7 +21,6 @@ from crdtsync.handles.base import Operation
 from crdtsync.kernels import row_dead
 from crdtsync.node.light.collected import CollectedDeletions, NotLoaded
 from crdtsync.node.light.dated import DatedWrite
-from crdtsync.node.light.duplicates import put_trace
 from crdtsync.rows.txn import Txn, first_live, put_value, remove_row, rows_below
 
 if TYPE_CHECKING:
@@ -138,7 +137,7 @@ class Intake:
                 f"The keys and elements of a write take {len(payload):,} bytes; value_bytes_max is {limit:,}.",
                 hint="Split it into several writes.",
             )
-        put_trace(self._store, txn, uploads.traces_of(self._sender, write.number), payload)
+        self._store.traces.put(txn, uploads.traces_of(self._sender, write.number), payload)
 
     def _advance(self, txn: Txn, write: Write, receipt: Receipt) -> None:
         self._local.check_membership()

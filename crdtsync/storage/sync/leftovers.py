@@ -16,7 +16,7 @@ from itertools import chain
 
 from crdtsync.datatypes import expiry
 from crdtsync.datatypes.expiry import HEAD, RESTARTS, Get
-from crdtsync.errors import RowDamaged, UnsupportedByMember
+from crdtsync.errors import BatchTooLarge, CounterOverflow, RowDamaged, UnsupportedByMember
 from crdtsync.kernels import CELL, keys_between, row_cell, row_context, row_dead, row_join, row_kind, row_live_dots
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import BoundedTxn, Txn, first_live, rows_below
@@ -24,15 +24,16 @@ from crdtsync.storage.bucket import Bucket, is_beyond
 from crdtsync.storage.core import Core
 from crdtsync.storage.sync.renewed import RenewedKeys, Scan
 from crdtsync.storage.sync.validate import Columns, ValidatedChunk
+from crdtsync.storage.traces import Traces
 from crdtsync.storage.writes import LocalWrites
 
 
 class Leftovers:
     """Has one method for each way in which remote rows enter a bucket. They raise what a local write raises."""
 
-    def __init__(self, core: Core, writes: LocalWrites) -> None:
+    def __init__(self, core: Core, writes: LocalWrites, traces: Traces) -> None:
         self._core, self.transact = core, writes.transact
-        self.renewed = RenewedKeys(core, writes)
+        self.renewed = RenewedKeys(core, writes, traces)
         # The store's owner sets these. A node that may not write leaves the removal to the authors of the rows.
         self.may_write: Callable[[str], bool] = lambda bucket: False
         self.on_written: Callable[[], None] = lambda: None
@@ -89,7 +90,7 @@ class Leftovers:
         if (known := bucket.peek(rowkey)) is not None and known == theirs(rowkey):
             return
         if restart.first_removal and known is None and theirs(rowkey) is not None:
-            with suppress(RowDamaged, UnsupportedByMember):
+            with suppress(RowDamaged, UnsupportedByMember, CounterOverflow, BatchTooLarge):
                 if self.renewed.keep(bucket, restart, theirs, their_rows):
                     self.on_written()
         last = min(restart.last, self._core.hybrid.now_us())

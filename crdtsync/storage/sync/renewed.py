@@ -1,19 +1,22 @@
 """Keeps the contents of a key that another node has wrongly taken for expired, and has begun again with a write.
 
 That node had not heard of a renewal, or its clock was ahead. A node that knows better writes the rows again before it
-joins their removal. Counter cells are left out: two nodes that both added their amounts again would double them.
+joins their removal. Only its owner can write a counter's cell, so `renewed_counters.py` adds the amounts instead.
 
 RULE: only a removal by expiry is undone, and only if the other side has deleted nothing in the key since.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import chain
 
 from crdtsync.datatypes import expiry, lwwregister
 from crdtsync.datatypes.expiry import HEAD, NEVER, Get, Restart
 from crdtsync.kernels import (
+    CELL,
     LATEST,
     PRESENCE,
     latest_set,
@@ -25,11 +28,13 @@ from crdtsync.kernels import (
     row_live_dots,
     row_payloads,
 )
-from crdtsync.rows import values
+from crdtsync.rows import keys, values
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import ROW_BYTES, Txn, put_value, rows_below
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.core import Core
+from crdtsync.storage.sync import renewed_counters
+from crdtsync.storage.traces import Traces
 from crdtsync.storage.writes import LocalWrites
 
 AHEAD_US = 5_000_000  # a restart that is dated further ahead than this comes from a wrong clock
@@ -39,8 +44,8 @@ Scan = Callable[[bytes], Iterable[Row]]  # returns the rows under a prefix
 class RenewedKeys:
     """Call it under the store's lock, on a node that may write. It raises what a local write raises."""
 
-    def __init__(self, core: Core, writes: LocalWrites) -> None:
-        self._core, self.transact = core, writes.transact
+    def __init__(self, core: Core, writes: LocalWrites, traces: Traces) -> None:
+        self._core, self.transact, self._traces = core, writes.transact, traces
 
     def keep(self, bucket: Bucket, restart: Restart, theirs: Get, their_rows: Scan) -> bool:
         """Write the rows again that a new restart would wrongly take away. Return whether there were any."""
@@ -53,21 +58,27 @@ class RenewedKeys:
         if (register := theirs(scope + lwwregister.CODE)) is not None and not row_dead(register):
             return False  # the key has been set to a single value
         removals = range(restart.first_removal, seq)
-        rows = [
-            (rowkey, image, tombstone)
-            for rowkey, image in rows_below(bucket, scope)
-            if expiry.can_be_kept(scope, rowkey, image)
-            and (tombstone := theirs(rowkey)) is not None
-            and _is_only_removed_by(bucket, image, tombstone, actor, removals)
-            and not _has_own_ending(bucket, scope, rowkey, theirs)
-        ]
-        if not rows:
+        rows, amounts = [], Counter[bytes]()
+        for rowkey, image in rows_below(bucket, scope):
+            removal = theirs(rowkey) if expiry.can_be_kept(scope, rowkey, image) else None
+            if removal is None or _has_own_ending(bucket, scope, rowkey, theirs):
+                continue
+            if row_kind(image) == CELL:
+                taken = renewed_counters.taken_from(bucket, image, removal, actor, removals)
+                amounts[keys.object_prefix(rowkey)] += taken
+            elif _is_only_removed_by(bucket, image, removal, actor, removals):
+                rows.append((rowkey, image, removal))
+        undoing = renewed_counters.write_of(restart, self._core.actors.ids[actor])
+        has_amounts = any(amounts.values()) and not any(chain(their_rows(undoing), rows_below(bucket, undoing)))
+        if not (rows or has_amounts):
             return False
         self._core.keep_actors()  # a first write takes the actor index after those of the delta
         write = partial(self.transact, bucket.name, wait=False, ignore_actor_limit=True)
         write(partial(_keep_deadline, scope, expiry.deadline_of(theirs(HEAD + scope))))
         while rows:
             del rows[: write(partial(_put_again, rows, self._core.config.cluster.batch_bytes_max // 2))]
+        if has_amounts:
+            write(partial(renewed_counters.add_again, self._traces, undoing, amounts))
         return True
 
     def _is_premature(self, bucket: Bucket, restart: Restart, theirs: Get) -> bool:
