@@ -6,6 +6,7 @@ Single writes bypass it: they go directly from their bucket or handle to the sto
 from __future__ import annotations
 
 import logging
+import zlib
 from collections.abc import Callable
 from hashlib import blake2b
 from threading import current_thread, main_thread
@@ -34,6 +35,7 @@ from crdtsync.rows.txn import BoundedTxn
 from crdtsync.storage.deadlines import Unexpired
 from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request, WriteOutcome
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
+from crdtsync.support.portable import boot_id
 
 if TYPE_CHECKING:
     from crdtsync.replication.engine import Engine
@@ -56,6 +58,9 @@ class LocalReplica:
         self.config = config
         self.clock = clock
         self.batch_bytes_max = config.cluster.batch_bytes_max
+        # A power cut can take a write and its id from the log although a peer has the write, and sends it back.
+        boot = boot_id() if config.listen or config.join else ""
+        self.request_scope = store.core.store_id ^ zlib.crc32(boot.encode())  # in which generated ids are known
         self.buckets: dict[str, OperationRunner] = {}
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)
         self.holdings: Holdings = Holdings(self)
@@ -206,9 +211,9 @@ class LocalReplica:
         if request_id is None:
             return self.change(bucket, run, wait)
         request_id, store = request_ids.unpinned(request_id)
-        if store not in (0, self.store.core.store_id):
-            text = f"Only the node of the first attempt knows this request id, and {self.store.node} is another."
-            raise self.refused(BatchMisuse(text, hint="Repeat the write at the node that the OutcomeUnknown names."))
+        if store not in (0, self.request_scope):
+            text = f"{self.store.node} cannot tell whether this write was applied: {request_ids.ELSEWHERE}."
+            raise self.refused(BatchMisuse(text, hint=request_ids.ELSEWHERE_HINT))
         request = Request(request_id, digest_of(FAST.expanded(operations)))
         if operations and receipts.is_replicated(self.store, request_id):
             return self._once_in_cluster(bucket, request, run, wait)

@@ -1,13 +1,16 @@
 """The request ids that clients generate: 24 hex digits for the client, a hyphen, and an ascending hex number.
 
 A client sends one with every write and repeats it only at the same node, so they are not replicated. The id in an
-`OutcomeUnknown` may reach another program, so it also has "@" and the id of that node's store.
+`OutcomeUnknown` may reach another program, so it also has "@" and the id of that node's store.  In a cluster, that id
+changes when the machine restarts.
 """
 
 from __future__ import annotations
 
 import re
 
+ELSEWHERE = "the first attempt went to another node, or the node's machine has restarted since"
+ELSEWHERE_HINT = "Repeat the write at the `address` of the OutcomeUnknown. After a restart, read the data to find out."
 _GENERATED = re.compile(r"([0-9a-f]{24})-([0-9a-f]{1,15})").fullmatch
 _PINNED = re.compile(r"([0-9a-f]{24}-[0-9a-f]{1,15})@([0-9a-f]{1,16})").fullmatch
 

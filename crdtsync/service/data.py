@@ -101,7 +101,7 @@ class Data:
             message_bytes_max=self._config.message_bytes_max,
             buckets=self._guard.buckets(self._gate.caller(context) or ANONYMOUS),
             instance=instance,
-            store=node.local.store.core.store_id,
+            store=node.local.request_scope,
             partial=bool(shares) or not holdings.all,
             members=endpoints(node, sorted({name for share in shares for name in share})),
             shares=[pb.Share(holders=share) for share in shares],

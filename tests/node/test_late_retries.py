@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -29,7 +30,7 @@ def pair(open_node: Callable[..., Node], **settings: object) -> tuple[Node, Node
 
 def generated(node: Node, number: int, client: str = CLIENT) -> str:
     """Return the id that an OutcomeUnknown has if a client has sent a write to this node."""
-    return request_ids.pinned(f"{client}-{number}", node.local.store.core.store_id)
+    return request_ids.pinned(f"{client}-{number}", node.local.request_scope)
 
 
 def test_a_chosen_id_outlasts_the_nodes_table_and_keeps_its_result() -> None:
@@ -69,7 +70,7 @@ def test_the_id_of_an_unknown_outcome_goes_only_to_its_node(open_node: Callable[
     first, second = pair(open_node)
     id = generated(first, 1)
     sell(first, id)
-    with pytest.raises(BatchMisuse, match="b is another"):
+    with pytest.raises(BatchMisuse, match="went to another node"):
         sell(second, id)
 
     def repeat(*addresses: str) -> bool:
@@ -79,7 +80,7 @@ def test_the_id_of_an_unknown_outcome_goes_only_to_its_node(open_node: Callable[
         return batch.repeated
 
     with crdtsync.serve(first) as right, crdtsync.serve(second) as wrong:
-        with pytest.raises(BatchMisuse, match="b is another"):
+        with pytest.raises(BatchMisuse, match="went to another node"):
             repeat(wrong.address)
         assert repeat(wrong.address, right.address)
     second.wait_for(first.token(), 20)
@@ -125,3 +126,20 @@ def test_an_id_is_free_again_after_request_age_max(open_node: Callable[..., Node
     until(is_swept, 30)
     second.wait_for(first.token(), 20)
     assert second.pncounter("stock").value == -2
+
+
+@pytest.mark.parametrize("has_peers", [False, True])
+def test_after_a_power_cut_only_a_node_without_peers_takes_a_generated_id(tmp_path, monkeypatch, has_peers) -> None:
+    """A peer may have the first attempt although the node's own log has lost it."""
+    settings = {"listen": "127.0.0.1:0"} if has_peers else {}
+    with crdtsync.open(tmp_path, **settings) as node:
+        before_restart, before_power_cut = generated(node, 1), generated(node, 2)
+    with crdtsync.open(tmp_path, **settings) as node:
+        sell(node, before_restart)
+    monkeypatch.setattr("crdtsync.node.local.boot_id", lambda: "another boot")
+    with crdtsync.open(tmp_path, **settings) as node, crdtsync.serve(node) as server:
+        with crdtsync.connect(server.address) as client:
+            for writer in (node, client):
+                with pytest.raises(BatchMisuse, match="machine has restarted") if has_peers else nullcontext():
+                    sell(writer, before_power_cut)
+        assert node.pncounter("stock").value == (-1 if has_peers else -2)

@@ -40,7 +40,7 @@ def test_fast_and_slow_path_write_the_same_rows_and_events(open_node: Any, seed:
         node, rng, seen = open_node(f"n{slow:d}"), random.Random(seed), []
         store = node.local.store
         for number in range(40):
-            generated = request_ids.pinned(f"{0:024x}-{number:x}", store.core.store_id)
+            generated = request_ids.pinned(f"{0:024x}-{number:x}", node.local.request_scope)
             with node.batch(request_id=generated if slow else None) as batch:
                 write(node, rng)
             assert not batch.repeated and batch.token == node.token()

@@ -31,7 +31,7 @@ class Instance:
 
     def __init__(self, node: Node, name: str = "", number: int = 0, store: int = 0, partial: bool = False) -> None:
         self.node, self.name = node, name
-        self.store = store  # id of its data directory, which remembers request ids across restarts
+        self.store = store  # stays the same for as long as the node can recognise earlier request ids
         self.stamp = instance_field(number)  # appended to every request to it
         self.session_version = 0  # the version of the client's session that it is known to have
         self.partial = partial  # it or its cluster's members hold only some buckets, so it catches up bucket by bucket

@@ -220,8 +220,8 @@ class Caller:
                 node.identified = False  # the next Describe may bring the addresses that are missing
                 raise CallFailed(f"It is {instance.name}.", BucketNotHeld("Wrong member.").about("", names))
             if call.store and call.store != instance.store and attempts.sent is None:
-                text = f"Only the node of the first attempt knows this request id, and {instance.name} is another."
-                raise CallFailed(text, BatchMisuse(text, hint="Connect to the `address` of the OutcomeUnknown."))
+                text = f"{instance.name} cannot tell whether this write was applied: {request_ids.ELSEWHERE}."
+                raise CallFailed(text, BatchMisuse(text, hint=request_ids.ELSEWHERE_HINT))
             # A resend has already waited for the session.
             if attempts.sent is None and not self.session.held_by(instance, call.bucket):
                 left = min(attempts.left(self.now()), self.config.attempt_timeout)
@@ -230,9 +230,8 @@ class Caller:
             failure.maybe_applied = False
             raise
         if attempts.sent is not None and not instance.same_store(attempts.sent):  # it does not know the request id
-            raise self._outcome_unknown(
-                attempts, f"that address now leads to node {instance.name}, with a different store"
-            )
+            why = f"that address now leads to node {instance.name}, with a different store or on a restarted machine"
+            raise self._outcome_unknown(attempts, why)
         attempts.instance = instance
         request = call.request if call.method.startswith("/") else call.request + instance.stamp
         left = attempts.left(self.now())
