@@ -85,7 +85,7 @@ SECTIONS = {
         "bench": "Benchmark crdtsync and other systems on this machine.",
         "simulate": "Run deterministic cluster simulations with fault injection.",
         "completion": "Print a shell completion script.",
-        "version": "Print the versions of crdtsync, its kernels and Python.",
+        "version": "Print the versions of crdtsync, Python and the operating system.",
     },
 }
 DAILY = {  # what `--help` lists, in 24 lines of 80 columns
