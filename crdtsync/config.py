@@ -20,6 +20,7 @@ import msgspec
 from crdtsync.errors import ConfigError, InsecureAddress
 from crdtsync.settings.bounds import INTEGER_MAX, MANY, SOME
 from crdtsync.settings.http_proxy import parse_proxy, without_password
+from crdtsync.settings.removed import OF_CLIENT, OF_NODE, OF_SERVER, removed_setting
 
 KIB, MIB = 1024, 1024 * 1024
 PART_BYTES = 512 * KIB
@@ -35,6 +36,7 @@ EVICT_AFTER_MIN = 10  # s: with less, a restart or a busy machine would look lik
 SECONDS_MAX = 1e9  # limit of any duration: 30 years; system clocks and timeouts overflow not far beyond
 MS_MAX = 2**31 - 1  # the longest duration that gRPC and message fields accept: 24 days
 RECORDS_PER_MEMBER = 4  # records_max, as a multiple of members_max
+LINKS_MIN = 2048  # incoming links from peers that a node accepts, however low members_max is
 NAMES_PER_BUCKET = 16  # bucket_names_max, as a multiple of buckets_max
 PATTERNS_MAX = 256  # bucket patterns in one setting; a member's patterns travel in its member record
 PATTERN_BYTES_MAX = 64  # as for a bucket name, not counting the "*"
@@ -84,7 +86,6 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     tls_ca: str = ""  # PEM file of trusted certificate authorities; with tls_cert and tls_key it turns TLS on
     tls_cert: str = ""  # PEM file of this node's certificate, followed by any intermediate certificates
     tls_key: str = ""  # PEM file of the certificate's private key, not encrypted
-    tls_reload_interval: float = 10.0  # s between checks of whether the three TLS files have changed
     connection_age_max: float = 3600.0  # s after which a TLS connection to a peer is reopened, so that an expired
     # certificate stops working
     cluster: ClusterSettings = ClusterSettings()
@@ -114,7 +115,6 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     new_cluster: bool = False  # start a new cluster from a restored directory, or from a node that has left its
     # cluster; set it for one start only
     flush_interval: float = 0.002  # s that a write waits, at most, for other writes to share its fdatasync
-    flush_bytes: int = MIB  # size of the unsynced writes at which the node syncs immediately
     segment_bytes: int = 16 * MIB  # size of one segment file of the write-ahead log
     journal_mapped: bool | None = None  # whether the write-ahead log is written with mmap (True) or pwrite (False);
     # None chooses mmap on ext4, XFS, tmpfs and overlay, and pwrite on other file systems or if durability is "each"
@@ -125,8 +125,6 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     # peers are asked to retry later
     write_stall_max: float = 10.0  # s that a stalled write waits before it raises Overloaded
     cache_bytes_max: int = 64 * MIB  # size of the in-memory cache of rows that are already in the LMDB database
-    slice_rows: int = 500  # rows that a long task handles before it lets writers run; the default takes a few
-    # milliseconds
     map_bytes: int = 64 * 1024 * MIB  # size of LMDB's sparse memory map, which grows when 80 % of it is used
     auto_compact: bool = True  # compact the LMDB database in the background when most of its file has been unused for
     # some time
@@ -145,22 +143,12 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     connect_timeout: float = 5.0  # s that connecting to a peer may take
     join_timeout: float = 30.0  # s that a joining node waits for a member to admit it, and then for each chunk of the
     # member's snapshot
-    joining_expiry: float = 600.0  # s after which a member that has admitted a new node forgets it, if that node has
-    # not finished joining
-    suspect_phi: float = 8.0  # value of the phi accrual failure detector at which a peer counts as unreachable
     part_bytes: int = PART_BYTES  # target size of the chunks in which a node sends a delta, which is the set of rows
     # that a peer lacks
     transfer_bytes_max: int = 64 * MIB  # if a delta is larger than this, the node sends a snapshot of the bucket
     # instead; if the two nodes have different values, the lower one applies
     served_bytes_max: int = 256 * MIB  # maximum size of the rows that the node has read for peers but not yet sent;
     # above it, further large requests wait in a queue
-    credit_parts: int = 4  # chunks of one transfer that may be in flight at a time
-    transfers_out_max: int = 8  # maximum number of concurrent outgoing transfers; even at this limit, every peer can
-    # get one transfer
-    staged_bytes_max: int = 256 * MIB  # maximum total size of the deltas that have arrived only in part; above it, the
-    # node keeps one of these deltas, drops the others and requests them again
-    parked_bytes_max: int = 32 * MIB  # size of the buffer for pushed changes that arrive before changes that they
-    # depend on; when it is full, further such pushes are refused
     actors_per_part_max: int = 65_536  # maximum number of actors in one version vector or chunk; a node becomes a new
     # actor when it first writes after each start
     collect_interval: float = 1.0  # s between rounds of tombstone garbage collection
@@ -170,26 +158,19 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     # (folds them), which keeps reads fast
     max_clock_skew_warn: float = 1.0  # s of difference from a peer's clock above which the node logs the
     # difference, and goes by the cluster's time if its own clock is the wrong one
-    max_clock_skew_alarm: float = 60.0  # s of difference from a peer's clock above which status() shows an alarm
-    fan_out: int = 3  # number of peers to which a node pushes its writes if the cluster is larger than full_mesh_max
-    full_mesh_max: int = 8  # cluster size up to which every node pushes to every other node
     members_max: int = 1024  # the cluster admits no new node once it has this many members, counting former members
     buckets_max: int = 1024  # maximum number of buckets with data on one node; a second limit, which is 16 times as
     # high, also counts the buckets that have been emptied
     send_queue_bytes_max: int = 64 * MIB  # if more than this is waiting to be sent on a connection to a peer, the node
     # closes that connection
     message_bytes_max: int = 16 * MIB  # maximum size of one frame that is sent to or received from a peer
-    links_max: int = 2048  # maximum number of incoming links from peers; the default is two for every member that
-    # members_max allows
     connections_max: int = 4096  # maximum number of incoming connections; the node also limits them to a third of the
     # open file limit
-    frame_batch_bytes: int = 64 * KIB  # small messages queued on one link are combined into frames up to this size
     compression: str = "auto"  # auto | off: with "auto", nodes compress their traffic with zstd for large transfers and
     # on slow networks
     keepalive_interval: float = 5.0  # s without incoming traffic after which the node pings a peer
     keepalive_timeout: float = 20.0  # s that the node waits for the reply to such a ping before it closes the
     # connection
-    link_drain_timeout: float = 1.0  # s that a link may take to send its queue when it closes gracefully
     connect_proxy: str = ""  # "[user:password@]host:port" of an HTTP CONNECT proxy for outgoing links; empty: none
 
     # -- change feed, requests and shutdown
@@ -202,7 +183,6 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     # a longer one
     query_bytes_max: int = 256 * MIB  # maximum memory for the result of one SQL query; the same limit applies
     # separately to its intermediate values
-    conflicts_kept: int = 100  # number of recent conflicts that status() reports
     requests_kept: int = 300_000  # number of request ids that the node holds in memory, at about 250 bytes each; it
     # refuses the retry of an older id that a client has generated
     request_age_max: float = 86_400.0  # s for which a request id is remembered; it must be longer than any caller goes
@@ -291,6 +271,11 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
         return NAMES_PER_BUCKET * self.buckets_max
 
     @property
+    def links_max(self) -> int:
+        """The limit of incoming links from peers. A member has two while it renews one."""
+        return max(LINKS_MIN, 2 * self.members_max)
+
+    @property
     def records_max(self) -> int:
         """The maximum number of member records accepted from a peer.
 
@@ -305,9 +290,6 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
         return bool(self.tls_cert) or self.insecure
 
 
-MESSAGE_BYTES = 8 * MIB + 64 * KIB
-
-
 class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Settings of one server. `crdtsync.serve(node, **settings)` takes each as a keyword argument."""
 
@@ -317,45 +299,29 @@ class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     insecure: bool = False  # allow plaintext on non-loopback addresses; if the node has TLS files, TCP uses TLS
 
     # -- limits per call
-    message_bytes_max: int = MESSAGE_BYTES  # maximum size of one request or response; the default has room for the
-    # largest string that the store accepts
-    metadata_bytes_max: int = 16 * KIB  # maximum size of one call's headers
+    message_bytes_max: int = 8 * MIB + 64 * KIB  # maximum size of one request or response; the default has room for
+    # the largest string that the store accepts
     wait_max: float = 300.0  # s that a call may wait, for example until the node has the writes of a token or has left
     # the cluster; an earlier deadline of the call still applies
-    stall_max: float = 60.0  # s that a response may wait for the client to read it before the call is ended
     page_bytes: int = 256 * KIB  # target size of a page of scan results, set elements or changes
     restore_bytes_max: int = 16 * 1024 * MIB  # maximum size of the backup files of one restore, which the node keeps on
     # its disk until it has merged them
-    window_bytes: int = MIB  # total size of the requests that the server may read ahead from one stream of writes (an
-    # ApplyStream call), before the store has applied them
-    heartbeat: float = 10.0  # s without changes after which the server sends a watcher its current position (token); a
-    # watcher can choose another interval
 
     # -- limits per server
     calls_max: int = 1024  # maximum number of concurrent calls, including streams
-    work_bytes_max: int = 128 * MIB  # maximum total size of the requests that are being processed, not counting streams
     watchers_max: int = 512  # maximum number of concurrent watches
-    backlog_max: int = 1_000_000  # number of objects that a watch remembers while it catches up, so that it sends each
-    # of them only once; each takes 100 bytes
-    streams_max: int = 512  # maximum number of concurrent calls on one connection
-    workers: int = 4  # number of threads for requests larger than inline_bytes; there are two more pools of this size,
-    # for admin calls and for calls that wait
-    inline_bytes: int = 8 * KIB  # requests up to this size run directly on the event loop; at the default, each takes a
-    # millisecond or two at most
+    workers: int = 4  # number of threads for large requests; SQL queries, admin calls, calls of sync_now and calls that
+    # wait each have a further pool of this size
 
     # -- connections
     connections_max: int = 4096  # maximum number of connections to each address that the server listens on; it also
     # limits them to a third of the open file limit
-    handshake_timeout: float = 10.0  # s that a new connection may take to complete the HTTP/2 handshake
-    connection_idle_max: float = 600.0  # s without a call after which a connection is closed
     connection_age_max: float = 21_600.0  # s after which the server asks a client to reconnect, so that new
     # certificates take effect
     connection_age_grace: float = 300.0  # s that running calls get to finish after connection_age_max is reached
     keepalive_interval: float = 20.0  # s without incoming traffic after which the server pings a client
     keepalive_timeout: float = 10.0  # s that the server waits for the reply to such a ping before it closes the
     # connection
-    ping_interval_min: float = 5.0  # s that a client must leave between its pings; a client that pings more often is
-    # disconnected
     stop_grace: float = 5.0  # s that calls get to finish when the server stops
 
     def validate(self) -> ServeConfig:
@@ -364,9 +330,6 @@ class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
             _check_positive(name, getattr(self, name))
         if self.message_bytes_max < 64 * KIB or self.page_bytes > self.message_bytes_max // 2:
             raise ConfigError("message_bytes_max must be at least 64 KiB, and twice page_bytes.")
-        # The default was 8 MiB up to release 0.5, whose settings stay valid.
-        if self.work_bytes_max < (8 * MIB if self.message_bytes_max == MESSAGE_BYTES else self.message_bytes_max):
-            raise ConfigError("work_bytes_max must be at least message_bytes_max.")
         for what in ("serve", "admin"):
             address = getattr(self, what)
             if address and not is_socket(what, address):
@@ -415,20 +378,6 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     keepalive_timeout: float = 5.0  # s that the client waits for the reply to such a ping before it closes the
     # connection
 
-    # -- listings, watchers, streams
-    lane_idle: float = 1.0  # s after which the client closes the gRPC stream that it reuses for single writes, if that
-    # stream is idle
-    page_items: int = 1000  # keys or objects that a listing fetches at a time
-    page_bytes: int = 4 * MIB  # size at which a page of a listing ends, even if it has fewer than page_items entries
-    watch_ahead: int = 1000  # responses that a watcher buffers in the client; when the buffer is full, the node has to
-    # wait
-    watch_heartbeat: float = 5.0  # s without changes after which the node sends a watcher its current position (token)
-    # again
-    stream_operations: int = 1000  # operations of a write stream that are sent as one batch
-    stream_bytes: int = 256 * KIB  # size at which a write stream sends a batch, even if it has fewer than
-    # stream_operations operations
-    stream_window: int = 16  # number of unacknowledged batches at which writing to a write stream blocks
-
     def validate(self) -> ConnectConfig:
         """Return self, or raise a ConfigError that names the invalid setting and its allowed values."""
         for name in self.__struct_fields__:
@@ -454,6 +403,7 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
 
 
 S = TypeVar("S", Config, ServeConfig, ConnectConfig)
+REMOVED: dict[type, tuple[str, ...]] = {Config: OF_NODE, ServeConfig: OF_SERVER, ConnectConfig: OF_CLIENT}
 
 
 def make_config(settings: Mapping[str, Any]) -> Config:
@@ -492,8 +442,10 @@ def _converted(plain: dict[str, Any], kind: type[S]) -> S:
 
 
 def check_names(settings: Mapping[str, Any], known: type[msgspec.Struct], within: str = "") -> None:
-    """Raise ConfigError for an unknown setting, suggesting the closest known name."""
+    """Raise ConfigError for a removed setting, or for an unknown one, suggesting the closest known name."""
     for name in settings:
+        if name in REMOVED.get(known, ()):
+            raise removed_setting(name)
         if name not in known.__struct_fields__:
             if not within and name in ClusterSettings.__struct_fields__:
                 near = [f'cluster={{"{name}": ...}}']

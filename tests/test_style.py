@@ -32,7 +32,7 @@ ARROWS = {
     "version": set(),
     "settings": {"errors"},
     "settings.keywords": {"config"},
-    "config": {"errors", "settings.bounds", "settings.http_proxy"},
+    "config": {"errors", "settings.bounds", "settings.http_proxy", "settings.removed"},
     "listener": {"errors", "config", "support.extras", "support.portable"},
     "encryption": {"errors", "support.extras"},
     "_native": set(),

@@ -11,7 +11,8 @@ import click
 
 from crdtsync.cli.options import FilePath
 from crdtsync.daemon.settings import sources
-from crdtsync.daemon.settings.table import Setting, settings
+from crdtsync.daemon.settings.table import REMOVED, Setting, flag_of, settings
+from crdtsync.settings.removed import removed_setting
 
 ESSENTIAL = ("serve", "listen", "tls_ca")  # `--help` shows the sections of these settings; the rest need `--help-all`
 
@@ -65,6 +66,15 @@ class SettingsCommand(click.Command):
             click.Option(["--help-all"], is_flag=True, is_eager=True, expose_value=False, callback=_help_all,
                          help="Show help for all settings and exit.")
         )  # fmt: skip
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            for name in REMOVED:
+                if flag_of(name) == error.option_name:
+                    raise removed_setting(name, f"flag {error.option_name}") from None
+            raise
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         show_all = ctx.meta.get("help_all", False)

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from crdtsync.errors import ClockExhausted
 from crdtsync.kernels import wall_ms
 
+SKEW_ALARM = 60  # seconds of difference from a peer's clock above which `status` shows an alarm
 COUNTER_BITS = 16
 # A remote stamp may be years ahead, because any node that has seen it can still write a later one. A stamp that leaves
 # no room for later writes is invalid: nodes neither issue nor accept one above STAMP_LAST (the year 10889; the kernels

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from crdtsync.clocks.hybrid import SKEW_ALARM
 from crdtsync.config import MIB, Config
 from crdtsync.doctor.certificates import check_expiry
 from crdtsync.doctor.disk import check_space
@@ -209,7 +210,7 @@ def _edge_clocks(status: Status, config: Config) -> Iterator[Finding]:
         if len(wrong) > 1:
             message += f" In all, the clocks of {len(wrong):,} edge nodes differ; `crdtsync status` shows them."
         fix = "Set that device's time, and turn on NTP. The faster clock wins concurrent register writes."
-        yield Finding(ERROR if seconds > config.max_clock_skew_alarm else WARNING, "clock", message, fix)
+        yield Finding(ERROR if seconds > SKEW_ALARM else WARNING, "clock", message, fix)
 
 
 def _features(status: Status) -> Iterator[Finding]:

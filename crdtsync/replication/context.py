@@ -18,6 +18,7 @@ from crdtsync.replication.messages import MembersUpdate, Message, Part
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.replica import Replica
 from crdtsync.replication.store_protocol import ReplicaStore
+from crdtsync.replication.tuning import TUNING, Tuning
 
 log = logging.getLogger("crdtsync.replication")
 NEVER = float("inf")
@@ -25,6 +26,7 @@ Records = tuple[MemberRecord, ...]
 LISTS_CACHED = 16  # sent member lists to cache; must cover the changes that can happen while a heartbeat is in flight
 ALL_LINKED = 4  # up to this multiple of full_mesh_max members, every node dials every other
 LINKS = 4  # in larger clusters a node aims for this multiple of fan_out links
+SUSPECT_PHI = 8.0  # value of the failure detector at which a peer counts as unreachable
 ID_BITS_PER_START = 20  # bits of id space per incarnation; incarnations count ms, and no node uses a million ids per ms
 ID_MAX = 2**63 - 1
 
@@ -42,9 +44,10 @@ class Context:
     """Shared state and helpers. Components call each other directly, and emit all their effects through this class."""
 
     def __init__(
-        self, store: ReplicaStore, settings: Config, rng: Random, now: float, wall_ms: int, address: str
-    ) -> None:
-        self.store, self.settings, self.rng = store, settings, rng
+        self, store: ReplicaStore, settings: Config, rng: Random, now: float, wall_ms: int, address: str,
+        tuning: Tuning = TUNING,
+    ) -> None:  # fmt: skip
+        self.store, self.settings, self.tuning, self.rng = store, settings, tuning, rng
         self.now, self.wall_ms, self.address = now, wall_ms, address
         self.replica = Replica(store, settings, on_forget=self._reset_peer_clocks, on_drops=self._note_drops)
         self.state = states.MEMBER
@@ -119,12 +122,12 @@ class Context:
 
     def full_mesh(self) -> bool:
         """Return whether this node pushes to all its peers. Spokes do not make a cluster large."""
-        return self.settings.is_spoke or len(self.replica.roster().listening) <= self.settings.full_mesh_max
+        return self.settings.is_spoke or len(self.replica.roster().listening) <= self.tuning.full_mesh_max
 
     def links_wanted(self) -> int:
         """Return how many links a node aims for in a partial mesh, or 0 if every node dials every other."""
-        all_linked = len(self.replica.roster().listening) <= ALL_LINKED * self.settings.full_mesh_max
-        return 0 if all_linked else LINKS * self.settings.fan_out
+        all_linked = len(self.replica.roster().listening) <= ALL_LINKED * self.tuning.full_mesh_max
+        return 0 if all_linked else LINKS * self.tuning.fan_out
 
     def is_active(self) -> bool:
         """Return whether this node is a bootstrapped member of a cluster, and so may push, serve and receive."""
@@ -198,10 +201,12 @@ class Context:
     def phi(self, peer: Peer) -> float:
         return peer.detector.phi(self.now, self.lateness.since(peer.detector.last, self.now))
 
+    def is_suspected(self, peer: Peer) -> bool:
+        return self.phi(peer) >= SUSPECT_PHI
+
     def reachable(self) -> list[str]:
         """Return the members that have a ready link and are not suspected."""
-        limit = self.settings.suspect_phi
-        return [peer.node for peer in self.partners() if self.phi(peer) < limit]
+        return [peer.node for peer in self.partners() if not self.is_suspected(peer)]
 
     def intermediaries(self) -> dict[str, Peer]:
         """Map each member that is reached only through another node, as in a star, to that node."""

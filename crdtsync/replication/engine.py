@@ -45,6 +45,7 @@ from crdtsync.replication.store_protocol import ReplicaStore
 from crdtsync.replication.sync.gossip import SMALL, Gossip
 from crdtsync.replication.sync.repair import Repair
 from crdtsync.replication.sync.transfers import RequestedPull, Transfers
+from crdtsync.replication.tuning import TUNING, Tuning
 from crdtsync.replication.validate import check
 
 FAULT_PAUSE = 1.0  # seconds that a bucket is not pulled from a peer that sent invalid rows
@@ -55,10 +56,12 @@ class Engine:
     """The replication state machine of one node. Not thread-safe: drive it from one thread."""
 
     def __init__(
-        self, store: ReplicaStore, settings: Config, rng: Random, now: float, wall_ms: int, address: str = ""
-    ) -> None:
+        self, store: ReplicaStore, settings: Config, rng: Random, now: float, wall_ms: int, address: str = "",
+        tuning: Tuning = TUNING,
+    ) -> None:  # fmt: skip
         """`now` is monotonic seconds, `wall_ms` is Unix time in milliseconds, and `address` is what peers dial."""
-        ctx = self.ctx = Context(store, settings, rng, now, wall_ms, address or settings.advertise or settings.listen)
+        address = address or settings.advertise or settings.listen
+        ctx = self.ctx = Context(store, settings, rng, now, wall_ms, address, tuning)
         self.dialer = Dialer(ctx)
         self.handshake = Handshake(
             ctx, self.dialer,

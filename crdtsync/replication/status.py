@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from crdtsync.clocks.hybrid import SKEW_ALARM
 from crdtsync.clocks.vector import missing
 from crdtsync.membership.placement import ABSENT
 from crdtsync.membership.records import missing_features
@@ -63,7 +64,7 @@ def _peers(ctx: Context, gc: GarbageCollector) -> dict[str, Any]:
 
 
 def _peer(ctx: Context, peer: Peer) -> dict[str, Any]:
-    store, settings = ctx.store, ctx.settings
+    store = ctx.store
     holds, known = ctx.interest(peer.node), sorted({*store.buckets.names(), *peer.clock})
     buckets = [bucket for bucket in known if ctx.replica.access(bucket) != ABSENT and (holds is None or holds(bucket))]
     lag = {bucket: events(missing(peer.clock.get(bucket, {}), c), peer.clock.get(bucket, {})) for bucket in buckets
@@ -72,8 +73,8 @@ def _peer(ctx: Context, peer: Peer) -> dict[str, Any]:
               if (c := peer.clock.get(bucket, {}))}  # fmt: skip
     linked = peer.link is not None
     phi = ctx.phi(peer) if linked else None
-    state = "down" if phi is None else "suspect" if phi >= settings.suspect_phi else "up"
-    alarm = abs(peer.skew_ms) > settings.max_clock_skew_alarm * 1000
+    state = "down" if phi is None else "suspect" if ctx.is_suspected(peer) else "up"
+    alarm = abs(peer.skew_ms) > SKEW_ALARM * 1000
     return {
         "state": state, "phi": phi, "address": peer.link.address if peer.link is not None else "",
         "lag": lag,  # local events that the peer lacks

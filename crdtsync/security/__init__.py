@@ -22,7 +22,7 @@ A server with mutual TLS:
 
     files = TlsFiles.of(config)              # None without tls_cert; raises CertificateError, a ConfigError
     files.require(NODE, name)                # checks that the certificate belongs to this node
-    files.start()                            # polls the files every tls_reload_interval seconds, until `stop()`
+    files.start()                            # polls the files every ten seconds, until `stop()`
     server.add_secure_port(address, ServerCredentials(files).grpc)     # new connections use the latest files
     caller(context)                          # in a handler: Identity("client", "NAME"), or raises BadIdentity
                                              # only the roles in identity.ADMINISTRATORS may call Admin

@@ -32,6 +32,7 @@ from crdtsync.support.portable.waits import waitable
 log = logging.getLogger("crdtsync.security")
 LOG_AFTER_FAILURES = 2  # consecutive polls that must find invalid files before an error is logged
 DATES_HINT = "Renew the certificate or correct this machine's clock; no restart is needed."
+RELOAD_INTERVAL = 10.0  # seconds between checks of whether the files have changed
 
 
 class TlsFiles:
@@ -42,7 +43,7 @@ class TlsFiles:
     """
 
     def __init__(
-        self, paths: Paths, interval: float = Config().tls_reload_interval, offline: bool = False, renews: bool = False
+        self, paths: Paths, interval: float = RELOAD_INTERVAL, offline: bool = False, renews: bool = False
     ) -> None:
         """Load the files. `interval` is the seconds between polls after `start`. Raises CertificateError.
 
@@ -53,7 +54,7 @@ class TlsFiles:
         self.paths, self.counters = paths, Counter[str]()
         self.rejections, self.revocations = Rejections(), Revocations()
         self._refused = (b"", "")  # a certificate of ours that a peer has called revoked, and its words
-        self._interval = interval
+        self.interval = interval
         self._lock = threading.Lock()  # serializes polls
         self._listeners: list[Callable[[], None]] = []
         self._error, self._warned = "", math.inf  # `_warned`: the threshold of the last expiry warning, in days
@@ -82,7 +83,7 @@ class TlsFiles:
         if not config.tls_cert:
             return None
         paths = Paths(*(str(Path(getattr(config, setting)).absolute()) for setting in TLS_FILES))
-        return cls(paths, config.tls_reload_interval, offline, renews) if isinstance(config, Config) else cls(paths)
+        return cls(paths, RELOAD_INTERVAL, offline, renews) if isinstance(config, Config) else cls(paths)
 
     @property
     def material(self) -> Material:
@@ -124,7 +125,7 @@ class TlsFiles:
             self._thread.join()
 
     def _run(self) -> None:
-        while not self._stop.wait(waitable(self._interval)):
+        while not self._stop.wait(waitable(self.interval)):
             try:
                 self.reload()
             except Exception:

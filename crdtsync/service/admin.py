@@ -227,7 +227,7 @@ class Admin:
                 self._gate.admit("Admin.Backup", context)  # a revocation ends the stream
                 for at in range(0, len(piece), self._config.page_bytes):
                     chunk = pb.BackupChunk(data=piece[at : at + self._config.page_bytes])
-                    await write(context, chunk.SerializeToString(), self._config.stall_max)
+                    await write(context, chunk.SerializeToString())
         finally:  # the caller may disconnect while a thread is producing the next chunk
             threading.Thread(target=reader.close, name="crdtsync-backup").start()
 

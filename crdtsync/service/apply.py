@@ -14,6 +14,7 @@ from crdtsync.service.errors import Absent
 from crdtsync.service.interceptor import Interceptor
 from crdtsync.service.local.connection import Connection
 from crdtsync.service.values import make_value
+from crdtsync.service.workers import INLINE_BYTES
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
@@ -41,7 +42,7 @@ class Applier:
     async def apply(self, data: bytes, context: Any) -> tuple[pb.ApplyResponse, bool]:
         """Apply a request. Return the response, and whether it must wait for `durable` before it is sent."""
         who = self._gate.caller(context)
-        if len(data) <= self._workers.inline_bytes:
+        if len(data) <= INLINE_BYTES:
             request, operations = self._read(data)
             outcome = None
         else:

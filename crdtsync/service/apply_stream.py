@@ -1,6 +1,6 @@
 """ApplyStream: pipelined batches.
 
-Up to `window_bytes` of requests are read ahead; they are applied and answered in order. A rejected batch gets its error
+Up to `WINDOW_BYTES` of requests are read ahead; they are applied and answered in order. A rejected batch gets its error
 in its response and the stream continues. After a transient rejection (an overloaded node, a full resync), all later
 batches are rejected too: the caller will resend the batch, and later ones must not overtake it. After BucketNotHeld,
 that applies to the same bucket only. If the caller stops reading responses, the server stops reading requests.
@@ -15,23 +15,22 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.errors import TRANSIENT_ERRORS, BucketNotHeld, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.service.interceptor import CallerGone, Interceptor, read_next, write
+from crdtsync.service.workers import INLINE_BYTES
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
-    from crdtsync.config import ServeConfig
     from crdtsync.service.apply import Applier
     from crdtsync.service.workers import Workers
 
 NOT_HELD_MAX = 1000  # buckets that one stream rejects individually; beyond that it rejects everything
+WINDOW_BYTES = 1024 * 1024  # of the requests that are read ahead
 
 
 class ApplyStream:
     """One ApplyStream call."""
 
-    def __init__(
-        self, config: ServeConfig, applier: Applier, calls: Interceptor, workers: Workers, context: Any
-    ) -> None:
-        self._config, self._applier, self._calls, self._workers = config, applier, calls, workers
+    def __init__(self, applier: Applier, calls: Interceptor, workers: Workers, context: Any) -> None:
+        self._applier, self._calls, self._workers = applier, calls, workers
         self._context = context
         self._queue: deque[bytes] = deque()
         self._queued = 0  # bytes in the queue
@@ -64,7 +63,7 @@ class ApplyStream:
                 self._queue.append(data)
                 self._queued += len(data)
                 self._changed.set()
-                while self._queued >= self._config.window_bytes:
+                while self._queued >= WINDOW_BYTES:
                     self._changed.clear()
                     await self._changed.wait()
         finally:
@@ -91,13 +90,13 @@ class ApplyStream:
         for data in batch:
             done.append(await self._apply_one(data))
             size += len(data)
-            if size > self._workers.inline_bytes:
+            if size > INLINE_BYTES:
                 size = 0
                 await asyncio.sleep(0)  # yield to other tasks
         failure = await self._durable() if any(waits for _, waits in done) else None
         for response, waits in done:
             reply = failure if waits and failure is not None else response
-            await write(self._context, reply.SerializeToString(), self._config.stall_max)
+            await write(self._context, reply.SerializeToString())
 
     async def _apply_one(self, data: bytes) -> tuple[pb.ApplyResponse, bool]:
         if self._refusal is not None:

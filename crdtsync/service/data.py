@@ -124,7 +124,7 @@ class Data:
     async def apply_stream(self, context: Any) -> None:
         """Apply a stream of batches."""
         self._calls.admit_lane(context)
-        await ApplyStream(self._config, self._applier, self._calls, self._workers, context).run()
+        await ApplyStream(self._applier, self._calls, self._workers, context).run()
 
     # -- reading
 
@@ -163,7 +163,7 @@ class Data:
             if self._calls.stopping:
                 raise Unavailable("The server is stopping.", hint="Resume at another node from the last cursor.")
             page = await self._workers.run(listing.page)
-            await write(context, page.SerializeToString(), self._config.stall_max)
+            await write(context, page.SerializeToString())
 
     async def sql(self, data: bytes, context: Any) -> bytes:
         """Run a SQL query."""

@@ -40,6 +40,8 @@ ServerStream = Callable[[bytes, Any], Awaitable[None]]
 HOLDERS_MAX = 8  # holders in one error, which must fit in the trailers
 USE_KEYS = frozenset(f"Data.{name}" for name in ("Apply", "ApplyStream", "Read", "Scan", "Sql", "Watch", "Consume"))
 LANE = "crdtsync-lane"  # metadata key of a client's sticky stream, for which unary calls are a fallback
+WORK_BYTES_MAX = 128 * 1024 * 1024  # of the requests in progress, not counting streams; one request always fits
+STALL_MAX = 60.0  # seconds that a response may wait for the client to read it
 
 
 class MethodStats:
@@ -233,7 +235,7 @@ class Interceptor:
             raise Unavailable("The server is stopping.")
         if self.running > self._config.calls_max:
             raise ServerBusy(f"{self._config.calls_max:,} calls are running already.")
-        if self._bytes > self._config.work_bytes_max:
+        if self._bytes > max(WORK_BYTES_MAX, self._config.message_bytes_max):
             raise ServerBusy(
                 f"Requests of {self._bytes:,} bytes are already in progress.", hint="Try again in a moment."
             )
@@ -294,13 +296,13 @@ class CallerGone(Exception):
     """The caller has disconnected. This is not a server error, and no status can be sent."""
 
 
-async def write(context: Any, response: bytes, stall_max: float) -> None:
-    """Send a response, waiting for flow control. Raises WaitTimeout after `stall_max` seconds, or CallerGone."""
+async def write(context: Any, response: bytes) -> None:
+    """Send a response, waiting for flow control. Raises WaitTimeout after `STALL_MAX` seconds, or CallerGone."""
     try:
-        async with asyncio.timeout(stall_max):
+        async with asyncio.timeout(STALL_MAX):
             await context.write(response)
     except TimeoutError:
-        raise WaitTimeout(f"The caller has not read for {stall_max:g} s.") from None
+        raise WaitTimeout(f"The caller has not read for {STALL_MAX:g} s.") from None
     except Exception as error:  # grpc raises internal errors here, which differ between releases
         raise CallerGone from error
 

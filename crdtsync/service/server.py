@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 import grpc.aio
 
-from crdtsync.config import ServeConfig, check_can_serve, is_socket, make_serve_config, milliseconds
+from crdtsync.config import KIB, ServeConfig, check_can_serve, is_socket, make_serve_config, milliseconds
 from crdtsync.errors import Closed, InvariantViolated
 from crdtsync.replication import peers as states
 from crdtsync.security.credentials import ServerCredentials
@@ -47,6 +47,11 @@ LOOP_TIMEOUT = 30.0  # seconds allowed for opening ports, and for stopping on to
 RPCS_BEYOND = 64  # calls that gRPC admits beyond calls_max, so that they get ServerBusy; it rejects the rest itself
 
 _running: weakref.WeakSet[Server] = weakref.WeakSet()
+METADATA_BYTES_MAX = 16 * KIB  # of one call's headers
+STREAMS_MIN = 512  # concurrent calls that one connection may have, or half of calls_max if that is more
+HANDSHAKE_TIMEOUT = 10.0  # seconds in which a new connection must complete the HTTP/2 handshake
+CONNECTION_IDLE_MAX = 600.0  # seconds without a call after which a connection is closed
+PING_INTERVAL_MIN = 5.0  # seconds; a client that pings more often is disconnected
 
 
 def serve(node: Node, *, on_stop: Callable[[], None] | None = None, **settings: Unpack[ServeSettings]) -> Server:
@@ -77,7 +82,7 @@ class Server:
         self._node, self.config, self._on_stop = node, config, on_stop
         self._local = local
         self.address = self.admin_address = ""
-        self._workers = Workers(node.local, config.workers, config.inline_bytes)
+        self._workers = Workers(node.local, config.workers)
         self._gate = Gate(node)
         self._calls = Interceptor(node.local, config, node.tls is not None, self._gate, partial(endpoints, node))
         self._data = Data(node, config, self._calls, self._workers)
@@ -262,12 +267,12 @@ def server_options(config: ServeConfig, what: str) -> list[tuple[str, Any]]:
         ("grpc.enable_channelz", 0),
         ("grpc.max_receive_message_length", config.message_bytes_max),
         ("grpc.max_send_message_length", config.message_bytes_max + config.page_bytes),
-        ("grpc.max_metadata_size", config.metadata_bytes_max),
-        ("grpc.absolute_max_metadata_size", config.metadata_bytes_max),
-        ("grpc.max_concurrent_streams", config.streams_max),
+        ("grpc.max_metadata_size", METADATA_BYTES_MAX),
+        ("grpc.absolute_max_metadata_size", METADATA_BYTES_MAX),
+        ("grpc.max_concurrent_streams", max(STREAMS_MIN, config.calls_max // 2)),
         ("grpc.max_allowed_incoming_connections", connection_limit(what, config.connections_max)),
-        ("grpc.server_handshake_timeout_ms", milliseconds(config.handshake_timeout)),
-        ("grpc.max_connection_idle_ms", milliseconds(config.connection_idle_max)),
+        ("grpc.server_handshake_timeout_ms", milliseconds(HANDSHAKE_TIMEOUT)),
+        ("grpc.max_connection_idle_ms", milliseconds(CONNECTION_IDLE_MAX)),
         ("grpc.max_connection_age_ms", milliseconds(config.connection_age_max)),
         ("grpc.max_connection_age_grace_ms", milliseconds(config.connection_age_grace)),
         ("grpc.keepalive_time_ms", milliseconds(config.keepalive_interval)),
@@ -275,7 +280,7 @@ def server_options(config: ServeConfig, what: str) -> list[tuple[str, Any]]:
         ("grpc.http2.ping_timeout_ms", milliseconds(config.keepalive_timeout)),
         ("grpc.http2.max_pings_without_data", 0),
         ("grpc.keepalive_permit_without_calls", 1),
-        ("grpc.http2.min_ping_interval_without_data_ms", milliseconds(config.ping_interval_min)),
+        ("grpc.http2.min_ping_interval_without_data_ms", milliseconds(PING_INTERVAL_MIN)),
         ("grpc.http2.max_ping_strikes", 2),
     ]
 

@@ -35,6 +35,8 @@ if TYPE_CHECKING:
 CHANGES_MAX = 1000  # per response
 HEARTBEAT_MIN = 0.1  # seconds; shorter requested intervals are raised to this
 Visible = Callable[[Change], bool] | None  # which changes the caller may see; None: all
+HEARTBEAT = 10.0  # seconds without changes after which a watcher gets its position, unless it asks for an interval
+BACKLOG_MAX = 1_000_000  # objects that a watch remembers while it catches up, to send each once; 100 bytes each
 
 
 class Rows(NamedTuple):
@@ -62,7 +64,7 @@ class Watches:
     def __init__(self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers, gate: Gate) -> None:
         self._gate = gate
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
-        self._make_watcher = partial(Watcher, value_of=Rows, seen_max=config.backlog_max)
+        self._make_watcher = partial(Watcher, value_of=Rows, seen_max=BACKLOG_MAX)
         self.running = 0
 
     async def run(self, request: pb.WatchRequest, context: Any) -> None:
@@ -152,7 +154,7 @@ class WatchSender:
         self._watcher, self._config = watcher, config
         self._encoder: RowEncoder = PACKED if request.packed else PLAIN
         requested = request.heartbeat_ms / 1000
-        self.heartbeat = max(requested, HEARTBEAT_MIN) if requested else config.heartbeat
+        self.heartbeat = max(requested, HEARTBEAT_MIN) if requested else HEARTBEAT
         self.token = ""  # the last one sent
         self.filtered = 0  # changes that the last `gather` left out
 
@@ -178,7 +180,7 @@ class WatchSender:
 
     async def send(self, context: Any, response: pb.WatchResponse) -> None:
         """Send a response. Raises WaitTimeout if the caller does not read."""
-        await write(context, response.SerializeToString(), self._config.stall_max)
+        await write(context, response.SerializeToString())
         self.token = response.token
 
     def slow(self, stalled: WaitTimeout) -> SlowConsumer:

@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
 
 T = TypeVar("T")
+INLINE_BYTES = 8 * 1024  # requests up to this size take a millisecond or two at most, so they run on the loop
 
 
 class Workers:
     """The thread pools and the group commit of one server."""
 
-    def __init__(self, local: LocalReplica, threads: int, inline_bytes: int) -> None:
+    def __init__(self, local: LocalReplica, threads: int) -> None:
         self._store = local.store
-        self.inline_bytes = inline_bytes  # smaller requests take a millisecond or two at most
         self._pool = ThreadPool(threads, "crdtsync-service")
         self._admin_pool = ThreadPool(threads, "crdtsync-admin")
         self._waiting_pool = ThreadPool(threads, "crdtsync-waiting")
@@ -70,7 +70,7 @@ class Workers:
 
     async def run_by_size(self, size: int, call: Callable[..., T], *arguments: Any) -> T:
         """Run work on `size` bytes that does not touch the store: inline if it is small, else on a thread."""
-        if size <= self.inline_bytes:
+        if size <= INLINE_BYTES:
             return call(*arguments)
         return await self.run(call, *arguments)
 

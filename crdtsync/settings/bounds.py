@@ -15,32 +15,27 @@ MEMORY = TIB  # data held in memory or accumulated on disk
 ADDRESSES = 64 * TIB  # memory maps: half of a process's address space
 MANY = 1_000_000_000  # small items in memory
 SOME = 1_000_000  # items that each cost a connection, a record or a call
-FEW = 1_024  # threads, transfers, and peers to push to
+FEW = 1_024  # threads
 
 INTEGER_MAX = {
     **dict.fromkeys(
-        ("flush_bytes", "segment_bytes", "part_bytes", "message_bytes_max", "frame_batch_bytes", "page_bytes",
-         "window_bytes", "inline_bytes", "stream_bytes", "cluster.value_bytes_max", "cluster.part_bytes_max",
-         "cluster.batch_bytes_max"),
+        ("segment_bytes", "part_bytes", "message_bytes_max", "page_bytes", "cluster.value_bytes_max",
+         "cluster.part_bytes_max", "cluster.batch_bytes_max"),
         MESSAGE,
     ),
     **dict.fromkeys(
         ("checkpoint_bytes", "dirty_bytes_max", "cache_bytes_max", "merge_bytes_max", "transfer_bytes_max",
-         "staged_bytes_max", "served_bytes_max", "parked_bytes_max", "send_queue_bytes_max", "work_bytes_max",
-         "query_bytes_max"),
+         "served_bytes_max", "send_queue_bytes_max", "query_bytes_max"),
         MEMORY,
     ),
     **dict.fromkeys(("map_bytes", "restore_bytes_max", "feed_bytes_max"), ADDRESSES),
-    **dict.fromkeys(("watch_pending_max", "backlog_max", "requests_kept"), MANY),
+    **dict.fromkeys(("watch_pending_max", "requests_kept"), MANY),
     **dict.fromkeys(
-        ("slice_rows", "actors_per_part_max", "members_max", "buckets_max", "links_max", "conflicts_kept", "calls_max",
-         "connections_max", "bootstrap_expect", "edges_max", "holders_min", "retire_after", "user_streams_max",
-         "watchers_max", "streams_max", "attempts", "page_items", "watch_ahead", "stream_operations", "stream_window",
-         "cells_kept"),
+        ("actors_per_part_max", "members_max", "buckets_max", "calls_max", "connections_max", "bootstrap_expect",
+         "edges_max", "holders_min", "retire_after", "user_streams_max", "watchers_max", "attempts", "cells_kept"),
         SOME,
     ),
-    **dict.fromkeys(("credit_parts", "transfers_out_max", "fan_out", "full_mesh_max", "workers"), FEW),
-    "metadata_bytes_max": MIB,
+    "workers": FEW,
     "cluster.key_bytes_max": 255,
     "cluster.depth_max": 64,
     "cluster.evict_after": MANY,  # s: 30 years, like every other duration

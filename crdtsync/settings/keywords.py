@@ -20,7 +20,6 @@ class OpenSettings(TypedDict, total=False):
     tls_ca: str
     tls_cert: str
     tls_key: str
-    tls_reload_interval: float
     connection_age_max: float
     cluster: ClusterSettings | Mapping[str, int]
     role: str
@@ -36,7 +35,6 @@ class OpenSettings(TypedDict, total=False):
     verify_on_open: str
     new_cluster: bool
     flush_interval: float
-    flush_bytes: int
     segment_bytes: int
     journal_mapped: bool | None
     checkpoint_interval: float
@@ -44,7 +42,6 @@ class OpenSettings(TypedDict, total=False):
     dirty_bytes_max: int
     write_stall_max: float
     cache_bytes_max: int
-    slice_rows: int
     map_bytes: int
     auto_compact: bool
     backup_time_max: float
@@ -55,41 +52,28 @@ class OpenSettings(TypedDict, total=False):
     reconnect_max: float
     connect_timeout: float
     join_timeout: float
-    joining_expiry: float
-    suspect_phi: float
     part_bytes: int
     transfer_bytes_max: int
     served_bytes_max: int
-    credit_parts: int
-    transfers_out_max: int
-    staged_bytes_max: int
-    parked_bytes_max: int
     actors_per_part_max: int
     collect_interval: float
     retire_after: int
     cells_kept: int
     max_clock_skew_warn: float
-    max_clock_skew_alarm: float
-    fan_out: int
-    full_mesh_max: int
     members_max: int
     buckets_max: int
     send_queue_bytes_max: int
     message_bytes_max: int
-    links_max: int
     connections_max: int
-    frame_batch_bytes: int
     compression: str
     keepalive_interval: float
     keepalive_timeout: float
-    link_drain_timeout: float
     connect_proxy: str
     watch_pending_max: int
     feed_retention: float
     feed_bytes_max: int
     query_timeout: float
     query_bytes_max: int
-    conflicts_kept: int
     requests_kept: int
     request_age_max: float
     close_timeout: float
@@ -102,28 +86,17 @@ class ServeSettings(TypedDict, total=False):
     admin: str
     insecure: bool
     message_bytes_max: int
-    metadata_bytes_max: int
     wait_max: float
-    stall_max: float
     page_bytes: int
     restore_bytes_max: int
-    window_bytes: int
-    heartbeat: float
     calls_max: int
-    work_bytes_max: int
     watchers_max: int
-    backlog_max: int
-    streams_max: int
     workers: int
-    inline_bytes: int
     connections_max: int
-    handshake_timeout: float
-    connection_idle_max: float
     connection_age_max: float
     connection_age_grace: float
     keepalive_interval: float
     keepalive_timeout: float
-    ping_interval_min: float
     stop_grace: float
 
 
@@ -148,11 +121,3 @@ class ConnectSettings(TypedDict, total=False):
     token: str
     keepalive_interval: float
     keepalive_timeout: float
-    lane_idle: float
-    page_items: int
-    page_bytes: int
-    watch_ahead: int
-    watch_heartbeat: float
-    stream_operations: int
-    stream_bytes: int
-    stream_window: int

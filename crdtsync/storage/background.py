@@ -20,6 +20,7 @@ RECEIVED_INTERVAL = 0.02  # seconds that rows from peers may wait for a sync, wh
 BUSY_INTERVALS = 5
 PAUSE = 1.0  # seconds to wait after a failure
 MAINTAIN = 60.0  # seconds between maintenance runs on the row table
+FLUSH_BYTES = 1024 * 1024  # size of the unsynced writes at which they are synced without further delay
 
 
 class Worker:
@@ -114,12 +115,12 @@ class Background:
             store.flush()
 
     def _collect_writes(self) -> None:
-        """Sleep until `flush_interval` has passed since the last sync, or `flush_bytes` are unsynced."""
+        """Sleep until `flush_interval` has passed since the last sync, or `FLUSH_BYTES` are unsynced."""
         wal, config = self.store.wal, self.store.config
         while not self._flusher.stopping.is_set():
             now = monotonic()
             left = self._flushed + config.flush_interval - now
-            if left <= 0 or wal.unsynced_bytes() >= config.flush_bytes:
+            if left <= 0 or wal.unsynced_bytes() >= FLUSH_BYTES:
                 return
             last, synced = wal.last_record, wal.synced_record
             longest = SHORT_INTERVAL / 2 if self._writers_sync else SHORT_INTERVAL  # to notice their syncs in time

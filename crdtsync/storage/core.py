@@ -38,6 +38,7 @@ Listener = Callable[[str, Sequence[bytes], bool], None]  # takes the bucket, the
 THROTTLE_FROM = 0.85  # share of dirty_bytes_max above which writers are slowed down
 YIELD_FOR = 0.0001  # seconds of sleep between two slices of long work
 YIELD_EVERY = 0.001  # seconds of long work between two such sleeps
+SLICE_ROWS = 500  # rows that a long task handles before it lets writers run; they take a few milliseconds
 
 
 class Random(Protocol):
@@ -53,9 +54,9 @@ class Core:
     FAULTS = (ValueError, TypeError, OverflowError, MemoryError, EnvironmentFault)
 
     def __init__(
-        self, config: Config, disk: Disk, table: OrderedMap, random: Random, now_ms: Callable[[], int]
+        self, config: Config, disk: Disk, table: OrderedMap, random: Random, now_ms: Callable[[], int], slice_rows: int
     ) -> None:
-        self.config, self.disk, self.table = config, disk, table
+        self.config, self.disk, self.table, self.slice_rows = config, disk, table, slice_rows
         self.random, self.hybrid, self.now_ms = random, HybridClock(now_ms), now_ms
         self.instance = random.getrandbits(64)  # distinguishes this incarnation from a copy with the same number
 

@@ -18,7 +18,7 @@ from crdtsync.storage.backup.snapshot import BackupSource
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.checkpointer import Checkpointer
 from crdtsync.storage.compaction import Compacted, Compactor
-from crdtsync.storage.core import Core, Random
+from crdtsync.storage.core import SLICE_ROWS, Core, Random
 from crdtsync.storage.directory import Directory
 from crdtsync.storage.error_counter import log
 from crdtsync.storage.fold import Folder
@@ -111,10 +111,13 @@ class Store:
         maps: Callable[[], OrderedMap] | None = None,
         random: Random | None = None,
         now_ms: Callable[[], int] | None = None,
+        slice_rows: int = SLICE_ROWS,
     ) -> Store:
         """Open or create the store in a directory, or in memory if `path` is None.
 
-        The keyword arguments replace the disk, the row table, randomness and time, for tests and the simulator.
+        The keyword arguments replace the disk, the row table, randomness, time and the size of a slice, for tests
+        and the simulator.
+
         Raises StoreInUse, StoreUnavailable, ForeignDirectory, UnsupportedFormat, StoreDamaged, DiskFull, ConfigError.
         """
         directory = Directory(path) if path is not None else None
@@ -126,7 +129,7 @@ class Store:
                 table, counters = (maps(), {}) if maps else _open_table(directory.table, config)
             else:
                 disk, table = disk or MemoryDisk(), maps() if maps else MemoryMap()
-            core = Core(config, disk, table, random or SystemRandom(), now_ms or wall_ms)
+            core = Core(config, disk, table, random or SystemRandom(), now_ms or wall_ms, slice_rows)
             core.counters.update(counters)
             if isinstance(table, LmdbMap):
                 table.counters, table.turns = core.counters, core.turns

@@ -9,6 +9,7 @@ from crdtsync.config import HOST_CHARACTERS, Config, check_address, milliseconds
 from crdtsync.errors import ConfigError, ListenFailed
 from crdtsync.settings.http_proxy import parse_proxy
 from crdtsync.support.portable.sockets import ignore_closed_connections
+from crdtsync.transport.base import DRAIN_TIMEOUT
 from crdtsync.transport.descriptors import connection_limit
 
 CLIENT_PORT = "It is a client port."  # begins the error with which a client port answers a peer
@@ -100,7 +101,7 @@ def _age_options(config: Config) -> list[tuple[str, Any]]:
     """Return the connection age limit. Even with gRPC's 10% jitter, both sides renew the link before it applies."""
     return [
         ("grpc.max_connection_age_ms", milliseconds(CONNECTION_AGE_FACTOR * config.connection_age_max)),
-        ("grpc.max_connection_age_grace_ms", milliseconds(config.link_drain_timeout)),
+        ("grpc.max_connection_age_grace_ms", milliseconds(DRAIN_TIMEOUT)),
     ]
 
 

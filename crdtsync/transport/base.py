@@ -23,6 +23,7 @@ SILENT = "dropped: the peer sent nothing"
 
 # The only call that the holder of an invitation can make, and what stands for its certificate. No node has that name.
 ENROL, INVITED = "~enrol", "\0invited"
+DRAIN_TIMEOUT = 1.0  # seconds that a link may take to send its queue when it closes gracefully
 
 
 class TransportEvents(Protocol):
@@ -85,7 +86,7 @@ class Transport(Protocol):
         """Resume reading from a paused link."""
 
     def disconnect(self, link: int, reason: str = "") -> None:
-        """Close a link. Stop receiving, and send the queued messages for at most `link_drain_timeout`."""
+        """Close a link. Stop receiving, and send the queued messages for at most `DRAIN_TIMEOUT`."""
 
     def stats(self) -> dict[str, Any]:
         """Return `address`, `counters` and `links`: {link: {address, outgoing, queued_bytes, bytes_sent, ...}}."""

@@ -34,7 +34,7 @@ from crdtsync.security.revocations import REVOKED, NodeCertificate
 from crdtsync.support.portable.processes import after_fork_in_child
 from crdtsync.transport import compression
 from crdtsync.transport.addresses import CLIENT_PORT, dial_target, resolve_listen_address, server_options
-from crdtsync.transport.base import BaseTransport, Call, Reply, TransportEvents
+from crdtsync.transport.base import DRAIN_TIMEOUT, BaseTransport, Call, Reply, TransportEvents
 from crdtsync.transport.calls import CALL, Callee, Caller
 from crdtsync.transport.encryption import ONE_USER, Encryption
 from crdtsync.transport.link import Link, Stream
@@ -51,7 +51,7 @@ SERVICE, METHOD = "crdtsync.v1.Replication", "Exchange"
 EXCHANGE, INTRODUCE = f"/{SERVICE}/{METHOD}", f"/{SERVICE}/Introduce"
 UNIMPLEMENTED = "UNIMPLEMENTED: "
 DENIED = "PERMISSION_DENIED: "
-LOOP_TIMEOUT = 30.0  # seconds; opening a port takes milliseconds, and stopping at most twice link_drain_timeout
+LOOP_TIMEOUT = 30.0  # seconds; opening a port takes milliseconds, and stopping at most twice DRAIN_TIMEOUT
 
 _running: weakref.WeakSet[GrpcTransport] = weakref.WeakSet()
 after_fork_in_child(_running.clear)  # a child has no event loop to stop them on when it exits
@@ -235,13 +235,14 @@ class GrpcTransport(BaseTransport):
         """Handle `Exchange`: run one incoming link until it ends."""
         node, edge_role = await self._caller(context)
         edge = edge_role is not None  # these links have a limit of their own, so that they cannot lock members out
-        limit = "edges_max" if edge else "links_max"
+        limit = self._config.edges_max if edge else self._config.links_max
         incoming = sum(1 for link in self._links.values() if not link.outgoing and (link.edge_role is not None) == edge)
-        if self._state == "stopped" or incoming >= getattr(self._config, limit):
+        if self._state == "stopped" or incoming >= limit:
             self.count("links_refused")
             if self._state == "stopped":
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "the node is stopping")
-            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"the node has reached {limit}")
+            reached = "edges_max" if edge else f"its limit of {limit:,} links"
+            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"the node has reached {reached}")
         ours = offers(self._zstd and not edge)  # a history takes too much memory for thousands of devices
         await context.send_initial_metadata(ours)
         certificate = node_certificate(context) if node else None
@@ -272,10 +273,10 @@ class GrpcTransport(BaseTransport):
         self._call_soon(self._renew_all)
 
     def _renew_all(self) -> None:
+        assert self._tls.files is not None
         for link in list(self._links.values()):
-            self._loop.call_later(
-                random.uniform(0, self._config.tls_reload_interval), self._renew, link, "the certificates have changed"
-            )
+            delay = random.uniform(0, self._tls.files.interval)
+            self._loop.call_later(delay, self._renew, link, "the certificates have changed")
 
     def _renew(self, link: Link, reason: str) -> None:
         if link.number in self._links:
@@ -400,14 +401,14 @@ class GrpcTransport(BaseTransport):
         self.calls_in.stop()
         for link in list(self._links.values()):
             link.close("stopped")
-        deadline = self._loop.time() + self._config.link_drain_timeout
+        deadline = self._loop.time() + DRAIN_TIMEOUT
         while self._links and self._loop.time() < deadline:
             await asyncio.sleep(0.002)
         for dial in list(self._dials):
             dial.cancel()
         await asyncio.gather(*self._dials, return_exceptions=True)
         if self._address:
-            await self._server.stop(self._config.link_drain_timeout)  # returns early if no call is active
+            await self._server.stop(DRAIN_TIMEOUT)  # returns early if no call is active
         while self._links:
             await asyncio.sleep(0.002)
 

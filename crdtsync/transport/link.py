@@ -18,7 +18,7 @@ from typing import Protocol
 from crdtsync.config import Config
 from crdtsync.errors import BadFrame
 from crdtsync.replication.messages import Hello
-from crdtsync.transport.base import NOT_READING, PREFIX_BYTES, SILENT, Traffic, TransportEvents
+from crdtsync.transport.base import DRAIN_TIMEOUT, NOT_READING, PREFIX_BYTES, SILENT, Traffic, TransportEvents
 from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.loop import shared_mailbox
 from crdtsync.transport.outbox import Outbox
@@ -33,6 +33,7 @@ MOVED_INTERVAL = 0.1  # seconds between two `link_moved` of one link, at least
 # Substrings of the stream errors, gRPC's and ours, that indicate an oversized frame.
 SENT_TOO_LARGE = ("SERVER: Received message larger than max", "message_bytes_max")
 RECEIVED_TOO_LARGE = "CLIENT: Received message larger than max"
+FRAME_BATCH_BYTES = 64 * 1024  # small queued messages are combined into frames up to this size
 
 
 class StreamLost(Exception):
@@ -66,7 +67,7 @@ class Link:
         self.number, self.address, self.outgoing, self.node = number, address, outgoing, node
         self.traffic = Traffic()
         self.accepts_zstd = False  # whether the peer's Hello advertised compression
-        self.outbox = Outbox(config.send_queue_bytes_max, config.frame_batch_bytes)
+        self.outbox = Outbox(config.send_queue_bytes_max, FRAME_BATCH_BYTES)
         self._stream, self._config, self._events, self._count = stream, config, events, count
         self._limits = Limits.of(config)
         self._splitter = Splitter(stream.keeps_history)
@@ -133,13 +134,13 @@ class Link:
             self._ended.set_result(reason)
 
     def close(self, reason: str) -> None:
-        """Send the queued frames, then end the link. Give up after `link_drain_timeout`."""
+        """Send the queued frames, then end the link. Give up after `DRAIN_TIMEOUT`."""
         self.outbox.close()
         if not self._closing:
             self._closing = reason or "closed"
             self._reading.set()
             self._wake.set()
-            self._loop.call_later(self._config.link_drain_timeout, self.end, self._closing)
+            self._loop.call_later(DRAIN_TIMEOUT, self.end, self._closing)
 
     def pause(self) -> None:
         if not self._closing:

@@ -22,6 +22,7 @@ from crdtsync.config import Config, check_address, split_address
 from crdtsync.errors import BadFrame, Closed, CrdtsyncError, DeadlineExceeded, ListenFailed, Unreachable
 from crdtsync.replication.messages import Message
 from crdtsync.transport.base import (
+    DRAIN_TIMEOUT,
     NOT_READING,
     PREFIX_BYTES,
     SILENT,
@@ -257,7 +258,7 @@ class MemoryTransport(BaseTransport):
 
     def __init__(self, config: Config, network: MemoryNetwork) -> None:
         super().__init__(config)
-        self.network, self.limits, self.drain = network, Limits.of(config), config.link_drain_timeout
+        self.network, self.limits, self.drain = network, Limits.of(config), DRAIN_TIMEOUT
         self._address = ""
         self._ends: dict[int, LinkEnd] = {}
         self._numbers = itertools.count(1)

@@ -62,8 +62,9 @@ def test_one_forbidden_operation_rejects_the_whole_batch(secured: Secured) -> No
     assert list(secured.node.keys()) == []
 
 
-def test_a_revocation_applies_to_an_open_write_stream(secured: Secured) -> None:
-    client = secured.client("till", "writer", lane_idle=600.0)
+def test_a_revocation_applies_to_an_open_write_stream(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.sync.driver.STREAM_IDLE", 600.0)
+    client = secured.client("till", "writer")
     for _ in range(20):  # consecutive writes share one ApplyStream
         client.pncounter("n").increment()
     assert secured.server.status()["methods"]["Data.ApplyStream"]["running"] == 1
@@ -74,22 +75,27 @@ def test_a_revocation_applies_to_an_open_write_stream(secured: Secured) -> None:
 
 
 @pytest.mark.parametrize("page_items", [1, 1000])
-def test_scans_skip_what_the_user_may_not_read(secured: Secured, page_items: int) -> None:
+def test_scans_skip_what_the_user_may_not_read(
+    secured: Secured, page_items: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("crdtsync.client.core.rpcs.PAGE_ITEMS", page_items)
     fill(secured, "a", "order:1", "order:2", "p", "product:1", "product:2", "z", "~hub/config", "~z")
-    client = secured.client("alice", PRODUCTS, Rule("read", "", "order:"), Rule("read", "", "order:2"),
-                            page_items=page_items)  # fmt: skip
+    client = secured.client("alice", PRODUCTS, Rule("read", "", "order:"), Rule("read", "", "order:2"))
     assert list(client.keys()) == ["order:1", "order:2", "product:1", "product:2"]
     assert [item.value for item in client.items("p")] == ["product:1", "product:2"]
     assert list(client.keys("product:2")) == ["product:2"]
     with pytest.raises(Denied):
         list(client.keys("z"))
-    assert list(secured.client("bob", "reader", page_items=page_items).keys("~")) == ["~z"]
+    assert list(secured.client("bob", "reader").keys("~")) == ["~z"]
     assert list(secured.client("carol", Rule("hub.view")).keys()) == ["~hub/config"]
 
 
 @pytest.mark.parametrize("bucket", ["default", None])
-def test_a_watch_is_filtered_and_ends_on_revocation(secured: Secured, bucket: str | None) -> None:
-    client = secured.client("alice", PRODUCTS, watch_heartbeat=600.0)
+def test_a_watch_is_filtered_and_ends_on_revocation(
+    secured: Secured, bucket: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("crdtsync.client.core.watch.HEARTBEAT", 600.0)
+    client = secured.client("alice", PRODUCTS)
     with client.watch(bucket=bucket) as watcher:
         fill(secured, "salary:1")
         secured.token("someone", "reader")

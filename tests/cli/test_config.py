@@ -11,7 +11,15 @@ from unittest import mock
 import msgspec
 import pytest
 
-from crdtsync.config import ClusterSettings, Config, ConnectConfig, make_connect_config
+from crdtsync.config import (
+    REMOVED,
+    ClusterSettings,
+    Config,
+    ConnectConfig,
+    make_config,
+    make_connect_config,
+    make_serve_config,
+)
 from crdtsync.daemon.settings.parse import checked, from_text
 from crdtsync.daemon.settings.service import ServiceSettings
 from crdtsync.daemon.settings.sources import Effective, effective, gather, line_of, problems
@@ -95,8 +103,8 @@ def test_flags_override_variables_which_override_the_file(tmp_path: Path) -> Non
         ("segment_bytes", "1.5 GiB", 3 * 2**29),
         ("segment_bytes", "20MB", 20_000_000),
         ("flush_interval", "5ms", 0.005),
-        ("joining_expiry", "10min", 600.0),
-        ("joining_expiry", "5m", 300.0),
+        ("join_timeout", "10min", 600.0),
+        ("join_timeout", "5m", 300.0),
         ("cluster.evict_after", "7d", 604_800),
         ("close_timeout", "2", 2.0),
         ("insecure", "yes", True),
@@ -110,7 +118,7 @@ def test_values_are_parsed_with_units(name: str, text: str, value: object) -> No
         assert checked(settings()[name], text) == value
 
 
-@pytest.mark.parametrize("text", ["a=" + "[" * 5_000 + "]" * 5_000, "fan_out=" + "9" * 5_000, "name = '\ud800'"])
+@pytest.mark.parametrize("text", ["a=" + "[" * 5_000 + "]" * 5_000, "edges_max=" + "9" * 5_000, "name = '\ud800'"])
 def test_unparsable_file_is_reported_as_invalid_toml(text: str, tmp_path: Path) -> None:
     file = tmp_path / "settings.toml"
     file.write_bytes(text.encode(errors="surrogatepass"))
@@ -160,7 +168,7 @@ def test_every_integer_setting_has_a_maximum() -> None:
     ("name", "text"),
     [
         ("segment_bytes", "64 parsecs"), ("segment_bytes", "1.0000001KiB"), ("flush_interval", "5MiB"),
-        ("fan_out", "2s"), ("fan_out", "many"), ("insecure", "perhaps"), ("insecure", ""), ("flush_interval", ""),
+        ("edges_max", "2s"), ("edges_max", "many"), ("insecure", "perhaps"), ("insecure", ""), ("flush_interval", ""),
     ],
 )  # fmt: skip
 def test_unparsable_value_is_rejected(name: str, text: str) -> None:
@@ -175,10 +183,10 @@ def test_unparsable_value_is_rejected(name: str, text: str) -> None:
         ("# one\n\nkey_bytes_max = 9\n", "line 3: Unknown setting key_bytes_max.", "cluster.key_bytes_max?"),
         ("[cluster]\nkey_bytes = 9\n", "line 2: Unknown setting cluster.key_bytes.", "cluster.key_bytes_max?"),
         ("[clutser]\ndepth_max = 9\n", "line 2: Unknown setting clutser.depth_max.", "cluster.depth_max?"),
-        ("fan_out = 2.5\n", "line 1: fan_out is 2.5; it must be an integer.", ""),
+        ("edges_max = 2.5\n", "line 1: edges_max is 2.5; it must be an integer.", ""),
         ("insecure = 1\n", "line 1: insecure is 1; it must be a boolean.", ""),
         ("name = \n", "is not valid TOML", ""),
-        ("fan_out = 0\n", "fan_out is 0; it must be a number above 0 (fan_out: ", ""),
+        ("edges_max = 0\n", "edges_max is 0; it must be a number above 0 (edges_max: ", ""),
         ('log_format = "xml"\n', "log_format is 'xml'; it must be one of text, json (log_format: ", ""),
         ("cluster = 5\n", "Unknown setting cluster.", ""),
     ],
@@ -196,8 +204,28 @@ def test_invalid_file_reports_the_problem_and_its_line(text: str, message: str, 
     assert crdtsync("config", "show", "--config", str(file)).code == 2
 
 
+def test_a_removed_setting_is_to_be_removed_wherever_it_is_given(tmp_path: Path) -> None:
+    file = toml(tmp_path, "slice_rows = 100\n[server]\ninline_bytes = 1\n")
+    found = problems(gather(file, {"CRDTSYNC_SERVER__STALL_MAX": "5s"}))
+    assert [(problem.message.partition(" is not a setting any more")[0], problem.hint) for problem in found] == [
+        (f"{file}, line 1: slice_rows", "Remove it."),
+        (f"{file}, line 3: server.inline_bytes", "Remove it."),
+        ("environment variable CRDTSYNC_SERVER__STALL_MAX: server.stall_max", "Remove it."),
+    ]
+    done = crdtsync("start", str(tmp_path / "data"), "--fan-out=2")
+    assert done.code == 2 and "flag --fan-out: fan_out is not a setting any more" in done.err
+    assert "Remove it." in done.err and not (tmp_path / "data").exists()
+    for make, name in (make_config, "fan_out"), (make_serve_config, "heartbeat"), (make_connect_config, "page_bytes"):
+        with pytest.raises(ConfigError, match=f"{name} is not a setting any more"):
+            make({name: 1})
+
+
+def test_no_removed_setting_is_still_a_setting() -> None:
+    assert not [name for kind, names in REMOVED.items() for name in names if name in kind.__struct_fields__]
+
+
 def test_all_problems_in_a_file_are_reported(tmp_path: Path) -> None:
-    file = toml(tmp_path, 'nam = "a"\nfan_out = "x"\n[cluster]\ndepth = 1\n')
+    file = toml(tmp_path, 'nam = "a"\nedges_max = "x"\n[cluster]\ndepth = 1\n')
     assert [problem.message.partition(": ")[0] for problem in problems(gather(file))] == [
         f"{file}, line {line}" for line in (1, 2, 4)
     ]
@@ -218,7 +246,7 @@ def test_address_error_keeps_its_class_and_names_its_origin() -> None:
 
 @pytest.mark.parametrize("name", ["serve", "admin", "metrics", "http"])
 def test_validate_rejects_an_insecure_address(name: str, tmp_path: Path) -> None:
-    file = toml(tmp_path, f'fan_out = 2\n{name} = "0.0.0.0:7420"\n')
+    file = toml(tmp_path, f'edges_max = 2\n{name} = "0.0.0.0:7420"\n')
     done = crdtsync("config", "validate", str(file))
     assert done.code == 5 and f"{name}: {file}, line 2" in done.err
     assert problems(gather(toml(tmp_path, f'{name} = "0.0.0.0:7420"\ninsecure = true\n'))) == []
@@ -263,12 +291,12 @@ def test_kubernetes_service_variables_are_ignored() -> None:
 
 def test_show_prints_values_and_origins() -> None:
     done = crdtsync(
-        "config", "show", "--output", "json", "--insecure", "--journal-mapped", "false", CRDTSYNC_FAN_OUT="4"
+        "config", "show", "--output", "json", "--insecure", "--journal-mapped", "false", CRDTSYNC_EDGES_MAX="4"
     )
     assert (done.code, done.err) == (0, "")
     rows = {row["setting"]: row for row in json.loads(done.out)}
     assert set(rows) == set(settings())
-    assert (rows["fan_out"]["value"], rows["fan_out"]["origin"]) == (4, "environment variable CRDTSYNC_FAN_OUT")
+    assert (rows["edges_max"]["value"], rows["edges_max"]["origin"]) == (4, "environment variable CRDTSYNC_EDGES_MAX")
     assert (rows["insecure"]["value"], rows["insecure"]["origin"]) == (True, "flag --insecure")
     assert rows["journal_mapped"]["value"] is False
     assert rows["close_timeout"] == {"setting": "close_timeout", "value": 5.0, "origin": "default"}
@@ -310,10 +338,10 @@ def test_line_of_finds_the_line_of_a_setting(text: str, name: str, line: int) ->
 
 @pytest.mark.parametrize("form", ["json", "ndjson"])
 def test_validate_has_machine_readable_output(form: str, tmp_path: Path) -> None:
-    done = crdtsync("config", "validate", str(toml(tmp_path, 'lisen = "x"\nflush_bytes = "many"\n')), "-o", form)
+    done = crdtsync("config", "validate", str(toml(tmp_path, 'lisen = "x"\npart_bytes = "many"\n')), "-o", form)
     report = json.loads(done.out)
     assert (
         done.code == 5 and report["ok"] is False and len(report["problems"]) == 2 and "line 1" in report["problems"][0]
     )
-    done = crdtsync("config", "validate", str(toml(tmp_path, "fan_out = 3\n")), "-o", form)
+    done = crdtsync("config", "validate", str(toml(tmp_path, "edges_max = 3\n")), "-o", form)
     assert done.code == 0 and json.loads(done.out) == {"ok": True, "problems": []}

@@ -273,7 +273,7 @@ def test_start_fails_on_a_path_that_is_not_a_store(tmp_path: Path) -> None:
 
 
 def test_start_fails_on_invalid_settings(tmp_path: Path) -> None:
-    assert "flag --fan-out" in start_error(2, str(tmp_path / "a"), "--fan-out", "0")
+    assert "flag --holders-min" in start_error(2, str(tmp_path / "a"), "--holders-min", "0")
     for arguments, output in (
         ((str(tmp_path / "a"), "--listen", "192.0.2.1:7400"), "encrypted"),
         ((str(tmp_path / "a"), "--server-page-bytes", "1TiB"), "server.page_bytes: flag --server-page-bytes"),

@@ -174,9 +174,10 @@ def test_batches(served: Served) -> None:
     run(main())
 
 
-def test_listings_digests_and_tokens_match_the_node(served: Served) -> None:
+def test_listings_digests_and_tokens_match_the_node(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.core.rpcs.PAGE_ITEMS", 10)
     async def main() -> None:
-        async with connected(served, page_items=10) as client:
+        async with connected(served) as client:
             for number in range(35):
                 await client.flag(f"k{number:02}").enable()
             await client.bucket("other").flag("f").enable()
@@ -275,9 +276,11 @@ def test_a_watch_that_is_cancelled_while_its_stream_opens_is_ended(served: Serve
 
 
 @pytest.mark.long
-def test_write_streams(served: Served) -> None:
+def test_write_streams(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.core.batching.BATCH_OPERATIONS", 10)
+    monkeypatch.setattr("crdtsync.client.core.batching.WINDOW", 8)
     async def main() -> None:
-        async with connected(served, backoff_max=0.05, stream_operations=10, stream_window=8) as client:
+        async with connected(served, backoff_max=0.05) as client:
             await client.map("m").lwwregister("f").set(1)
             async with client.stream() as stream:
                 counter = stream.gcounter("k")

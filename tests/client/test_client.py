@@ -242,10 +242,11 @@ def test_inherited_watcher_raises_in_a_forked_child(served: Served) -> None:
 
 
 @pytest.mark.long
-def test_large_data(stack: ExitStack) -> None:
+def test_large_data(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.core.retry.PAGE_BYTES", 100_000)
     node = stack.enter_context(crdtsync.open(None))
     server = stack.enter_context(crdtsync.serve(node, message_bytes_max=1024 * 1024))
-    client = stack.enter_context(crdtsync.connect(server.address, page_bytes=100_000))
+    client = stack.enter_context(crdtsync.connect(server.address))
     for number in range(60):
         client.lwwregister(f"r{number:02}").set("x" * 20_000)
     assert [len(item.value) for item in client.items("r")] == [20_000] * 60
@@ -269,10 +270,11 @@ def test_large_data(stack: ExitStack) -> None:
 
 
 @pytest.mark.long
-def test_slow_watcher_raises_slow_consumer_and_can_resume(stack: ExitStack) -> None:
+def test_slow_watcher_raises_slow_consumer_and_can_resume(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.sync.watcher.READ_AHEAD", 1)
     node = stack.enter_context(crdtsync.open(None, watch_pending_max=50))
     server = stack.enter_context(crdtsync.serve(node, page_bytes=1024))
-    client = stack.enter_context(crdtsync.connect(server.address, watch_ahead=1))
+    client = stack.enter_context(crdtsync.connect(server.address))
     changes = client.watch()
     number = 0
     while not client_is_behind(node):
@@ -414,8 +416,8 @@ def test_slow_response_within_the_attempt_timeout_succeeds(served: Served) -> No
 def test_timeouts_too_large_for_their_wire_fields_work(served: Served) -> None:
     century = 3e9
     served.node.gcounter("k").increment()
-    with crdtsync.serve(served.node, connection_age_max=1e9, connection_idle_max=1e9, wait_max=0.05) as server:
-        times = {"timeout": 1e9, "connect_timeout": 1e9, "watch_heartbeat": 1e9, "keepalive_interval": 1e9}
+    with crdtsync.serve(served.node, connection_age_max=1e9, wait_max=0.05) as server:
+        times = {"timeout": 1e9, "connect_timeout": 1e9, "keepalive_interval": 1e9}
         with crdtsync.connect(server.address, **times) as client, client.watch():
             client.wait_for(served.node.token(), century)
             served.node.sessions.lost = lambda clocks: False

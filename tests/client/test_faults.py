@@ -258,8 +258,10 @@ def test_increments_during_failovers(cluster: list[Served]) -> None:
 
 
 @pytest.mark.long
-def test_stream_survives_disconnects(served: Served) -> None:
-    with crdtsync.connect(served.address, backoff_max=0.05, stream_operations=10, stream_window=8) as client:
+def test_stream_survives_disconnects(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.core.batching.BATCH_OPERATIONS", 10)
+    monkeypatch.setattr("crdtsync.client.core.batching.WINDOW", 8)
+    with crdtsync.connect(served.address, backoff_max=0.05) as client:
         total = 6_000
         with client.stream() as stream:
             counter = stream.gcounter("k")
@@ -274,8 +276,9 @@ def test_stream_survives_disconnects(served: Served) -> None:
 
 
 @pytest.mark.long
-def test_stream_survives_sigkill(process: Process) -> None:
-    with crdtsync.connect(process.address, timeout=30.0, attempts=1000, stream_operations=50) as client:
+def test_stream_survives_sigkill(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.core.batching.BATCH_OPERATIONS", 50)
+    with crdtsync.connect(process.address, timeout=30.0, attempts=1000) as client:
         with client.stream() as stream:
             counter = stream.gcounter("k")
             for number in range(20_000):
@@ -287,8 +290,10 @@ def test_stream_survives_sigkill(process: Process) -> None:
 
 
 @pytest.mark.long
-def test_stream_keeps_its_batches_while_the_node_is_down(process: Process) -> None:
-    with crdtsync.connect(process.address, stream_operations=10, stream_window=4) as client:
+def test_stream_keeps_its_batches_while_the_node_is_down(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.core.batching.BATCH_OPERATIONS", 10)
+    monkeypatch.setattr("crdtsync.client.core.batching.WINDOW", 4)
+    with crdtsync.connect(process.address) as client:
         stream = client.stream()
         for _ in range(100):
             stream.gcounter("k").increment()
@@ -328,8 +333,9 @@ def test_stream_does_not_fail_over_after_an_unknown_outcome(cluster: list[Served
         assert (a.node.gcounter("k").value, stream.answered, client.status()["unsettled"]) == (3, 3, 0)
 
 
-def test_stream_reports_rejected_batches(served: Served) -> None:
-    with crdtsync.connect(served.address, stream_operations=3) as client:
+def test_stream_reports_rejected_batches(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.core.batching.BATCH_OPERATIONS", 3)
+    with crdtsync.connect(served.address) as client:
         client.map("m").lwwregister("f").set(1)
         stream = client.stream()
         stream.gcounter("a").increment()
@@ -518,9 +524,10 @@ def test_watch_fails_over_from_a_node_at_its_watcher_limit(stack: ExitStack) -> 
         assert change is not None and change.key == "f"
 
 
-def test_watcher_with_a_full_queue_ends_when_the_client_closes(served: Served) -> None:
+def test_watcher_with_a_full_queue_ends_when_the_client_closes(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.sync.watcher.READ_AHEAD", 1)
     before = set(threading.enumerate())
-    with crdtsync.connect(served.address, watch_ahead=1) as client:
+    with crdtsync.connect(served.address) as client:
         changes = client.watch()
         for number in range(30):
             served.node.flag(f"f{number}").enable()

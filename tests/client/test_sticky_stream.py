@@ -57,8 +57,11 @@ def test_expected_stream_implementation_is_used(served: Served, kind: type[Cygrp
 
 
 @pytest.mark.long
-def test_consecutive_writes_share_a_stream_that_closes_when_idle(served: Served) -> None:
-    with crdtsync.connect(served.address, lane_idle=0.2) as client:
+def test_consecutive_writes_share_a_stream_that_closes_when_idle(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("crdtsync.client.sync.driver.STREAM_IDLE", 0.2)
+    with crdtsync.connect(served.address) as client:
         for number in range(1, 101):
             client.pncounter("k").increment()
             assert served.node.pncounter("k").value == number
@@ -70,8 +73,9 @@ def test_consecutive_writes_share_a_stream_that_closes_when_idle(served: Served)
         assert client.status()["counters"] == {"connects": 1}
 
 
-def test_occasional_writes_open_no_stream(served: Served) -> None:
-    with crdtsync.connect(served.address, lane_idle=0.001) as client:
+def test_occasional_writes_open_no_stream(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.sync.driver.STREAM_IDLE", 0.001)
+    with crdtsync.connect(served.address) as client:
         for _ in range(3 * IN_A_ROW):
             client.flag("f").enable()
             threading.Event().wait(0.005)

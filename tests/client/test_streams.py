@@ -18,7 +18,7 @@ from crdtsync.errors import Closed, CrdtsyncError, OutcomeUnknown, Overloaded, S
 from tests.client.conftest import Served, until
 
 BATCHES = 200
-QUICK_RETRIES = {"stream_operations": 1, "stream_window": 8, "backoff_min": 0.001, "backoff_max": 0.002}
+QUICK_RETRIES = {"backoff_min": 0.001, "backoff_max": 0.002}
 
 
 class WriteRejector:
@@ -41,6 +41,12 @@ class WriteRejector:
             self.refused += 1
             raise error
         return answer
+
+
+@pytest.fixture
+def batches_of_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.core.batching.BATCH_OPERATIONS", 1)
+    monkeypatch.setattr("crdtsync.client.core.batching.WINDOW", 8)
 
 
 def sometimes(share: float) -> Callable[[], CrdtsyncError | None]:
@@ -71,6 +77,7 @@ def write_all_async(address: str) -> dict[str, int]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("write", [write_all, write_all_async])
+@pytest.mark.usefixtures("batches_of_one")
 def test_transiently_rejected_batches_are_retried_in_order(
     served: Served, monkeypatch: pytest.MonkeyPatch, write: Callable[[str], dict[str, int]]
 ) -> None:
@@ -84,6 +91,7 @@ def test_transiently_rejected_batches_are_retried_in_order(
     assert counters["stream_reconnects"] > 0
 
 
+@pytest.mark.usefixtures("batches_of_one")
 def test_persistent_rejection_is_raised_and_the_batches_are_kept(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -105,6 +113,7 @@ def test_persistent_rejection_is_raised_and_the_batches_are_kept(
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("batches_of_one")
 def test_batches_that_were_not_applied_fail_over(cluster: list[Served], monkeypatch: pytest.MonkeyPatch) -> None:
     a, b = cluster
     rejector = WriteRejector(monkeypatch, a.node)
@@ -121,6 +130,7 @@ def test_batches_that_were_not_applied_fail_over(cluster: list[Served], monkeypa
         assert len(rejector.values) == 21
 
 
+@pytest.mark.usefixtures("batches_of_one")
 def test_batch_that_may_have_been_applied_does_not_fail_over(
     cluster: list[Served], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -149,6 +159,7 @@ def lose_connection(served: Served) -> None:
     served.proxy.cut()
 
 
+@pytest.mark.usefixtures("batches_of_one")
 def test_interrupt_during_a_disconnect_leaves_the_batches_unsettled(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -175,6 +186,7 @@ def test_interrupt_during_a_disconnect_leaves_the_batches_unsettled(
         assert served.node.gcounter("k").value == 2
 
 
+@pytest.mark.usefixtures("batches_of_one")
 def test_interrupt_during_a_disconnect_leaves_the_batches_unsettled_on_asyncio(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -203,6 +215,7 @@ def test_interrupt_during_a_disconnect_leaves_the_batches_unsettled_on_asyncio(
     asyncio.run(main())
 
 
+@pytest.mark.usefixtures("batches_of_one")
 def test_stream_past_its_deadline_raises_outcome_unknown(served: Served) -> None:
     """The batch may have been applied, so the error must not claim that nothing changed."""
     with crdtsync.connect(served.address, **QUICK_RETRIES) as client:

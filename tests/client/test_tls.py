@@ -13,7 +13,7 @@ from crdtsync.devtools.demo.proxy import Proxy
 from crdtsync.errors import CertificateError, Denied
 from crdtsync.security.keypair import Paths
 from tests.client.conftest import until
-from tests.security.support import client_pair, node_pair, settings, write
+from tests.security.support import client_pair, node_pair, reloading_every, settings, write
 
 Secured = tuple[crdtsync.Node, crdtsync.Server]
 
@@ -22,7 +22,8 @@ Secured = tuple[crdtsync.Node, crdtsync.Server]
 def secured(tmp_path: Path) -> Any:
     paths = write(tmp_path / "n1", node_pair("n1"))
     with (
-        crdtsync.open(None, name="n1", tls_reload_interval=0.05, **settings(paths)) as node,
+        reloading_every(),
+        crdtsync.open(None, name="n1", **settings(paths)) as node,
         crdtsync.serve(node, stop_grace=0.1) as server,
     ):
         yield node, server

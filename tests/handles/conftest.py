@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -51,15 +52,16 @@ class Deployment:
         self.nodes.append(node)
         if not self.remote:
             return node
+        self.stack.enter_context(patch("crdtsync.client.core.watch.HEARTBEAT", 0.1))
         if self.kind == "directory":  # without a session, as in a shared directory, so that the shortcuts are taken
             directory = self.stack.enter_context(tempfile.TemporaryDirectory())
             config = crdtsync.ServeConfig(serve="", stop_grace=0.1)
             self.stack.enter_context(crdtsync.Server(node, config, local=LocalListener(node, directory))).start()
             self.addresses.append(directory)
-            return self.stack.enter_context(crdtsync.connect(directory, watch_heartbeat=0.1, session="none"))
+            return self.stack.enter_context(crdtsync.connect(directory, session="none"))
         server = self.stack.enter_context(crdtsync.serve(node, stop_grace=0.1))
         self.addresses.append(server.address)
-        return self.stack.enter_context(crdtsync.connect(server.address, watch_heartbeat=0.1))
+        return self.stack.enter_context(crdtsync.connect(server.address))
 
 
 @pytest.fixture(params=["embedded", "remote", "directory"])

@@ -18,12 +18,13 @@ from crdtsync.service.scan import Scan
 
 
 @pytest.fixture(params=["embedded", "remote"])
-def store(request: pytest.FixtureRequest) -> Iterator[Any]:
+def store(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+    monkeypatch.setattr("crdtsync.client.core.rpcs.PAGE_ITEMS", 7)
     with crdtsync.open(None) as node:
         if request.param == "embedded":
             yield node
             return
-        with crdtsync.serve(node) as server, crdtsync.connect(server.address, page_items=7) as client:
+        with crdtsync.serve(node) as server, crdtsync.connect(server.address) as client:
             yield client
 
 
@@ -51,6 +52,7 @@ def fill(node: crdtsync.Node, rng: random.Random) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_random_ranges_agree_with_lookups(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.core.rpcs.PAGE_ITEMS", 25)
     monkeypatch.setattr(listings, "SLICE", [5, 20, 1000][seed])
     rng = random.Random(seed)
     with crdtsync.open(tmp_path) as node:
@@ -63,7 +65,7 @@ def test_random_ranges_agree_with_lookups(tmp_path: Path, seed: int, monkeypatch
             for kind, value in node.bucket("default").lookup([everything_under(key)])[0].items()
         ]
         assert list(node.items()) == everything
-        with crdtsync.connect(server.address, page_items=25) as client:
+        with crdtsync.connect(server.address) as client:
             for number in range(60):
                 prefix = rng.choice(["", "a", "a:", "a:long"])
                 start, stop = (rng.choice(["", random_key(rng)]) for _ in range(2))

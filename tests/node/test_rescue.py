@@ -17,7 +17,7 @@ from tests.storage.helpers import add, bucket_of, increment, open_store, publish
 from tests.system.integration.waiting import until
 
 NAME = rescue_name(1, 1)
-FAST_GC = {"collect_interval": 0.01, "max_clock_skew_warn": 0.01, "max_clock_skew_alarm": 0.02}  # drops marks early
+FAST_GC = {"collect_interval": 0.01, "max_clock_skew_warn": 0.01}  # drops marks early
 
 
 @pytest.fixture(autouse=True)

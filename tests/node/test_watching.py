@@ -96,7 +96,8 @@ def test_the_token_advances_past_unwatched_keys(node: Node) -> None:
 
 def test_the_token_does_not_run_ahead_of_a_partly_reported_snapshot(open_node: Any) -> None:
     """The version vector is installed at once, but rows are reported in slices with an empty queue between them."""
-    node, server = open_node(slice_rows=2), open_store(seed=2, name="server")
+    node, server = open_node(), open_store(seed=2, name="server")
+    node._store.core.slice_rows = 2
     publish(server)
     server.transact("default", lambda txn: [add(txn, f"k{number}", 1) for number in range(7)])
     store, reported, tokens = node._store, list[str](), list[tuple[int, str]]()

@@ -127,8 +127,9 @@ def test_a_clock_that_is_set_right_needs_no_correction_even_while_cut_off(time):
         assert errors(time, cluster.node("b")) == [0]
 
 
-def test_delayed_heartbeats_and_clocks_that_move_together_correct_nothing(time, caplog):
-    with SimulatedCluster(time, ["a", "b"], suspect_phi=1e9) as cluster:
+def test_delayed_heartbeats_and_clocks_that_move_together_correct_nothing(time, caplog, monkeypatch):
+    monkeypatch.setattr("crdtsync.replication.context.SUSPECT_PHI", 1e9)
+    with SimulatedCluster(time, ["a", "b"]) as cluster:
         for cluster.delay, skew in (4, 0), (0.5, HOUR), (0.5, -YEAR), (0.001, 0):
             for name in "ab":
                 cluster.node(name).time_source.skew = skew

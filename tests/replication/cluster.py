@@ -18,6 +18,7 @@ from crdtsync.errors import DiskFull, RowDamaged
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.messages import Message
+from crdtsync.replication.tuning import Tuning
 from crdtsync.rows.values import decode as decode_value
 from crdtsync.rows.values import encode as encode_value
 from crdtsync.storage.store import Store
@@ -60,18 +61,21 @@ class Node:
 
     # -- process
     def start(self, **settings: object) -> None:
+        """`settings` are fields of Config or of Tuning."""
         self.settings |= settings
         self.boots += 1
         if not self.address or (self.boots > 1 and not self.stays):
             self.address = f"127.0.0.1:{self.cluster.fresh_port()}"
         listen = self.address if self.listens else ""
-        config = Config(name=self.settings.pop("name", self.name), listen=listen, **self.settings).validate()
+        name, given = self.settings.pop("name", self.name), dict(self.settings)
+        self.tuning = Tuning(**{field: given.pop(field) for field in Tuning._fields if field in given})
+        config = Config(name=name, listen=listen, **given).validate()
         self.config = config
         rng = random.Random(f"{self.name} {self.boots}")
         self.store = Store.open(
             None, config, disk=self.disk, maps=lambda: self.table, random=rng, now_ms=self.cluster.wall_ms
         )
-        self.engine = Engine(self.store, config, rng, self.cluster.now, self.cluster.wall_ms(), listen)
+        self.engine = Engine(self.store, config, rng, self.cluster.now, self.cluster.wall_ms(), listen, self.tuning)
         self.driver = Driver(self, self.store.flush, lambda event, details: self.events.append((event, details)))
         self.store.core.on_change.append(lambda bucket, keys, local: self._written(bucket) if local else None)
         self.links: dict[int, int] = {}  # link -> its other end

@@ -20,7 +20,7 @@ import msgspec
 
 from crdtsync.devtools.sim.disk import SimCrash, SimDisk
 from crdtsync.devtools.sim.network import Network, NetworkConditions, SimTransport
-from crdtsync.devtools.sim.settings import BASE
+from crdtsync.devtools.sim.settings import BASE, BASE_TUNING
 from crdtsync.devtools.sim.world import Event, Violation, World
 from crdtsync.errors import DiskFull, JournalFailed
 from crdtsync.replication.driver import Driver
@@ -74,7 +74,7 @@ class Machine:
         self.store = Store.open(
             None, config, disk=self.disk, maps=lambda: self.disk.map, random=rng, now_ms=world.wall_ms
         )
-        self.engine = Engine(self.store, config, rng, world.now, world.wall_ms())
+        self.engine = Engine(self.store, config, rng, world.now, world.wall_ms(), tuning=BASE_TUNING)
         self.transport = NamingTransport(self.run.network, self.name, self.address)
         self.driver = Driver(self.transport, self.store.flush, self._on_event)
         self.transport.start(self)

@@ -152,7 +152,7 @@ def test_pushes_in_flight_to_a_slow_peer_are_limited(size: int, windows: int) ->
     for number in range(20):
         nodes[0].add("k", f"e{number}".ljust(size))
         cluster.run(0.002)
-    assert len(sent(cluster, m.Part)) == windows * nodes[0].config.credit_parts
+    assert len(sent(cluster, m.Part)) == windows * nodes[0].tuning.credit_parts
     stop()
     cluster.until(cluster.equal, 10.0)
 
@@ -174,7 +174,7 @@ def test_sparse_mesh_pushes_to_a_few_peers_and_reaches_all() -> None:
     nodes[5].add("k", "news")
     cluster.run(nodes[5].config.push_delay + DELAY)
     pushes = [one for one in sent(cluster, m.Part) if isinstance(one[2], m.Part) and one[2].push]
-    assert len(pushes) == nodes[5].config.fan_out
+    assert len(pushes) == nodes[5].tuning.fan_out
     cluster.until(cluster.equal, 3.0)
     rows = sum(part.rows.count for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part))
     assert rows <= 11 * 1.1  # hardly any row is sent to a node that has it

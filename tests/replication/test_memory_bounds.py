@@ -98,8 +98,9 @@ def test_snapshot_resumes_after_running_out_of_memory() -> None:
     assert cluster.equal()
 
 
-def test_concurrent_transfers_share_a_bound_and_one_always_proceeds() -> None:
-    cluster, (server, reader) = mesh(2, part_bytes=1_000, staged_bytes_max=6_000)
+def test_concurrent_transfers_share_a_bound_and_one_always_proceeds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.replication.sync.transfers.STAGED_BYTES_MAX", 6_000)
+    cluster, (server, reader) = mesh(2, part_bytes=1_000)
     cluster.cut("n0", "n1")
     names = ["b0", "b1", "b2"]
     for name in names:
@@ -120,8 +121,9 @@ def test_concurrent_transfers_share_a_bound_and_one_always_proceeds() -> None:
     assert 0 < most[0] <= 6_000
 
 
-def test_transfer_larger_than_the_bound_proceeds_alone() -> None:
-    cluster, (server, reader) = mesh(2, part_bytes=1_000, staged_bytes_max=2_000)
+def test_transfer_larger_than_the_bound_proceeds_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.replication.sync.transfers.STAGED_BYTES_MAX", 2_000)
+    cluster, (server, reader) = mesh(2, part_bytes=1_000)
     cluster.cut("n0", "n1")
     fill(server, 80)
     cluster.heal()

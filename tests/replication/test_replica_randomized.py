@@ -46,14 +46,12 @@ class Machine:
     def open(self) -> None:
         """Open the store from the disk's contents."""
         rng = self.rng
-        settings = config(
-            name=self.name, slice_rows=rng.choice([2, 5, 1000]), checkpoint_bytes=rng.choice([1, 1 << 20]),
-            part_bytes=rng.choice([4096, 1 << 19]),
-        )  # fmt: skip
+        slice_rows, checkpoint_bytes = rng.choice([2, 5, 1000]), rng.choice([1, 1 << 20])
+        settings = config(name=self.name, checkpoint_bytes=checkpoint_bytes, part_bytes=rng.choice([4096, 1 << 19]))
         self.disk.next_process()
         self.store = Store.open(
             None, settings, disk=self.disk, maps=lambda: self.disk.map, random=random.Random(rng.getrandbits(60)),
-            now_ms=lambda: NOW,
+            now_ms=lambda: NOW, slice_rows=slice_rows,
         )  # fmt: skip
         self.replica = Replica(self.store, settings)
         if self.is_resyncing():  # as `Bootstrap` does when it begins

@@ -35,7 +35,7 @@ def test_chunks_in_flight_are_limited_by_credit() -> None:
     heal(cluster)
     cluster.run(3.0)
     parts = [part for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part) and not part.push]
-    assert [part.number for part in parts] == list(range(server.config.credit_parts))
+    assert [part.number for part in parts] == list(range(server.tuning.credit_parts))
     cluster.lose = lambda one, two, message: False
     cluster.until(cluster.equal, 60.0)
     assert server.engine.transfers.served == {}
@@ -178,7 +178,7 @@ def test_pushes_are_interleaved_with_the_chunks_of_a_transfer() -> None:
         server.engine.tick(now, cluster.wall_ms())
         effects += server.engine.take_effects()
     order = [e.message.push for e in effects if isinstance(e, Send) and isinstance(e.message, m.Part)]
-    assert order.count(False) == server.config.credit_parts
+    assert order.count(False) == server.tuning.credit_parts
     assert order.count(True) == 1 and order[-1] is False  # only to the third member, which is not pulling
 
 

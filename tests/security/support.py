@@ -72,9 +72,15 @@ def closing(nodes: list[crdtsync.Node]) -> Iterator[list[crdtsync.Node]]:
             node.close()
 
 
-def open_node(paths: Paths | None, **more: Any) -> crdtsync.Node:
+def reloading_every(seconds: float = 0.05) -> Any:
+    """The nodes that are opened in this block check their TLS files that often."""
+    return patch("crdtsync.security.files.RELOAD_INTERVAL", seconds)
+
+
+def open_node(paths: Paths | None, reload_interval: float = 0.05, **more: Any) -> crdtsync.Node:
     tls = {} if paths is None else settings(paths)
-    return crdtsync.open(None, listen="127.0.0.1:0", **QUICK | tls | {"tls_reload_interval": 0.05} | more)
+    with reloading_every(reload_interval):
+        return crdtsync.open(None, listen="127.0.0.1:0", **QUICK | tls | more)
 
 
 def until(condition: Callable[[], Any], what: str) -> None:

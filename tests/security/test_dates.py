@@ -13,7 +13,17 @@ from cryptography.hazmat.primitives import hashes, serialization
 import crdtsync
 from crdtsync.errors import CertificateError, Offline
 from crdtsync.security.issue import Pair
-from tests.security.support import QUICK, authority, edge_pair, node_pair, open_node, settings, until, write
+from tests.security.support import (
+    QUICK,
+    authority,
+    edge_pair,
+    node_pair,
+    open_node,
+    reloading_every,
+    settings,
+    until,
+    write,
+)
 
 DAY = 86_400
 ROLES = {"till": {"write": ["shop"]}}
@@ -39,8 +49,9 @@ class Till:
         self.files = write(self._folder / "17", self.pair)
 
     def open(self) -> crdtsync.Node:
-        given: Any = QUICK | settings(self.files) | {"tls_reload_interval": 0.05, "close_timeout": 0.05}
-        return crdtsync.open(self._folder / "data", role="edge", join=self._server, **given)
+        given: Any = QUICK | settings(self.files) | {"close_timeout": 0.05}
+        with reloading_every():
+            return crdtsync.open(self._folder / "data", role="edge", join=self._server, **given)
 
 
 @pytest.mark.long

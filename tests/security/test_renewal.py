@@ -117,7 +117,7 @@ def test_the_commands_in_the_warnings_renew_the_authority_and_then_the_node(tmp_
         paths = install(tmp_path / "a node", ca, issue(ca, Identity(NODE, "n1"), [], 365), has_key=has_key)
     behind = install(tmp_path / "pki", ca, issue(ca, Identity(NODE, "n2"), [], 365), has_key=False)
     vault = Path(install(tmp_path / "vault", ca, node_pair("unused"), has_key=True).tls_ca).parent
-    with open_node(paths, tls_reload_interval=100) as node:
+    with open_node(paths, reload_interval=100) as node:
         assert [each.reason for each in node.warnings()] == ["authority"]
         follow(node, vault)
         if not has_key:

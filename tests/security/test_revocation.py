@@ -18,7 +18,17 @@ from crdtsync.redis.server import serve_redis
 from crdtsync.security.keypair import Paths
 from crdtsync.security.revocations import NodeCertificate
 from crdtsync.web.server import serve_http
-from tests.security.support import QUICK, agree, client_pair, node_pair, open_node, settings, until, write
+from tests.security.support import (
+    QUICK,
+    agree,
+    client_pair,
+    node_pair,
+    open_node,
+    reloading_every,
+    settings,
+    until,
+    write,
+)
 
 
 def context_of(paths: Paths) -> ssl.SSLContext:
@@ -89,8 +99,9 @@ def test_members_refuse_it_after_a_restart_and_take_a_new_certificate(tmp_path: 
     with ExitStack() as stack:
 
         def start(name: str, listen: str = "127.0.0.1:0", **more: Any) -> crdtsync.Node:
-            options = QUICK | settings(files[name]) | {"tls_reload_interval": 0.05} | more
-            return stack.enter_context(crdtsync.open(tmp_path / name, listen=listen, **options))
+            options = QUICK | settings(files[name]) | more
+            with reloading_every():
+                return stack.enter_context(crdtsync.open(tmp_path / name, listen=listen, **options))
 
         a = start("a")
         b, c = start("b", join=[a.address]), start("c", join=[a.address])

@@ -157,7 +157,7 @@ def test_stream_with_dropped_batches_does_not_end_with_ok(node: crdtsync.Node) -
 
 def test_a_reader_that_falls_behind_gets_slow_consumer() -> None:
     with crdtsync.open(None, watch_pending_max=50) as node:
-        server = crdtsync.serve(node, stall_max=30.0)
+        server = crdtsync.serve(node)
         with server, Caller(server.address) as caller:
             watch = caller.start("Watch", pb.WatchRequest())
             responses = [next(watch)]
@@ -179,8 +179,9 @@ def test_a_reader_that_falls_behind_gets_slow_consumer() -> None:
     assert node.local.store.counters["slow_consumer"] == 1
 
 
-def test_watch_that_is_never_read_is_ended(node: crdtsync.Node) -> None:
-    with crdtsync.serve(node, stall_max=0.2) as server, Caller(server.address) as caller:
+def test_watch_that_is_never_read_is_ended(node: crdtsync.Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.service.interceptor.STALL_MAX", 0.2)
+    with crdtsync.serve(node) as server, Caller(server.address) as caller:
         watch = caller.start("Watch", pb.WatchRequest())
         next(watch)
         while not node.local.store.counters["slow_consumer"]:
@@ -204,10 +205,11 @@ def test_watches_end_with_the_server_and_with_the_node(node: crdtsync.Node) -> N
             assert ended.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-def test_a_backlog_larger_than_backlog_max_is_streamed(node: crdtsync.Node) -> None:
+def test_a_backlog_larger_than_backlog_max_is_streamed(node: crdtsync.Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.service.watch.BACKLOG_MAX", 15)
     token = node.token()
     fill(node, 10)
-    with crdtsync.serve(node, backlog_max=15) as server, Caller(server.address) as caller:
+    with crdtsync.serve(node) as server, Caller(server.address) as caller:
         watch = caller.start("Watch", pb.WatchRequest(after=token))
         next(watch)
         assert len(next(watch).changes) == 20

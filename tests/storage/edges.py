@@ -32,7 +32,7 @@ class Machine:
     """A store on a disk that outlives it."""
 
     def __init__(self, name: str, time: Time, seed: int = 0, like: Machine | None = None, **settings: Any) -> None:
-        self.name, self.time, self.settings = name, time, {"slice_rows": 3, "cells_kept": 1, **settings}
+        self.name, self.time, self.settings = name, time, {"cells_kept": 1, **settings}
         self.rng = random.Random(f"{name}{seed}")
         self.disk = SimDisk(self.rng)
         if like is not None:
@@ -48,6 +48,7 @@ class Machine:
             maps=lambda: self.disk.map,
             random=random.Random(self.rng.getrandbits(64)),
             now_ms=lambda: self.time.ms,
+            slice_rows=3,
         )
 
     def restart(self, power: bool = False) -> None:

@@ -25,6 +25,7 @@ from crdtsync.kernels import (
 )
 from crdtsync.rows import values
 from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.core import SLICE_ROWS
 from crdtsync.storage.idempotency_table import Entry
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import Changes, MemoryMap
@@ -52,16 +53,21 @@ def config(**settings: Any) -> Config:
     return Config(**{"name": "n1", "segment_bytes": 1 << 16, "map_bytes": 1 << 26, **settings})
 
 
-def open_store(path: Path | None = None, seed: int = 1, now: int = NOW, **settings: Any) -> Store:
+def open_store(
+    path: Path | None = None, seed: int = 1, now: int = NOW, slice_rows: int = SLICE_ROWS, **settings: Any
+) -> Store:
     """Open a store with a seeded random generator and a frozen clock."""
-    return Store.open(path, config(**settings), random=random.Random(seed), now_ms=lambda: now)
+    return Store.open(path, config(**settings), random=random.Random(seed), now_ms=lambda: now, slice_rows=slice_rows)
 
 
-def open_store_on(disk: Disk, table: MemoryMap, seed: int = 1, now: int = NOW, **settings: Any) -> Store:
+def open_store_on(
+    disk: Disk, table: MemoryMap, seed: int = 1, now: int = NOW, slice_rows: int = SLICE_ROWS, **settings: Any
+) -> Store:
     """Open a store on the given disk and map, which outlive it."""
     return Store.open(
-        None, config(**settings), disk=disk, maps=lambda: table, random=random.Random(seed), now_ms=lambda: now
-    )
+        None, config(**settings), disk=disk, maps=lambda: table, random=random.Random(seed), now_ms=lambda: now,
+        slice_rows=slice_rows,
+    )  # fmt: skip
 
 
 def register(name: str) -> bytes:

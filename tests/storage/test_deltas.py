@@ -137,8 +137,9 @@ def test_conflicts_are_counted_and_remembered() -> None:
     assert a.counters["conflicts"] == 1
 
 
-def test_all_conflicts_of_a_delta_are_counted_and_the_last_are_remembered() -> None:
-    a, b = open_store(seed=1, conflicts_kept=2), open_store(seed=2)
+def test_all_conflicts_of_a_delta_are_counted_and_the_last_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.storage.sync.delta_apply.CONFLICTS_KEPT", 2)
+    a, b = open_store(seed=1), open_store(seed=2)
     publish(a, b)
     for store in (a, b):
         store.transact("default", lambda txn: [set_register(txn, name, 1) for name in "vwxyz"])

@@ -102,7 +102,7 @@ def test_bad_partitions_change_nothing(crdtsync_cluster: Factory) -> None:
 
 @pytest.mark.parametrize(
     ("size", "settings", "message"),
-    [(0, {}, "at least 1"), ("3", {}, "integer"), (2, {"name": "x"}, "sets name"), (2, {"fanout": 1}, "fan_out")],
+    [(0, {}, "at least 1"), ("3", {}, "integer"), (2, {"name": "x"}, "sets name"), (2, {"leese": 1}, "lease")],
 )
 def test_bad_arguments(size: Any, settings: dict[str, Any], message: str) -> None:
     with pytest.raises(ConfigError, match=message):

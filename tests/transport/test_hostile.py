@@ -258,8 +258,9 @@ def test_a_stream_never_read(net: Net) -> None:
         call.cancel()
 
 
-def test_more_links_than_allowed(net: Net) -> None:
-    target = Target(net, links_max=3)
+def test_more_links_than_allowed(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.config.LINKS_MIN", 3)
+    target = Target(net, members_max=1)
     with target.channel() as channel:
         calls = [open_stream(target, channel)[0] for _ in range(3)]
         with pytest.raises(grpc.RpcError) as raised:

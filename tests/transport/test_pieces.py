@@ -96,8 +96,12 @@ def test_both_ends_hear_of_a_slow_frame_and_keep_the_order(net: Net) -> None:
 
 
 @pytest.mark.parametrize("dialler_closes", [False, True])
-def test_a_graceful_close_delivers_large_frames(net: Net, dialler_closes: bool) -> None:
-    a, ours, here, b, theirs, there = net.pair(link_drain_timeout=10.0)
+def test_a_graceful_close_delivers_large_frames(
+    net: Net, dialler_closes: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("crdtsync.transport.link.DRAIN_TIMEOUT", 10.0)
+    monkeypatch.setattr("crdtsync.transport.grpc.DRAIN_TIMEOUT", 10.0)
+    a, ours, here, b, theirs, there = net.pair()
     sender, link, receiver = (a, here, theirs) if dialler_closes else (b, there, ours)
     messages = [part(number, 300_000) for number in range(5)]
     for message in messages:

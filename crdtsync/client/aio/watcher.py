@@ -8,7 +8,7 @@ from contextvars import Context
 
 from crdtsync.client.aio.connection import AsyncConnection
 from crdtsync.client.core.failures import CallFailed
-from crdtsync.client.core.watch import WatchState
+from crdtsync.client.core.watch import READ_AHEAD, WatchState
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Change
 
@@ -28,7 +28,7 @@ class AsyncWatcher:
         self.bucket = bucket  # None: all buckets
         self._conn = conn
         self._state = WatchState(conn.caller, bucket, prefix, after, values, records)
-        self._queue: asyncio.Queue[tuple[list[Change], str] | None] = asyncio.Queue(conn.caller.config.watch_ahead)
+        self._queue: asyncio.Queue[tuple[list[Change], str] | None] = asyncio.Queue(READ_AHEAD)
         self._current: deque[Change] = deque()  # the rest of the response that is being returned
         self._token = self._next_token = after or ""  # resume tokens: now, and once `_current` is drained
         self._task: asyncio.Task[None] | None = None

@@ -28,6 +28,9 @@ from crdtsync.transport.pb import data_pb2 as pb
 REFUSED_KEPT = 1000  # rejected batches that a stream remembers
 # Errors of the node rather than of the batch. The batch is kept, and the next flush retries it.
 NODE_ERRORS = (*TRANSIENT_ERRORS, BucketNotHeld, Denied, DeadlineExceeded, OutcomeUnknown, Unreachable)
+BATCH_OPERATIONS = 1000  # a stream sends a batch when it has this many operations
+BATCH_BYTES = 256 * 1024  # or this size
+WINDOW = 16  # unacknowledged batches at which writing blocks
 
 
 class Batch(NamedTuple):
@@ -50,13 +53,12 @@ class WriteStreamState:
     """The state of one write stream, shared by the blocking and asyncio clients."""
 
     def __init__(self, caller: Caller, bucket: str) -> None:
-        config = caller.config
         self._caller, self._bucket = caller, bucket
         self.locate = locate(bucket)  # finds the node for a new stream
         caller.written.add(bucket)
-        self._limit_operations = config.stream_operations
-        self._limit_bytes = min(config.stream_bytes, caller.described.batch_bytes_max // 2)
-        self.window = config.stream_window
+        self._limit_operations = BATCH_OPERATIONS
+        self._limit_bytes = min(BATCH_BYTES, caller.described.batch_bytes_max // 2)
+        self.window = WINDOW
         self._operations: list[bytes] = []  # the encoded operations of the current batch
         self._bytes = 0
         self.waiting: deque[Batch] = deque()  # unacknowledged, oldest first

@@ -56,6 +56,7 @@ TLS_PROBLEMS = (
 )  # fmt: skip
 DEADLINE: ContextVar[float | None] = ContextVar("crdtsync_deadline", default=None)  # on the clock of Caller.now
 WAIT_MARGIN = 0.1  # seconds by which a wait on the node ends before the call's deadline, so that its error arrives
+PAGE_BYTES = 4 * 1024 * 1024  # size at which a page of a listing ends, however few entries it has
 
 
 class Call(NamedTuple):
@@ -238,7 +239,7 @@ class Caller:
         if not call.patient:
             left = min(left, self.config.attempt_timeout)
         if call.pages:
-            answers, complete = yield StreamingCall(node, call.method, request, left, self.config.page_bytes)
+            answers, complete = yield StreamingCall(node, call.method, request, left, PAGE_BYTES)
             return Reply(instance, answers, complete)
         try:
             answer: bytes = yield UnaryCall(node, call.method, request, left)

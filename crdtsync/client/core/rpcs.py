@@ -39,6 +39,7 @@ IDEMPOTENT = frozenset(
      "ledger.post", "sortedset.add", "sortedset.discard", "expire")
 )  # fmt: skip
 QUERIES_MAX = 1000  # queries per call
+PAGE_ITEMS = 1000  # keys or objects that a listing fetches at a time
 WAIT_CHUNK = 30.0  # seconds of one WaitFor call; a longer wait is split into several
 WAIT_SPARE = 1.0  # extra seconds for the node to report that a wait timed out
 
@@ -226,7 +227,7 @@ def page(
     caller: Caller, bucket: str, prefix: str, cursor: bytes, keys_only: bool, within: KeyRange = ALL_KEYS
 ) -> Steps[Listing]:
     """Return the next page of a bucket's keys or objects."""
-    limit = caller.config.page_items
+    limit = PAGE_ITEMS
     request = pb.ScanRequest(
         bucket=bucket, prefix=prefix, cursor=cursor, limit=limit, keys_only=keys_only, packed=True, **within._asdict()
     ).SerializeToString()

@@ -22,6 +22,8 @@ from crdtsync.rows import keys
 from crdtsync.transport.pb import data_pb2 as pb
 
 RETRYABLE = (Unreachable, DeadlineExceeded, WaitTimeout, BucketLoading)  # errors after which a watcher reconnects
+HEARTBEAT = 5.0  # seconds without changes after which the node sends a watcher its position again
+READ_AHEAD = 1000  # responses that a watcher buffers; beyond that, the node has to wait
 
 
 class WatchState:
@@ -49,7 +51,7 @@ class WatchState:
         request = pb.WatchRequest(
             bucket=self._bucket or "", all_buckets=self._bucket is None, prefix=self._prefix, after=self.token,
             no_values=not self._values, records=self._records, packed=True,
-            heartbeat_ms=milliseconds(self._caller.config.watch_heartbeat),
+            heartbeat_ms=milliseconds(HEARTBEAT),
         )  # fmt: skip
         return request.SerializeToString() + instance.stamp
 

@@ -25,6 +25,7 @@ from crdtsync.support.channel_states import connected
 from crdtsync.support.portable import patched_by_gevent
 
 T = TypeVar("T")
+STREAM_IDLE = 1.0  # seconds without a write after which a sticky stream is closed
 
 
 class Interruptible:
@@ -169,12 +170,12 @@ class SyncDriver(Connection):
     def _lane(self, node: Node) -> StickyStream:
         lane = self._lanes.get(node)
         if lane is None:
-            lane = self._lanes.setdefault(node, StickyStream(partial(self._begin, node), self.caller.config.lane_idle))
+            lane = self._lanes.setdefault(node, StickyStream(partial(self._begin, node), STREAM_IDLE))
         return lane
 
     def _begin(self, node: Node, may_end: Callable[[], bool]) -> CygrpcStream | BidiStream:
         """Open the call behind a sticky stream. Raises Closed, or ValueError if the channel has just been closed."""
-        idle = self.caller.config.lane_idle
+        idle = STREAM_IDLE
         metadata = (*METADATA, *self._factory.metadata)
         direct = begin(self._channel(node), method("ApplyStream"), metadata, idle, may_end)
         if direct is not None:

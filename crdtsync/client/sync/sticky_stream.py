@@ -1,4 +1,4 @@
-"""Sticky streams ("lanes" in settings and metadata): consecutive single writes reuse one ApplyStream.
+"""Sticky streams ("lanes" in the metadata): consecutive single writes reuse one ApplyStream.
 
 Starting and ending a gRPC call costs both sides several times as much as a message on an open stream. So after a few
 small writes in a row, the following ones use a stream. It carries one write at a time, so no write queues behind

@@ -13,7 +13,7 @@ import time
 from collections import deque
 
 from crdtsync.client.core.failures import CallFailed
-from crdtsync.client.core.watch import WatchState
+from crdtsync.client.core.watch import READ_AHEAD, WatchState
 from crdtsync.client.sync.connection import Connection, Responses
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.handles import Change
@@ -42,7 +42,7 @@ class RemoteWatcher:
         self._conn = conn
         self._state = WatchState(conn.caller, bucket, prefix, after, values, records)
         # None only wakes the reader
-        self._queue: queue.Queue[Received | None] = queue.Queue(conn.caller.config.watch_ahead)
+        self._queue: queue.Queue[Received | None] = queue.Queue(READ_AHEAD)
         self._current: deque[Change] = deque()  # the rest of the response that is being returned
         self._token = self._next_token = after or ""  # resume tokens: now, and once `_current` is drained
         self._stream: Responses | None = None

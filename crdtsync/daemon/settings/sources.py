@@ -12,8 +12,18 @@ from typing import Any, NamedTuple
 from crdtsync.config import Config, ServeConfig, make_config, make_serve_config
 from crdtsync.daemon.settings.parse import checked, from_text
 from crdtsync.daemon.settings.service import EDGE_DEFAULTS, ServiceSettings, check_listeners
-from crdtsync.daemon.settings.table import OTHER_VARIABLES, PREFIX, SERVER, Setting, is_shared, settings
+from crdtsync.daemon.settings.table import (
+    OTHER_VARIABLES,
+    PREFIX,
+    REMOVED,
+    SERVER,
+    Setting,
+    is_shared,
+    settings,
+    variable_of,
+)
 from crdtsync.errors import ConfigError, CrdtsyncError
+from crdtsync.settings.removed import removed_setting
 from crdtsync.support import utf8
 from crdtsync.web.settings import WebSettings
 
@@ -138,7 +148,9 @@ def from_file(path: Path) -> Iterator[Given]:
         line = line_of(text, name)
         origin = f"{path}, line {line}" if line else str(path)
         setting = settings().get(name)
-        if setting is None:
+        if name in REMOVED:
+            yield Given(name, value, origin, removed_setting(name, origin))
+        elif setting is None:
             yield Given(name, value, origin, _unknown(f"{origin}: Unknown setting {name}.", name, settings()))
         else:
             yield _read(setting, value, origin)
@@ -180,13 +192,17 @@ def line_of(text: str, name: str) -> int:
 def from_environment(environment: Mapping[str, str]) -> Iterator[Given]:
     """Yield the settings in the environment. An unknown variable that starts with CRDTSYNC_ is an error."""
     by_variable = {setting.variable: setting for setting in settings().values()}
+    removed = {variable_of(name): name for name in REMOVED}
     for variable in sorted(environment):
         setting = by_variable.get(variable)
         if not variable.startswith(PREFIX) or variable in OTHER_VARIABLES:
             continue
         if setting is None and KUBERNETES.search(variable):
             continue
-        if setting is None:
+        if variable in removed:
+            problem = removed_setting(removed[variable], f"environment variable {variable}")
+            yield Given(variable, None, variable, problem)
+        elif setting is None:
             message = f"The environment variable {variable} is not a known setting."
             yield Given(variable, None, variable, _unknown(message, variable, by_variable))
         else:

@@ -20,10 +20,12 @@ import msgspec
 
 from crdtsync.config import ClusterSettings, Config, ServeConfig
 from crdtsync.daemon.settings.service import START_DEFAULTS, ServiceSettings
+from crdtsync.settings.removed import OF_NODE, OF_SERVER
 from crdtsync.web.settings import WebSettings
 
 PREFIX = "CRDTSYNC_"
 SERVER = "server."  # the TOML table with the limits of the client and admin services
+REMOVED = (*OF_NODE, *(SERVER + name for name in OF_SERVER))
 # Variables that are not settings. They select the build, the settings file, or options of client commands.
 OTHER_VARIABLES = {
     "CRDTSYNC_CONFIG": "TOML settings file, like `--config`",
@@ -40,6 +42,14 @@ OTHER_VARIABLES = {
 }
 
 
+def variable_of(name: str) -> str:
+    return PREFIX + name.upper().replace(".", "__")
+
+
+def flag_of(name: str) -> str:
+    return "--" + name.replace(".", "-").replace("_", "-")
+
+
 class Setting(NamedTuple):
     """One setting."""
 
@@ -52,12 +62,12 @@ class Setting(NamedTuple):
     @property
     def variable(self) -> str:
         """Return the name of the environment variable."""
-        return PREFIX + self.name.upper().replace(".", "__")
+        return variable_of(self.name)
 
     @property
     def flag(self) -> str:
         """Return the command-line flag."""
-        return "--" + self.name.replace(".", "-").replace("_", "-")
+        return flag_of(self.name)
 
     @property
     def unit(self) -> str:

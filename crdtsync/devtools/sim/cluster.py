@@ -20,7 +20,7 @@ from crdtsync.devtools.sim.renewals import Removal, Renewal
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.retirements import not_shrunk
 from crdtsync.devtools.sim.sessions import Sessions
-from crdtsync.devtools.sim.settings import HEARTBEAT, node_config, placed
+from crdtsync.devtools.sim.settings import HEARTBEAT, engine_tuning, node_config, placed
 from crdtsync.devtools.sim.workload import LAST, Operation, choose
 from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.errors import BatchTooLarge
@@ -29,6 +29,7 @@ from crdtsync.membership.clusters import restored_id
 from crdtsync.membership.placement import LOADING
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication.peers import STARTING_OVER, SUPERSEDED
+from crdtsync.replication.tuning import Tuning
 from crdtsync.storage.idempotency_table import Request
 
 FIRST_PORT = 7400
@@ -117,6 +118,9 @@ class Cluster:
         if self.plan.star and node.identity != FOUNDER:
             config = replace(config, listen="", join=(self.nodes[FOUNDER].address,))
         return placed(config, self.plan, node.replica.patterns, node.edge)
+
+    def tuning(self) -> Tuning:
+        return engine_tuning(self.plan)
 
     def opened(self, node: SimNode) -> None:
         """Prepare a node's store before the engine is created. A backup becomes a new cluster, as in `restore`."""

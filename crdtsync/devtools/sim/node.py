@@ -35,6 +35,7 @@ from crdtsync.replication.driver import Driver
 from crdtsync.replication.edge.engine import EdgeEngine
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.messages import Message
+from crdtsync.replication.tuning import Tuning
 from crdtsync.storage.idempotency_table import Request, WriteOutcome
 from crdtsync.storage.store import Store
 from crdtsync.storage.txn import Txn
@@ -85,6 +86,7 @@ class Host(Protocol):
     def fresh_address(self) -> str: ...
     def placeholder_id(self) -> int: ...
     def config(self, node: SimNode) -> Config: ...
+    def tuning(self) -> Tuning: ...
     def opened(self, node: SimNode) -> None: ...
 
     # The operator's response to a failure.
@@ -198,8 +200,8 @@ class SimNode:
         else:
             self.cluster.checkers.restarted(self.replica, dict(self.replica.promised))
             self.cluster.sessions.restarted(self)
-        kind = EdgeEngine if self.edge else Engine
-        self.replica.engine = kind(self.store, config, rng, self.time(), self.wall_ms())
+        arguments = self.store, config, rng, self.time(), self.wall_ms()
+        self.replica.engine = EdgeEngine(*arguments) if self.edge else Engine(*arguments, tuning=self.cluster.tuning())
         self._membership_reported = False
         if self.engine.state == states.MEMBER and self._last_sponsor:
             self.cluster.admitted(self, self._last_sponsor)

@@ -21,6 +21,7 @@ from crdtsync.replication.sync.reorder_buffer import PARKED_MAX
 from crdtsync.rows.keys import is_extension, parse
 from crdtsync.rows.packed import Row
 from crdtsync.storage.store import Store
+from crdtsync.storage.sync.delta_apply import CONFLICTS_KEPT
 from crdtsync.storage.sync.rescue_file import decode_rescue
 from crdtsync.storage.sync.resync import is_replaying
 from crdtsync.storage.table.encoding import ROWS, physical
@@ -182,20 +183,20 @@ class SimReplica:
 
     def queues(self) -> dict[str, tuple[int, int]]:
         """Return the size and the limit of each of the engine's queues, by name."""
-        engine, settings = self.engine, self.engine.ctx.settings
+        engine, tuning = self.engine, self.engine.ctx.tuning
         if isinstance(engine, EdgeEngine):
             return {"effects": (len(engine.ctx.effects), 0)}
         parked = engine.gossip.parked
         flights = [flight for peer in engine.ctx.peers.values() for flight in peer.in_flight.values()]
         return {
             "effects": (len(engine.ctx.effects), 0),
-            "links": (len(engine.ctx.links), settings.links_max),
+            "links": (len(engine.ctx.links), engine.ctx.settings.links_max),
             "pushes parked": (parked.most(), PARKED_MAX),
-            "bytes parked": (parked.bytes, settings.parked_bytes_max),
-            "pushes in flight": (max(map(len, flights), default=0), TINY_WINDOW * settings.credit_parts),
-            "pushes in flight behind large ones": (max(map(_beyond_tiny, flights), default=0), settings.credit_parts),
-            "transfers served": (len(engine.transfers.served), settings.transfers_out_max + len(engine.ctx.peers)),
-            "conflicts kept": (len(self.store.applier.conflicts), settings.conflicts_kept),
+            "bytes parked": (parked.bytes, tuning.parked_bytes_max),
+            "pushes in flight": (max(map(len, flights), default=0), TINY_WINDOW * tuning.credit_parts),
+            "pushes in flight behind large ones": (max(map(_beyond_tiny, flights), default=0), tuning.credit_parts),
+            "transfers served": (len(engine.transfers.served), tuning.transfers_out_max + len(engine.ctx.peers)),
+            "conflicts kept": (len(self.store.applier.conflicts), CONFLICTS_KEPT),
         }
 
     # -- durability

@@ -22,10 +22,11 @@ from crdtsync.devtools.sim.network import Network, NetworkConditions, SimTranspo
 from crdtsync.devtools.sim.node import SimNode
 from crdtsync.devtools.sim.plan import Plan
 from crdtsync.devtools.sim.replica import SimReplica
-from crdtsync.devtools.sim.settings import BASE
+from crdtsync.devtools.sim.settings import BASE, BASE_TUNING
 from crdtsync.devtools.sim.workload import Operation
 from crdtsync.devtools.sim.world import WALL_START_MS, World
 from crdtsync.membership.records import MEMBER, MemberRecord
+from crdtsync.replication.tuning import Tuning
 from crdtsync.rows import values
 from crdtsync.rows.keys import top
 
@@ -101,6 +102,9 @@ class ScaleCluster(Cluster):
         others = [record.address for record in self.records if record.node != node.name]
         seeds = tuple(self.world.rng.sample(others, min(SEEDS, len(others))))
         return msgspec.structs.replace(SCALE_CONFIG, name=node.name, listen=node.address, join=seeds)
+
+    def tuning(self) -> Tuning:
+        return BASE_TUNING
 
     def opened(self, node: SimNode) -> None:
         """Write the cluster id and the member list to a new store."""

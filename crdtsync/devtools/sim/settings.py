@@ -6,6 +6,7 @@ import msgspec
 
 from crdtsync.config import KIB, ClusterSettings, Config, EdgeRole
 from crdtsync.devtools.sim.plan import Patterns, Plan
+from crdtsync.replication.tuning import Tuning
 
 CLUSTER = ClusterSettings(
     value_bytes_max=KIB, key_bytes_max=255, depth_max=16, part_bytes_max=64 * KIB, batch_bytes_max=2 * KIB
@@ -30,8 +31,8 @@ BASE = Config(
     reconnect_max=0.5,
     connect_timeout=1.0,
     join_timeout=30.0,
-    joining_expiry=20.0,
 ).validate()
+BASE_TUNING = Tuning(joining_expiry=20.0)
 
 
 def placed(config: Config, plan: Plan, patterns: Patterns, edge: bool) -> Config:
@@ -52,10 +53,17 @@ def node_config(plan: Plan, name: str, address: str, join: tuple[str, ...], acce
         retire_after=plan.retire_after,
         part_bytes=512 if plan.small_parts else 16 * KIB,
         transfer_bytes_max=KIB if plan.long_transfers else 64 * KIB,
-        credit_parts=2 if plan.small_parts else 4,
-        full_mesh_max=1 if plan.sparse else BASE.full_mesh_max,
-        fan_out=1 if plan.sparse else BASE.fan_out,
-        parked_bytes_max=2 * KIB if plan.tight else BASE.parked_bytes_max,
-        transfers_out_max=1 if plan.tight else BASE.transfers_out_max,
         served_bytes_max=1 if plan.tight else BASE.served_bytes_max,
     )
+
+
+def engine_tuning(plan: Plan) -> Tuning:
+    """Return the sizes with which the engines of a run reach the limits that its plan asks for."""
+    tuning = BASE_TUNING
+    if plan.small_parts:
+        tuning = tuning._replace(credit_parts=2)
+    if plan.sparse:
+        tuning = tuning._replace(full_mesh_max=1, fan_out=1)
+    if plan.tight:
+        tuning = tuning._replace(parked_bytes_max=2 * KIB, transfers_out_max=1)
+    return tuning

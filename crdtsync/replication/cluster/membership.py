@@ -386,9 +386,9 @@ class Membership:
                 del self.sponsoring[node]
             elif peer is not None and peer.link is not None:
                 # RULE: a node linked to the joiner renews its record, since other nodes may be unable to reach it.
-                if ctx.now - seen > ctx.settings.joining_expiry / RENEWALS:
+                if ctx.now - seen > ctx.tuning.joining_expiry / RENEWALS:
                     self.put(msgspec.structs.replace(record, revision=record.revision + 1))
-            elif ctx.now - seen > ctx.settings.joining_expiry and self._has_majority():
+            elif ctx.now - seen > ctx.tuning.joining_expiry and self._has_majority():
                 self.expire(record)
 
     def expire(self, joiner: MemberRecord) -> None:

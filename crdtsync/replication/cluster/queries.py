@@ -73,7 +73,7 @@ class Queries:
         ctx = self.ctx
         if ctx.links_wanted():
             unlinked = [node for node in nodes if node not in ctx.peers or ctx.peers[node].link is None]
-            for node in ctx.rng.sample(unlinked, min(len(unlinked), ctx.settings.fan_out)):
+            for node in ctx.rng.sample(unlinked, min(len(unlinked), ctx.tuning.fan_out)):
                 self.dialer.seek(node)
 
     def _offer(self, node: str) -> tuple[BucketClocks, ...]:

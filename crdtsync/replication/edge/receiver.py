@@ -33,6 +33,7 @@ from crdtsync.replication.messages import Abort, Clock, EdgeFetch, Part
 from crdtsync.replication.replica import Incoming
 from crdtsync.replication.store_protocol import Cursor
 from crdtsync.replication.sync.fragments import fragment_bytes_max, is_fragment
+from crdtsync.replication.sync.transfers import STAGED_BYTES_MAX
 
 FETCHES_MAX = 4  # buckets of one priority that are fetched at a time
 RETRY_AFTER = 0.5  # seconds before a fetch that was refused or got no reply is repeated
@@ -189,7 +190,7 @@ class Receiver:
         if len(fetch.parts) == fetch.count:
             return True
         self._gathering.add(fetch)
-        if len(self._gathering) > 1 and sum(one.bytes for one in self._gathering) > settings.staged_bytes_max:
+        if len(self._gathering) > 1 and sum(one.bytes for one in self._gathering) > STAGED_BYTES_MAX:
             self.ctx.counters["transfers_held_back"] += 1
             self._end(part.bucket)
             self._put_off(part.bucket)

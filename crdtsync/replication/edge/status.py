@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from crdtsync.clocks.hybrid import SKEW_ALARM
 from crdtsync.clocks.vector import missing
 from crdtsync.membership.placement import matches, overlaps, subsumes
 from crdtsync.membership.records import missing_features
@@ -111,5 +112,5 @@ def _server(ctx: Context, uplink: Uplink) -> dict[str, Any]:
         "lag": {bucket: events(missing(full[bucket], clock), full[bucket]) for bucket, clock in ours.items() if clock},
         "behind": {b: events(buckets.lacks(b, one.clock), ours[b]) for b, one in theirs.items() if one.clock},
         "last_heard": ctx.now - uplink.session.heard_at, "skew": uplink.skew,
-        "skew_alarm": abs(uplink.skew) > ctx.settings.max_clock_skew_alarm, "pushes_in_flight": 0, "lag_seconds": 0.0,
+        "skew_alarm": abs(uplink.skew) > SKEW_ALARM, "pushes_in_flight": 0, "lag_seconds": 0.0,
     }  # fmt: skip

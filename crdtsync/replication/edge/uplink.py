@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from crdtsync.clocks.hybrid import SKEW_ALARM
 from crdtsync.membership.placement import RESERVED, intersection, matches
 from crdtsync.replication import messages as m
 from crdtsync.replication.context import Context, log
@@ -127,9 +128,9 @@ class Uplink:
             self._note_level()
 
     def _note_skew(self) -> None:
-        ctx, limit = self.ctx, self.ctx.settings.max_clock_skew_alarm
+        ctx = self.ctx
         before, self.skew = self.skew, self.session.skew
-        if abs(before) <= limit < abs(self.skew):
+        if abs(before) <= SKEW_ALARM < abs(self.skew):
             ctx.counters["clock_skew_alarm"] += 1
             ctx.notify("skew", node=self.server, seconds=self.skew)
 

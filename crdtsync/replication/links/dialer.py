@@ -386,7 +386,7 @@ class Dialer:
         RULE: the holders of each bucket form such a ring too, because other members do not pass that bucket on.
         """
         addresses = {address: node for address, node in others.items() if node not in linked}
-        self.partial_mesh = len(others) >= ALL_LINKED * self.ctx.settings.full_mesh_max
+        self.partial_mesh = len(others) >= ALL_LINKED * self.ctx.tuning.full_mesh_max
         if not self.partial_mesh:
             return addresses
         self.sought = {node: until for node, until in self.sought.items() if until > self.ctx.now}
@@ -396,7 +396,7 @@ class Dialer:
         for names in (self.ctx.replica.roster().listening, *groups):
             for way in self._ring_paths(names, missed, linked):
                 few += self._least_recent([address for address in way if address not in few], 1)
-        want = LINKS * self.ctx.settings.fan_out - len(linked) - len(few)
+        want = LINKS * self.ctx.tuning.fan_out - len(linked) - len(few)
         few += self._least_recent([address for address in addresses if address not in few], want, self.ctx.rng.random)
         return {address: addresses[address] for address in few}
 

@@ -241,7 +241,7 @@ class Handshake:
             if peer.link is not None:
                 self.refuse(peer.link, "superseded", "a later incarnation has connected", f"{known[0]}:{known[1]}")
             return None
-        if mine != known and peer.link is not None and ctx.phi(peer) < ctx.settings.suspect_phi:
+        if mine != known and peer.link is not None and not ctx.is_suspected(peer):
             return Refusal("superseded", "a later incarnation is alive", f"{hello.start}:{hello.instance}")
         text = f"incarnation {heard} of this node has already been seen"
         return Refusal("old_start", text, f"{hello.start}:{hello.instance}", heard)

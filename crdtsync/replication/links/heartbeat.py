@@ -17,6 +17,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from crdtsync.clocks.hybrid import SKEW_ALARM
 from crdtsync.clocks.vector import covers, merged, missing
 from crdtsync.errors import BadRecord, EnvironmentFault, PeerFault
 from crdtsync.membership.placement import FULL
@@ -410,7 +411,7 @@ class Heartbeats:
         peer.skews.append(wall_ms - ctx.wall_ms)
         # Delay only makes the author's clock look slow, so the greatest sample is the most accurate.
         before, peer.skew_ms = abs(peer.skew_ms), max(peer.skews)
-        for name, limit in (("alarm", settings.max_clock_skew_alarm), ("warn", settings.max_clock_skew_warn)):
+        for name, limit in (("alarm", SKEW_ALARM), ("warn", settings.max_clock_skew_warn)):
             if abs(peer.skew_ms) > limit * 1000:
                 ctx.counters["clock_skew_" + name] += 1
                 if before <= limit * 1000:
@@ -428,7 +429,7 @@ class Heartbeats:
         names = ctx.replica.roster().counted
         partners = [peer for peer in ctx.partners() if peer.link is not None and not peer.link.is_summarized]
         if not ctx.full_mesh():
-            partners = ctx.sample(partners, ctx.settings.fan_out)
+            partners = ctx.sample(partners, ctx.tuning.fan_out)
         known = (ctx.peers[name] for name in names if name in ctx.peers)
         authors = [author for author in known if author.last_announce is not None and author.list_is_current()]
         for peer in partners:
@@ -500,9 +501,9 @@ class Heartbeats:
             self._process_deferred(author)
 
     def _suspect(self) -> None:
-        """Close the links to peers whose phi has reached `suspect_phi`. The dialer reconnects."""
+        """Close the links to suspected peers. The dialer reconnects."""
         for peer in self.ctx.ready_peers():
-            if self.ctx.phi(peer) >= self.ctx.settings.suspect_phi and peer.link is not None:
+            if self.ctx.is_suspected(peer) and peer.link is not None:
                 self.ctx.counters["peers_suspected"] += 1
                 self.handshake.drop(peer.link, "silent")
 

@@ -92,7 +92,7 @@ class Gossip:
         self.for_spokes: set[str] = set()  # buckets with something to push to the spokes
         self.spokes_at = float("-inf")  # the earliest time for that
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
-        self.parked = ReorderBuffer(ctx.settings.parked_bytes_max)
+        self.parked = ReorderBuffer(ctx.tuning.parked_bytes_max)
         self.news: dict[str, str] = {}  # bucket with a vector to advertise -> node that the change came from
         self.advertise_at, self.last_advertised = NEVER, float("-inf")
         self.pulled_at: dict[str, float] = {}  # bucket -> when it was last pulled
@@ -161,7 +161,7 @@ class Gossip:
     def _push_to_listening(self, bucket: str) -> None:
         ctx, mesh = self.ctx, self.ctx.full_mesh()
         peers = [peer for peer in ctx.holders(bucket) if peer.announced and not peer.is_spoke]
-        self._push(bucket, peers if mesh else ctx.sample(peers, ctx.settings.fan_out), only_own=not mesh)
+        self._push(bucket, peers if mesh else ctx.sample(peers, ctx.tuning.fan_out), only_own=not mesh)
 
     def _push(self, bucket: str, peers: list[Peer], only_own: bool = False) -> None:
         """Push a bucket to these peers. With `only_own`, one that lacks other nodes' events is left to pull."""
@@ -224,7 +224,7 @@ class Gossip:
     def _busy_push_limit(self, peer: Peer) -> int:
         """Return the size limit in bytes for a push of a busy bucket, which may stand for a whole window of pushes."""
         settings = self.ctx.settings
-        window = min(settings.credit_parts * settings.part_bytes, self.transfers.bytes_in_flight_max())
+        window = min(self.ctx.tuning.credit_parts * settings.part_bytes, self.transfers.bytes_in_flight_max())
         return max(min(int(self._growth(peer) * window), settings.cluster.part_bytes_max), settings.part_bytes)
 
     def _push_limit(self, peer: Peer, *, is_busy: bool) -> int:
@@ -254,7 +254,7 @@ class Gossip:
         return any(actor != own for actor in missing(believed, clock))
 
     def _may_push(self, peer: Peer, bucket: str) -> bool:
-        window = self.ctx.settings.credit_parts * (TINY_WINDOW if peer.in_flight_bytes < SMALL else 1)
+        window = self.ctx.tuning.credit_parts * (TINY_WINDOW if peer.in_flight_bytes < SMALL else 1)
         if len(peer.in_flight.get(bucket, ())) >= window:
             peer.waiting.add(bucket)
             return False
@@ -368,7 +368,7 @@ class Gossip:
         ctx.counters["rows_received"] += ctx.replica.last_applied.rows
         ctx.counters["conflicts"] += ctx.replica.last_applied.conflicts
         if link.number in ctx.links:
-            ctx.send(link, Credit(transfer=part.transfer, push=True, number=0, window=ctx.settings.credit_parts))
+            ctx.send(link, Credit(transfer=part.transfer, push=True, number=0, window=ctx.tuning.credit_parts))
             self.credits_unsent += 1
             self.credited_bytes += part.rows.size()
         if self.behind.get(part.bucket, (NEVER, ""))[1] == peer.node and part.rows.size() > SMALL:
@@ -378,7 +378,7 @@ class Gossip:
     def credits_can_wait(self) -> bool:
         """Return whether the unsent acknowledgements take up less than half of a sender's window."""
         return (
-            2 * self.credits_unsent < TINY_WINDOW * self.ctx.settings.credit_parts and 2 * self.credited_bytes < SMALL
+            2 * self.credits_unsent < TINY_WINDOW * self.ctx.tuning.credit_parts and 2 * self.credited_bytes < SMALL
         )
 
     def _park(self, link: Link, peer: Peer, part: Part, staged: Incoming) -> None:
@@ -439,7 +439,7 @@ class Gossip:
                 peer for peer in self.ctx.holders(bucket)
                 if peer.node != source and not peer.is_spoke and not covers(peer.clock.get(bucket, {}), clock)
             ]  # fmt: skip
-            for peer in self.ctx.sample(unaware, self.ctx.settings.fan_out):
+            for peer in self.ctx.sample(unaware, self.ctx.tuning.fan_out):
                 if peer.link is not None:
                     self.advertise_to.append((peer.link, bucket))
 

@@ -48,6 +48,7 @@ IN_FLIGHT_DIVISOR = 32
 READ_EVENTS_PER_SECOND, READ_SECONDS_MAX, READ_BACKOFF = 5000, 300, 4
 SNAPSHOT_ROWS = 50_000  # rows in the table above which a peer with no events gets a snapshot, whatever their size
 STAGED_OVER = 4  # multiple of transfer_bytes_max above which an incoming delta is rejected as invalid
+STAGED_BYTES_MAX = 256 * 1024 * 1024  # of partly received deltas; beyond it, all but one are asked for again
 
 
 class ServedPull:
@@ -156,7 +157,7 @@ class Transfers:
             ctx.counters["too_many_buckets"] += 1
             peer.hold[bucket] = ctx.now + ctx.settings.reconnect_max
             return False
-        if not store.applier.has_room() or (self.asked and self.staged_bytes() >= ctx.settings.staged_bytes_max):
+        if not store.applier.has_room() or (self.asked and self.staged_bytes() >= STAGED_BYTES_MAX):
             ctx.counters["pulls_held_back"] += 1
             peer.hold[bucket] = ctx.now + ctx.jitter(HOLD_AFTER_FAILURE)
             return False
@@ -203,7 +204,7 @@ class Transfers:
     def saturated_peers(self) -> set[str]:
         """Return the peers at their limit of concurrent pulls, which would reject another."""
         counts = Counter(asked.peer.node for asked in self.asked.values())
-        return {node for node, count in counts.items() if count >= self.ctx.settings.transfers_out_max}
+        return {node for node, count in counts.items() if count >= self.ctx.tuning.transfers_out_max}
 
     def on_part(self, link: Link, peer: Peer, part: Part) -> None:
         """Handle a chunk of a pull. Chunks that arrive out of order are reordered within the window."""
@@ -214,7 +215,7 @@ class Transfers:
             return
         if part.number < asked.expected:
             return
-        if part.number > asked.expected + self.ctx.settings.credit_parts:
+        if part.number > asked.expected + self.ctx.tuning.credit_parts:
             self.abort_pull(asked, "bad")
             raise BadTransfer(f"Chunk {part.number} arrived when chunk {asked.expected} was expected.")
         asked.ahead[part.number] = part
@@ -255,15 +256,15 @@ class Transfers:
             self._furthest[part.bucket] = part.number
 
     def _acknowledge(self, asked: RequestedPull, part: Part) -> None:
-        window = self.ctx.settings.credit_parts
+        window = self.ctx.tuning.credit_parts
         self.ctx.send(asked.link, Credit(transfer=part.transfer, push=False, number=part.number, window=window))
 
     def _exceeds_staging(self, asked: RequestedPull, part: Part) -> bool:
-        """Return whether a chunk would exceed `staged_bytes_max`. A lone transfer may, or it could never finish."""
+        """Return whether a chunk would exceed `STAGED_BYTES_MAX`. A lone transfer may, or it could never finish."""
         on_disk = part.scan and not is_fragment(part.rows)
         if on_disk or not any(other is not asked and other.in_memory for other in self.asked.values()):
             return False
-        return self.staged_bytes() + part.rows.size() > self.ctx.settings.staged_bytes_max
+        return self.staged_bytes() + part.rows.size() > STAGED_BYTES_MAX
 
     def _stage(self, asked: RequestedPull, part: Part) -> str:
         ctx = self.ctx
@@ -338,7 +339,7 @@ class Transfers:
             self._learn(peer, pull)
         link.pulled[pull.bucket] = pull.transfer
         shared = _meet(pull.clock, ctx.store.buckets.clock(pull.bucket))
-        served = ServedPull(link, peer, pull, shared, ctx.settings.credit_parts, ctx.now)
+        served = ServedPull(link, peer, pull, shared, ctx.tuning.credit_parts, ctx.now)
         if pull.scan_from is not None:
             served.source = ctx.replica.open_scan(
                 pull.bucket, pull.scan_from, pull.scan_clock, pull.transfer, served.packed
@@ -361,7 +362,7 @@ class Transfers:
         own = self.ctx.settings.transfer_bytes_max
         limit = min(own, served.peer.transfer_bytes_max or own)
         if self._must_resume(served):
-            limit = min(limit, self.ctx.settings.part_bytes * self.ctx.settings.credit_parts)
+            limit = min(limit, self.ctx.settings.part_bytes * self.ctx.tuning.credit_parts)
         readings = (other.reading for other in self.served.values() if other.reading is not None)
         same = (reading for reading in readings if reading.serves(pull.bucket, pull.clock, limit))
         return next(same, None) or DeltaRead(self.ctx.replica, pull.bucket, pull.clock, limit)
@@ -401,7 +402,7 @@ class Transfers:
 
     def _at_slot_limit(self, peer: Peer) -> bool:
         """Return whether a peer must retry later: all slots are taken and it has one. A peer with none gets one."""
-        taken = len(self.served) >= self.ctx.settings.transfers_out_max
+        taken = len(self.served) >= self.ctx.tuning.transfers_out_max
         return taken and any(served.peer is peer for served in self.served.values())
 
     def _may_send(self, peer: Peer) -> bool:
@@ -522,7 +523,7 @@ class Transfers:
             served.reading.defer()  # no other transfer shares the read
         if isinstance(served.source, OutgoingSnapshot):
             served.source.close()
-        elif served.parts > self.ctx.settings.credit_parts and served.under_way and served.bytes >= BULK:
+        elif served.parts > self.ctx.tuning.credit_parts and served.under_way and served.bytes >= BULK:
             served.peer.rows_wasted[served.bucket] = served.peer.rows_wasted.get(served.bucket, 0) + served.rows
         elif served.done:
             served.peer.rows_wasted.pop(served.bucket, None)
@@ -535,7 +536,7 @@ class Transfers:
             return
         if credit.number >= served.parts:
             raise BadTransfer(f"Credit for chunk {credit.number}, which was not sent.")
-        window = min(credit.window, self.ctx.settings.credit_parts)
+        window = min(credit.window, self.ctx.tuning.credit_parts)
         served.allowed = max(served.allowed, credit.number + 1 + window)
         served.moved_at = self.ctx.now
         self.note_link_progress(served.peer)

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.clocks.hybrid import STAMP_FLOOR_LAST, stamp_of_ms
+from crdtsync.clocks.hybrid import SKEW_ALARM, STAMP_FLOOR_LAST, stamp_of_ms
 from crdtsync.clocks.vector import Clock, covers, missing
 from crdtsync.errors import BadTransfer, RowDamaged
 from crdtsync.kernels import layer_find, row_dead, row_latest, row_repair, rows_beyond, rows_merge
@@ -35,6 +35,7 @@ from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload_of
 
 Images = list[bytes | None]
+CONFLICTS_KEPT = 100  # recent conflicts that `status` reports
 
 
 class Joined(msgspec.Struct):
@@ -55,7 +56,7 @@ class DeltaApplier:
 
     def __init__(self, core: Core, catalog: Catalog, identity: Identity, leftovers: Leftovers) -> None:
         self._core, self._catalog, self._identity, self.leftovers = core, catalog, identity, leftovers
-        self.conflicts: deque[Conflict] = deque(maxlen=core.config.conflicts_kept)
+        self.conflicts: deque[Conflict] = deque(maxlen=CONFLICTS_KEPT)
 
     def has_room(self) -> bool:
         """Return whether more rows may be applied before the next checkpoint."""
@@ -231,13 +232,13 @@ class DeltaApplier:
     def merge(self, keys: list[bytes], current: Images, incoming: list[bytes], clock: Clock) -> Joined:
         """Compute the join of `incoming` with the rows `current`, whose version vector is `clock`."""
         core = self._core
-        alarm = stamp_of_ms(core.now_ms() + int(core.config.max_clock_skew_alarm * 1000))
+        alarm = stamp_of_ms(core.now_ms() + 1000 * SKEW_ALARM)
         changed, images, before, skewed, conflicts, suspects = rows_merge(
             keys, current, incoming, clock, core.actors.ids, alarm
         )
         if not conflicts and not suspects:
             return Joined(changed, images, before, skewed, 0, [], [])
-        kept = conflicts[max(len(conflicts) - core.config.conflicts_kept, 0) :]
+        kept = conflicts[max(len(conflicts) - CONFLICTS_KEPT, 0) :]
         pairs = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (kept, suspects)]
         return Joined(changed, images, before, skewed, len(conflicts), last_conflicts=pairs[0], suspects=pairs[1])
 

@@ -86,7 +86,7 @@ class DeltaReader:
                 if held is None:
                     return Delta([], {}, {}, 0, {})
                 refuse_damaged(held)
-                most = LOCKED_SLICES * core.config.slice_rows
+                most = LOCKED_SLICES * core.slice_rows
                 few = self._small_delta(held, clock, bytes_max, most, (MEMTABLE_GAIN - 1) * most)
                 refuse_damaged(held)
                 view = View(held, core.table.snapshot()) if few is None else None

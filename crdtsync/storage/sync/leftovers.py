@@ -80,7 +80,7 @@ class Leftovers:
         """Yield the items, and let other threads have the store's lock after each slice."""
         for count, item in enumerate(items, 1):
             yield item
-            if count % self._core.config.slice_rows == 0:
+            if count % self._core.slice_rows == 0:
                 self._core.let_others_in()
 
     def _follow_restart(self, bucket: Bucket, rowkey: bytes, theirs: Get, their_rows: Scan) -> None:

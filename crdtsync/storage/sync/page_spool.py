@@ -133,7 +133,7 @@ class PageSpool:
         core = self._core
         start: bytes | None = b""
         while start is not None:
-            rows, start = hidden.scan_page(b"", start, core.config.slice_rows)
+            rows, start = hidden.scan_page(b"", start, core.slice_rows)
             for packed in self._packer.pack_all(rows):
                 yield self._applier.decode(bucket, packed)
             core.let_others_in()

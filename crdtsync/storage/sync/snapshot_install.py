@@ -146,7 +146,7 @@ class SnapshotInstaller:
             removed: list[bytes] = []
             start: bytes | None = b""
             while start is not None:
-                rows, start = live.scan_page(b"", start, core.config.slice_rows, skip_damaged=True)
+                rows, start = live.scan_page(b"", start, core.slice_rows, skip_damaged=True)
                 lost.update(row for row in rows if not row_covered(row[1], covered))
                 if len(core.on_change) > 1:  # there is a listener besides our own
                     removed += [key for key, _ in rows if hidden.get(key) is None]
@@ -226,7 +226,7 @@ class SnapshotInstaller:
         start: bytes | None = b""
         while start is not None:
             with core.lock, core.errors:
-                rows, start = hidden.scan_page(b"", start, core.config.slice_rows)
+                rows, start = hidden.scan_page(b"", start, core.slice_rows)
                 deletions.compare(rows)
             self._checkpointer.checkpoint_if_large()
             core.let_others_in()
@@ -241,7 +241,7 @@ class SnapshotInstaller:
             start: bytes | None = b""
             while start is not None:
                 with core.lock, core.errors:
-                    rows, start = live.scan_page(b"", start, core.config.slice_rows, skip_damaged=True)
+                    rows, start = live.scan_page(b"", start, core.slice_rows, skip_damaged=True)
                     merge.merge([key for key, _ in rows])
                 self._checkpointer.checkpoint_if_large()
                 core.let_others_in()
@@ -308,7 +308,7 @@ class SnapshotInstaller:
         start: bytes | None = b""
         while start is not None:
             with core.lock, core.errors:
-                rows, start = core.named[hidden.name].scan_page(b"", start, core.config.slice_rows)
+                rows, start = core.named[hidden.name].scan_page(b"", start, core.slice_rows)
                 staged = {key: hidden.get(key) for key, _ in rows}
                 applied = self._merge(hidden, {key: staged[key] for key, image in rows if staged[key] != image})
             total.rows += applied.rows - sum(map(bool, staged.values()))
@@ -324,7 +324,7 @@ class SnapshotInstaller:
         start: bytes | None = b""
         while start is not None:
             with core.lock, core.errors:
-                rows, start = hidden.scan_page(b"", start, core.config.slice_rows)
+                rows, start = hidden.scan_page(b"", start, core.slice_rows)
                 applied = self._merge(hidden, dict(rows))
             total.rows += applied.rows
             total.conflicts += applied.conflicts
@@ -338,7 +338,7 @@ class SnapshotInstaller:
         start: bytes | None = b""
         while start is not None:
             with core.lock, core.errors:
-                rows, start = core.named[hidden.name].scan_page(b"", start, core.config.slice_rows)
+                rows, start = core.named[hidden.name].scan_page(b"", start, core.slice_rows)
                 self._merge(hidden, {key: None for key, _ in rows if hidden.get(key) is None})
             self._checkpointer.checkpoint_if_large()
             core.let_others_in()
@@ -365,7 +365,7 @@ class SnapshotInstaller:
     def _caught_up(self, bucket: str, touched: dict[bytes, None], merge: Merge) -> Iterator[None]:
         """Merge the rows written meanwhile. The block runs under the lock, once there are none left."""
         core = self._core
-        size = core.config.slice_rows
+        size = core.slice_rows
         for _ in range(CATCH_UP_SLICES):
             with core.lock, core.errors:
                 if len(touched) <= size:
@@ -379,7 +379,7 @@ class SnapshotInstaller:
 
     def _take(self, bucket: str, touched: dict[bytes, None]) -> list[bytes]:
         """Remove and return one slice of the keys."""
-        live, limit = self._core.named[bucket], self._core.config.slice_rows
+        live, limit = self._core.named[bucket], self._core.slice_rows
         rows, _ = pairs_take(((key, live.get(key) or b"") for key in touched), limit, READ_BYTES_MAX)
         for key, _ in rows:
             del touched[key]
@@ -415,7 +415,7 @@ class SnapshotInstaller:
         try:
             while start is not None and core.on_change:
                 with core.lock:
-                    rows, start = bucket.scan_page(b"", start, core.config.slice_rows, skip_damaged=True)
+                    rows, start = bucket.scan_page(b"", start, core.slice_rows, skip_damaged=True)
                     core.notify(bucket, [key for key, image in rows if not row_covered(image, before)], False)
                 core.let_others_in()
         finally:

@@ -26,7 +26,7 @@ def read_chunk(core: Core, bucket: Bucket, after: bytes, size: int, packed: bool
     start: bytes | None = after + b"\0" if after else b""
     while start is not None:
         page = _packed_page(core, bucket, start, max(size, 0) + READ_AHEAD) if packed else None
-        found, start = page or bucket.scan_page(b"", start, core.config.slice_rows)
+        found, start = page or bucket.scan_page(b"", start, core.slice_rows)
         count, taken = listing_reach(found, size)
         rows += found[:count]
         size -= taken
@@ -54,7 +54,7 @@ def _packed_page(core: Core, bucket: Bucket, start: bytes, size: int) -> tuple[l
 
     Return None where only `scan_page` can go on: at the table's end, a long key, corruption, or many recent rows.
     """
-    most = core.config.slice_rows
+    most = core.slice_rows
     with core.lock:
         if bucket.damaged or not bucket.table_dirty:
             return None

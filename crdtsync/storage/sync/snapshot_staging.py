@@ -232,7 +232,7 @@ class SnapshotStaging:
         field_keys, field_images = records_rows({prefix: records.pop(prefix) for prefix in overlapping})
         if records:
             self._add_records(hidden, records, staged.record_bytes, staged.part.record_rows - len(field_keys))
-        keys, images, size = field_keys + keys, field_images + images, core.config.slice_rows
+        keys, images, size = field_keys + keys, field_images + images, core.slice_rows
         for at in range(0, max(len(keys), 1), size):
             last = at + size >= len(keys)
             self._add_slice(hidden, keys[at : at + size], images[at : at + size], end, resume if last else None)
@@ -247,7 +247,7 @@ class SnapshotStaging:
             return END  # this is not the first pass in key order
         if hidden.number in self._ends:
             return self._ends[hidden.number]
-        while rows := hidden.scan(b"", end, self._core.config.slice_rows):  # staged just before a crash
+        while rows := hidden.scan(b"", end, self._core.slice_rows):  # staged just before a crash
             end = rows[-1][0]
         return end
 
@@ -284,7 +284,7 @@ class SnapshotStaging:
 
     def _slices(self, rows: list[Row]) -> Iterable[list[Row]]:
         """Yield rows in slices, letting other threads run in between."""
-        size = self._core.config.slice_rows
+        size = self._core.slice_rows
         for at in range(0, len(rows), size):
             if at:
                 self._core.let_others_in()

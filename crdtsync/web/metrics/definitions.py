@@ -64,7 +64,7 @@ PEERS = (
         per_peer(lambda peer: peer["last_heard"]), ("peer",),
     ),
     Metric(
-        "crdtsync_peer_suspicion_phi", GAUGE, "Failure detector phi of a connected peer; suspected at suspect_phi.",
+        "crdtsync_peer_suspicion_phi", GAUGE, "Failure detector phi of a connected peer; suspected at 8.",
         per_peer(lambda peer: peer["phi"]), ("peer",),
     ),
     Metric(

@@ -11,7 +11,7 @@ from crdtsync.security.expiry import DAY
 from tests.hub.helpers import until
 from tests.hub.invitations.office import Office, succeed
 from tests.hub.whole_databases.databases import SQLite, has
-from tests.security.support import issued_ago
+from tests.security.support import issued_ago, reloading_every
 
 QUANTITY, SALE = "SELECT quantity FROM stock", "UPDATE stock SET quantity = quantity - 1"
 
@@ -34,7 +34,8 @@ def test_a_certificate_near_its_end_degrades_the_hub_until_its_command_is_run(tm
             reissue(office, 2)
         vault = shutil.copytree(office.certs, tmp_path / "vault")
         (office.certs / "ca.key").unlink()
-        office.start(tls_reload_interval=0.05)
+        with reloading_every():
+            office.start()
         until(lambda: conditions(office.hub) == ["certificate"])
         done = office.command("status", "--strict")
         assert done.code and "certificate of office expires" in done.out
@@ -65,7 +66,8 @@ def test_an_office_on_an_empty_directory_names_the_site_that_it_refuses(office):
 @pytest.mark.long
 def test_both_sites_sell_through_the_end_of_the_offices_certificate(tmp_path):
     with Office(tmp_path) as office:
-        office.start(tls_reload_interval=0.5, connection_age_max=5.0)  # so that handshakes follow the end
+        with reloading_every(0.5):
+            office.start(connection_age_max=5.0)  # so that handshakes follow the end
         site, leeds = office.run_site(office.invite()), SQLite(tmp_path / "leeds.db")
         has(leeds, QUANTITY, [(100,)])
         key = (office.certs / "ca.key").rename(tmp_path / "ca.key")

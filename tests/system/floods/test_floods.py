@@ -184,7 +184,7 @@ def test_slow_handshake_is_disconnected(victim: Victim, port: str) -> None:
         for byte in hello[:-1]:
             for line in slow:
                 push(line, bytes((byte,)))
-            time.sleep(2.5 / len(hello))  # the total exceeds handshake_timeout
+            time.sleep(2.5 / len(hello))  # the total exceeds the handshake's timeout
         assert all(map(hung_up, slow))
 
 
@@ -302,7 +302,7 @@ def test_hpack_bomb(victim: Victim, port: str, size: int) -> None:
 
 @long_size(200)
 def test_unread_responses_are_ended(victim: Victim, size: int) -> None:
-    """Large scans on half-closed streams with a one-byte flow control window are ended after `stall_max`."""
+    """Large scans on half-closed streams with a one-byte flow control window are ended after `STALL_MAX`."""
     for number in range(200):
         victim.client.lwwregister(f"large-{number}").set("x" * 4096)
     request = message(pb.ScanRequest(bucket="default").SerializeToString())

@@ -13,13 +13,14 @@ from typing import Any
 import psutil
 
 import crdtsync
+from crdtsync.service import interceptor
+from crdtsync.service import server as listening
 from crdtsync.transport import descriptors
 from tests.system.floods.wire import many_files
 
 SETTINGS: dict[str, Any] = {"connect_timeout": 2.0, "keepalive_interval": 2.0, "keepalive_timeout": 2.0}
 SERVER_SETTINGS: dict[str, Any] = {
-    "handshake_timeout": 2.0, "keepalive_interval": 2.0, "keepalive_timeout": 2.0, "connections_max": 20_000,
-    "watchers_max": 64, "stall_max": 5.0,
+    "keepalive_interval": 2.0, "keepalive_timeout": 2.0, "connections_max": 20_000, "watchers_max": 64,
 }  # fmt: skip
 
 
@@ -29,6 +30,7 @@ trim = getattr(ctypes.CDLL(None), "malloc_trim", lambda pad: 0)  # glibc only
 def main(directory: str, *files: str) -> None:
     many_files()
     descriptors.LISTENERS = 1  # only one port is flooded at a time
+    listening.HANDSHAKE_TIMEOUT, interceptor.STALL_MAX = 2.0, 5.0
     tls = dict(zip(("tls_ca", "tls_cert", "tls_key"), files, strict=False))
     with (
         crdtsync.open(

@@ -55,7 +55,7 @@ class ServedNode:
         self.loop, self.calls = asyncio.new_event_loop(), 0
         self._node = crdtsync.open(None, name="fuzzed", collect_interval=60.0)
         config = ServeConfig()
-        self._workers = Workers(self._node.local, 2, config.inline_bytes)
+        self._workers = Workers(self._node.local, 2)
         calls = Interceptor(self._node.local, config, verified=False)
         data, operators = (
             Data(self._node, config, calls, self._workers),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from unittest.mock import patch
 
 import pytest
 
@@ -11,18 +12,23 @@ from crdtsync import Node
 from tests.system.hostile.checks import DEADLINE
 from tests.system.hostile.liar import Liar
 
-LENIENT = {"suspect_phi": 1e6, "listen": "127.0.0.1:0"}  # `Liar` sends no heartbeats
+
+@pytest.fixture(scope="module", autouse=True)
+def nobody_is_suspected() -> Iterator[None]:
+    """`Liar` sends no heartbeats."""
+    with patch("crdtsync.replication.context.SUSPECT_PHI", 1e6):
+        yield
 
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[Node]:
-    with crdtsync.open(None, name="a", **LENIENT) as node:
+    with crdtsync.open(None, name="a", listen="127.0.0.1:0") as node:
         yield node
 
 
 @pytest.fixture(scope="module")
 def friend(node: Node) -> Iterator[Node]:
-    with crdtsync.open(None, name="b", join=[node.address], **LENIENT) as friend:
+    with crdtsync.open(None, name="b", join=[node.address], listen="127.0.0.1:0") as friend:
         friend.orset("s").add("y")
         node.orset("s").add("x")  # from here on, it writes under an actor that peers know
         node.gcounter("g").increment(5)

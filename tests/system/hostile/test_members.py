@@ -13,7 +13,6 @@ from crdtsync.config import Config
 from crdtsync.membership.records import EVICTED, LEFT, MEMBER, MemberRecord
 from crdtsync.replication import messages as m
 from tests.system.hostile.checks import DEADLINE, assert_rejected, assert_working, counters, state
-from tests.system.hostile.conftest import LENIENT
 from tests.system.hostile.liar import Liar
 from tests.system.hostile.rows import columns, presence
 from tests.system.integration.waiting import until
@@ -166,7 +165,8 @@ STRANGE_ADDRESSES = [
 @pytest.fixture
 def lone() -> Iterator[Node]:
     """A separate node, for tests that change its state permanently."""
-    with crdtsync.open(None, name="lone", members_max=4, actors_per_part_max=16, buckets_max=4, **LENIENT) as lone:
+    limits = {"members_max": 4, "actors_per_part_max": 16, "buckets_max": 4}
+    with crdtsync.open(None, name="lone", listen="127.0.0.1:0", **limits) as lone:
         lone.orset("s").add("x")
         yield lone
 

@@ -108,7 +108,7 @@ class LockstepNode(LockstepVoting, Node):
         self.device = SimDisk(LoseUnsynced())
         self.world, self.name, self.actor = world, name, name
         self.born = name  # the actor used while the store is private
-        bounds = {"segment_bytes": 2 * BATCH_BYTES, "cache_bytes_max": 2000, "slice_rows": 3}
+        bounds = {"segment_bytes": 2 * BATCH_BYTES, "cache_bytes_max": 2000}
         self.config = Config(name=name, cluster=SMALL, **bounds).validate()
         self.copy = None
         self.boot()
@@ -125,6 +125,7 @@ class LockstepNode(LockstepVoting, Node):
             self.config,
             disk=self.device,
             maps=lambda: self.device.map,
+            slice_rows=3,
             random=ActorIdSource(self),
             now_ms=self.now_ms,
         )
