@@ -1,5 +1,5 @@
 # cython: language_level=3, wraparound=False, cdivision=True, auto_pickle=False
-"""The hub's compiled routines. Each docstring names the Python code that is its reference."""
+"""The hub's compiled routines. A shortcut names as its reference the Python code that takes what it declines."""
 
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer

@@ -1,5 +1,5 @@
 # cython: language_level=3, wraparound=False, cdivision=True, auto_pickle=False
-"""The Redis listener's compiled routines. Each docstring names the Python code that is its reference."""
+"""The Redis listener's compiled routines. Each names as its reference the Python code that takes what it declines."""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE

@@ -1,4 +1,4 @@
-# MessagePack as hub/kit/codec.py writes it. Digests of these bytes are stored, so they must equal the reference's.
+# MessagePack for hub/kit/codec.py. Digests of these bytes are stored, so they must equal those of the msgpack package.
 
 cdef enum:
     NESTING_MAX = 1024  # as in the msgpack package

@@ -1,9 +1,8 @@
-# For local ids: reads and replaces single columns of events, which stay packed, and splits keys. The references are in
-# crdtsync.hub.rules.ids.
+# For local ids: reads and replaces single columns of events, which stay packed, and splits keys.
 
 
 def column_of_events(Codec codec not None, unpack, list events not None, str name not None):
-    """`columns.reference_values`."""
+    """Each event's value in a column, or None if it lacks the column."""
     cdef bytes packed_name = codec.pack(name)
     cdef list values = []
     for event in events:
@@ -43,7 +42,7 @@ cdef object text_value(TextRow row, str name):
 
 
 def events_with_columns(Codec codec not None, list events not None, dict columns not None):
-    """`columns.reference_with_values`."""
+    """See `columns.with_values`."""
     cdef list names = list(columns), values = list(columns.values()), changed = list(events), column, row
     cdef list packed_names = [codec.pack(name) for name in names]
     cdef Py_ssize_t place
@@ -108,7 +107,7 @@ cdef TextRow text_row_with(TextRow old, list names, list row):
 
 
 def split_keys(keys):
-    """`blocks.reference_split`."""
+    """The prefixes and the numbers of keys such as `7` and `till-7`. Any other key gets no prefix, and -1."""
     cdef list prefixes = [], numbers = []
     cdef str key
     cdef Py_ssize_t start, size

@@ -175,7 +175,7 @@ cdef class StoredRecord:
 
 
 def column_values(writes, str column not None):
-    """`packed.reference_column_values`, which decodes nothing else of a packed write."""
+    """What each write has in a column of its key or its data, or None. Nothing else of a packed write is decoded."""
     cdef list values = []
     if is_unread(writes):
         return (<NewRows>writes).values_of(column)
@@ -189,7 +189,7 @@ def column_values(writes, str column not None):
 
 
 def plain_numbers(writes, str column not None):
-    """`packed.reference_plain_numbers`."""
+    """The `column_values` as numbers. None unless each is spelled as a database would spell a generated id."""
     if is_unread(writes) and column in (<NewRows>writes).builder.key_columns:
         return (<NewRows>writes).plain_keys((<NewRows>writes).builder.key_columns.index(column))
     cdef list numbers = column_values(writes, column)
@@ -226,7 +226,7 @@ cdef uint64_t plain_digits(Span digits) noexcept:
 
 
 def changed_since(keys, list rows not None, dict versions not None, read_version):
-    """`stored.reference_changed_since`."""
+    """See `stored.changed_since`."""
     return {key for key, row in zip(keys, rows) if version_of(row, read_version) > <int64_t>versions.get(key, 0)}
 
 

@@ -157,7 +157,7 @@ cdef class MySQLColumns:
     # -- in a result
 
     cpdef bytes packed(self, row):
-        """`rows.RowFormat.reference_parse`, packed. None if the row is large, or has a value that cannot be packed."""
+        """The parsed values by name, packed. None if the row is large, or has a value that cannot be packed."""
         cdef Buffer out
         cdef Py_ssize_t index, size = 0
         cdef bytes raw

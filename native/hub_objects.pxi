@@ -105,7 +105,7 @@ cdef Maker maker_of(kind):
 
 
 def has_value_of(records, kinds):
-    """`commit.batches.reference_has_value_of`."""
+    """Whether a field of any record has exactly one of these types. A record in the store's encoding has none."""
     cdef tuple wanted = tuple(kinds)
     for record in records:
         if type(record) is bytes:

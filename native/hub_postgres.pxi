@@ -1,4 +1,4 @@
-# Rows in PostgreSQL's text format. The references are in crdtsync.hub.connectors.postgres: `values` and `pgoutput`.
+# Rows in PostgreSQL's text format. The parsers and the decoder are in crdtsync.hub.connectors.postgres.
 
 cdef enum:
     DIGITS_MAX = 18  # any number of this length fits in 63 bits
@@ -12,7 +12,7 @@ cdef enum:
 
 
 def parse_numeric(str text not None):
-    """`values.parse_numeric`."""
+    """A Decimal. NaN and Infinity stay text."""
     if not text or text[len(text) - 1] > "9":
         return text
     return Decimal(text)
@@ -67,7 +67,7 @@ cdef inline object parse_bytes(object parser, const unsigned char* data, Py_ssiz
 
 
 cpdef dict parse_row(list columns, texts):
-    """`values.reference_parse_row`."""
+    """A row from the text of each column. A text that its parser refuses stays text."""
     cdef dict data = {}
     cdef Py_ssize_t index
     if len(texts) != len(columns):
@@ -156,7 +156,7 @@ cdef Py_ssize_t take_tuple(bytes message, Py_ssize_t at, list columns, dict data
 
 
 def read_tuple(bytes message not None, Py_ssize_t at, list columns not None):
-    """`pgoutput.reference_read_tuple`."""
+    """The row at an offset, and where it ends. An unchanged TOAST value is left out."""
     cdef dict data = {}
     at = take_tuple(message, at, columns, data)
     return data, at
@@ -270,15 +270,11 @@ cdef class ChangeEvents:
         return mark.covers(layout, event.data)
 
 
-def simple_change(bytes message not None, dict layouts not None, transaction, event_type):
+cdef object simple_event(bytes message, dict layouts, transaction, ChangeEvents events):
     """The event that `pgoutput.Decoder` makes of an insert, or of an update that keeps its key, in a plain table.
 
     Returns None, and changes nothing, for any other message.
     """
-    return simple_event(message, layouts, transaction, ChangeEvents(event_type))
-
-
-cdef object simple_event(bytes message, dict layouts, transaction, ChangeEvents events):
     cdef const unsigned char* content = <const unsigned char*>PyBytes_AS_STRING(message)
     cdef Maker maker
     cdef Py_ssize_t at = TUPLE_START
@@ -321,7 +317,7 @@ cdef inline uint64_t uint64_at(const unsigned char* data) noexcept:
 
 
 cdef bint feed_boundary(decoder, bytes message, Maker transactions) except -1:
-    """`pgoutput.Decoder.feed` for a BEGIN or a COMMIT. Returns False, and changes nothing, for any other message."""
+    """Decode a BEGIN or a COMMIT. Returns False, and changes nothing, for any other message."""
     cdef const unsigned char* content = <const unsigned char*>PyBytes_AS_STRING(message)
     cdef Py_ssize_t size = PyBytes_GET_SIZE(message)
     cdef object lsn, version
@@ -343,7 +339,7 @@ cdef bint feed_boundary(decoder, bytes message, Maker transactions) except -1:
 
 
 def read_page(read, waits, decoder, confirmed, stored, tuple limits not None, transaction_type, event_type):
-    """`pgoutput.reference_read_page`."""
+    """See `pgoutput.read_page`, which also says why a page ends at a confirmed LSN."""
     cdef ChangeEvents event_maker = ChangeEvents(event_type)
     cdef Maker transactions = maker_of(transaction_type)
     cdef list events = decoder.events

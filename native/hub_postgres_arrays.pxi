@@ -199,7 +199,7 @@ def ok_results(indexes, list events not None, result_type):
     return {index: results.make(("ok", "", event)) for index, event in zip(indexes, events, strict=True)}
 
 
-# -- The rows of a COPY. The reference is `reference_copy_text` in crdtsync.hub.connectors.postgres.copying.
+# -- The rows of a COPY. See `copy_text` in crdtsync.hub.connectors.postgres.copying.
 
 cdef struct CopyColumn:
     bint of_json

@@ -161,7 +161,7 @@ cdef object all_updates(Row row):
 
 
 def settled_columns(list keys not None, dict rows not None, updates, str row_prefix not None, str map_prefix not None):
-    """`commit.rows.reference_settled_columns`."""
+    """The rows and the updates of some records by their keys in the store, and then what a part has `counted`."""
     cdef dict named_rows = {}, named_updates = {}
     cdef Py_ssize_t row_bytes = 0, fields = 0, count = 0
     cdef Span encoded

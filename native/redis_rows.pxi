@@ -109,7 +109,7 @@ cdef class _Rows:
 
 
 def other_rows(rowkeys):
-    """Return the row keys but those of the registers in top-level maps. Reference: `_other_rows` of compiled.py."""
+    """Return the row keys but those of the registers in top-level maps."""
     cdef bytes rowkey
     cdef list found = []
     cdef const char* text
