@@ -16,7 +16,7 @@
 | `allocators`    | tunes the C library's allocator                                         |
 | `windows`       | makes the calls of Windows that Python does not offer                   |
 
-The names below are those that 0.6.0 had in this place.
+The package itself exports the calls that many layers use.
 """
 
 from crdtsync.support.portable.host import boot_id, command_line, file_system, patched_by_gevent
