@@ -280,7 +280,6 @@ class Flow(Table):
     lines: str = ""  # of a shop's shipments: the entity whose records are their lines
     atomic: bool = True  # of an entity with partitions: they write a source's transaction to a database together
     own_keys: Share | None = None  # in a partition.  `scan` and `read_range` may leave out the records with other keys
-    # New fields go at the end, since programs may pass the earlier ones by position.
     explicit_deletes_share: Annotated[float, Meta(ge=0, le=1)] = 0.5  # of the table in a minute; 0 is no limit
     reload_wait: Seconds = Seconds(600)  # for which a few rows may be missing after a table was emptied or replaced
     existing: Literal["overwrite", "ask"] = "ask"  # a target's own rows that have the keys of records
@@ -423,7 +422,6 @@ class Entity(Table):
     key: str | list[str] = ""  # likewise.  With `sql`, also the columns of the result that identify a record
     sql: str = ""  # the entity is derived: its records are the result of this query
     partitions: Annotated[int, Meta(ge=1, le=64)] = 1  # above 1, so many hubs divide its records by their keys
-    # New fields go at the end, since programs may pass the earlier ones by position.
     loose_keys: dict[str, LooseKey] = {}  # the file's `foreign_keys` that are no texts.  An `entity` is in both
     # With shared keys: two-way rows that differ at the first start wait for a person, except the ids from 1 to this.
     # None is the file's `false`.  This and `key_clash` get their defaults from `config/implied.py`

@@ -29,13 +29,10 @@ from crdtsync.support.real_dates import real_dates
 
 with real_dates():  # the package is imported at the first `open`, which a test may call with its time frozen
     from crdtsync.handles import Change, Item
-    from crdtsync.handles.batches import DEFAULT_BUCKET
     from crdtsync.handles.feed import ChangeBatch, ConsumerInfo
     from crdtsync.node.bucket import Bucket
     from crdtsync.node.consumers import Consumer
     from crdtsync.node.node import Node, open
     from crdtsync.node.watcher import Watcher
 
-__all__ = [
-    "DEFAULT_BUCKET", "Bucket", "Change", "ChangeBatch", "Consumer", "ConsumerInfo", "Item", "Node", "Watcher", "open",
-]  # fmt: skip
+__all__ = ["Bucket", "Change", "ChangeBatch", "Consumer", "ConsumerInfo", "Item", "Node", "Watcher", "open"]
