@@ -2,13 +2,10 @@
 
 import dataclasses
 
-from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
-from crdtsync.hub.runtime import merging
 from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.event_log import EventLog
 from tests.hub.clock import clock
 
@@ -38,28 +35,6 @@ def ready(running):
     flows = [each for each in running.config.flows if each.inbound and each.backfill and each.system in running.roles]
     until(lambda: all(running.pipeline.state.rows.get(state.BACKFILLS + f.name, {}).get("finished") for f in flows))
     return running
-
-
-def settle(running, systems):
-    """Wait until every event is read and no flow has anything left to do."""
-    rows, quiet = running.pipeline.state.rows, 0
-    readers = {each.system for each in running.config.flows if each.inbound}
-    consumers = {merging.consumer_names(entity)[0] for entity in running.config.entities}
-    deadline = clock.monotonic() + 20
-    while quiet < 3:
-        assert clock.monotonic() < deadline, "the hub does not come to rest"
-        clock.sleep(0.02)
-        unread = any(rows.get(f"{state.POSITIONS}{name}/stream") != len(systems[name].log) for name in readers)
-        idle = {info.name for info in running.node.consumers() if info.state == "streaming" and not info.lag}
-        delivered = all(has_delivered(running, route, idle) for route in running.pipeline.routes.values())
-        quiet = 0 if unread or not delivered or not idle >= consumers else quiet + 1
-
-
-def has_delivered(running, route, idle_consumers):
-    cursor = cursors.load(running.pipeline.state, route.flow.name, route.fingerprint)
-    if cursor is not None:
-        return not cursors.lag(running.pipeline.state, cursor).changes
-    return not route.flow.outbound or consumer_name(route) in idle_consumers
 
 
 def rows(running, prefix):

@@ -1,6 +1,6 @@
 """Archives the directory of a hub that has work left: a one-way backlog, and two-way writes that await their echoes.
 
-It runs with any release.  Put that release's checkout on PYTHONPATH, and call `python stored_state.py FILE.tar.xz`.
+For an earlier release, run that release's own copy.  Call `PYTHONPATH=. python tests/hub/stored_state.py FILE.tar.xz`.
 A backup would not do: after a restore, the consumers of the change feed start again.
 """
 
@@ -15,7 +15,8 @@ import crdtsync.hub
 from crdtsync.hub.connector import Result
 from crdtsync.hub.store import state
 from tests.hub import fakes
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 
 RETENTION = 'retention = { changes = "36500d" }' if state.FORMAT > 1 else ""
 FILE = f"""
@@ -43,19 +44,19 @@ def write_archive(path):
         erp.put(f"N{number}", text="first", stars=1)
     with tempfile.TemporaryDirectory() as folder, crdtsync.open(folder, name="golden") as node:
         with ready(crdtsync.hub.run(node, crdtsync.hub.parse(FILE))) as running:
-            settle(running, systems)
+            settle(running)
             crm.put("P0", age=37)
             crm.delete("P1")
             branch.put("N0", stars=5)
             erp.delete("N1")
-            settle(running, systems)
+            settle(running)
 
             unechoed = []
             branch.answer = lambda write: unechoed.append(write) or Result()
             erp.put("N2", text="second")
             erp.put("N6", text="new", stars=2)
             until(lambda: len(unechoed) == 2)
-            settle(running, systems)
+            settle(running)
 
             running.pipeline.state.rows.put(state.PAUSED + "cache.person", {"time": time.time(), "by": ""})
             until(lambda: running.workers()["out/cache.person"]["state"] == "paused")

@@ -26,7 +26,8 @@ from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.tasks.steps import Signal
 from crdtsync.service.server import serve
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, next_due, ready, rows, settle, system, until, worker_for
+from tests.hub.helpers import flow, next_due, ready, rows, system, until, worker_for
+from tests.hub.idleness import settle
 
 EMAIL = "ada@example.org"
 PII_KEY = f'pii_key = "{base64.b64encode(bytes(32)).decode()}"'
@@ -62,7 +63,7 @@ def test_a_change_has_its_values_system_time_transaction_and_correlation(hub, sy
     for number, values in enumerate([*states, None]):
         labels = {"time": now + number, "transaction": f"t{number}", "correlation": f"c{number}"}
         systems["erp"].emit(Event("", {"id": "K", **(values or {})}, deleted=values is None, **labels))
-        settle(running, systems)
+        settle(running)
         assert is_settled(row_of(running.pipeline, "K")) == (settles and values is not None)
     changes = logged(running.pipeline)
     assert summary(changes) == [
@@ -80,10 +81,10 @@ def test_a_change_has_its_values_system_time_transaction_and_correlation(hub, sy
 def test_a_change_names_all_transactions_whose_edits_it_includes(hub, systems):
     running = ready(hub(hub_file(direction="both")))
     systems["erp"].emit(Event("", {"id": "K", "x": 1}, transaction="t1"))
-    settle(running, systems)
+    settle(running)
     systems["erp"].emit(Event("", {"id": "K"}, deleted=True, transaction="t2"))
     systems["erp"].emit(Event("", {"id": "K", "x": 2}, transaction="t3"))
-    settle(running, systems)
+    settle(running)
     named = [(change.transaction, change.other_transactions) for change in logged(running.pipeline)]
     assert named == [("t1", []), ("t3", [("erp", "t2")])]
 
@@ -98,7 +99,7 @@ def test_edits_by_services_are_logged_and_their_echoes_are_not(hub, systems, kin
         lambda: running.node.delete("item:K"),
     ):
         edit()
-        settle(running, systems)
+        settle(running)
     changes = logged(running.pipeline)
     assert summary(changes) == [
         ("K", "create", "store", {}, {"x": 1}),
@@ -126,7 +127,7 @@ def test_a_resolution_is_logged_with_its_conflict(hub, systems):
     running = ready(hub(hub_file(fields='price = { type = "integer", review_above = "10%" }')))
     for price in (100, 200):
         systems["erp"].put("K", price=price)
-        settle(running, systems)
+        settle(running)
     (conflict,) = rows(running, state.OPEN_CONFLICTS)
     actions.resolve(running.pipeline.state, conflict["id"], by="ada", reason="A typo.", value=120)
     _, change = logged(running.pipeline)
@@ -138,11 +139,11 @@ def test_a_movement_is_logged_as_the_levels_before_and_after(hub, systems):
     orders = system("till") + flow("till", "in", 'key = "sku"\nmovements = { field = "stock", sign = -1 }')
     running = ready(hub(hub_file(fields='stock = "ledger"') + orders))
     systems["erp"].put("K", stock=10)
-    settle(running, systems)
+    settle(running)
     sale = systems["till"].emit(Event("", {"id": "1", "sku": "K", "amount": 3}, transaction="t", correlation="c"))
-    settle(running, systems)
+    settle(running)
     running.node.map("item:K").ledger("stock").post("return", 1)
-    settle(running, systems)
+    settle(running)
     changes = logged(running.pipeline)
     assert summary(changes) == [
         ("K", "create", "erp", {}, {"stock": 10}),
@@ -156,7 +157,7 @@ def test_personal_data_is_sealed_and_forget_erases_it(hub, systems):
     running = ready(hub(hub_file(PII_KEY, 'email = { pii = true }\nage = "lww"')))
     for key, email in (("K", EMAIL), ("L", EMAIL), ("K", "ada@example.com")):
         systems["erp"].put(key, email=email, age=36)
-        settle(running, systems)
+        settle(running)
     created, other, updated = logged(running.pipeline)
     assert "ada@" not in repr([created, other, updated])
     assert is_sealed(updated.new["email"]) and running.pipeline.cipher.unseal(updated.old["email"]) == EMAIL
@@ -346,7 +347,7 @@ def test_a_failover_overwrites_and_skips_nothing(virtual_cluster, hub, systems):
     until(lambda: first.node.get("item:C"))
     actions.resume(second.pipeline.state, CACHE)
     until(lambda: cache.get("C"))
-    settle(second, systems)
+    settle(second)
     third = hub(file, node=first.node)
     until(lambda: len(third.roles) == 2 and third.pipeline.merging)
     erp.put("D", x=1)
@@ -360,7 +361,7 @@ def test_a_failover_overwrites_and_skips_nothing(virtual_cluster, hub, systems):
 @pytest.mark.threads
 def test_status_has_the_lag_and_the_freshness_on_a_node_and_through_a_client(hub, systems):
     running = ready(hub(hub_file()))
-    settle(running, systems)
+    settle(running)
     until(lambda: cursors.load_all(running.pipeline.state))
 
     def refuse(write):

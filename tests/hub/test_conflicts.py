@@ -8,7 +8,8 @@ from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, rows, settle, system, until
+from tests.hub.helpers import flow, ready, rows, system, until
+from tests.hub.idleness import settle
 
 
 def longest(candidates):
@@ -32,14 +33,14 @@ class Two:
         self.a.put("K", x=in_a)
         self.b.put("K", x=in_b)
         self.running = self.hub(self.text)
-        settle(self.running, self.systems)
+        settle(self.running)
 
     def values(self):
         return self.a.get("K", "x"), self.b.get("K", "x"), self.running.node.map("item:K").get("x")
 
     def agree(self, value):
         until(lambda: self.values() == (value,) * 3)
-        settle(self.running, self.systems)
+        settle(self.running)
         assert self.values() == (value,) * 3
 
     def queue(self):
@@ -109,7 +110,7 @@ def test_manual_conflict_waits_and_its_resolution_reaches_every_system(hub, syst
     )
     assert {side["system"]: side["value"] for side in conflict["sides"]} == {"a": "a", "b": "b"}
     two.b.put("K", x="b2")
-    settle(two.running, systems)
+    settle(two.running)
     assert two.values()[:2] == ("a", "b2")
     two.resolve("c")
     two.agree("c")
@@ -135,7 +136,7 @@ def test_a_large_change_waits_for_review(hub, systems, policy, chosen):
     two.a.put("K", x=Decimal(100))
     two.agree(100)
     two.a.put("K", x=Decimal(150))
-    settle(two.running, systems)
+    settle(two.running)
     assert two.values() == (150, 100, 100)
     two.resolve("not a number")
     until(lambda: "not a number such as" in two.queue()[0]["reason"])
@@ -171,7 +172,7 @@ def test_different_initial_values_of_a_manual_field_wait_for_a_person(hub, syste
         systems[name].put("K", x=name)
     ready(hub(text + flow("b" if late == "a" else "a", "both"))).stop()
     running = ready(hub(text + flow("a", "both") + flow("b", "both")))
-    settle(running, systems)
+    settle(running)
     assert [conflict["kind"] for conflict in rows(running, state.OPEN_CONFLICTS)] == [kind]
     assert (systems["a"].get("K", "x"), systems["b"].get("K", "x")) == ("a", "b")
 
@@ -181,7 +182,7 @@ def test_an_earlier_edit_that_arrives_late_opens_a_manual_conflict(hub, systems)
     earlier = clock.time()
     two.a.answer = lambda write: Result("rejected", "offline")
     two.b.put("K", x="b")
-    settle(two.running, systems)
+    settle(two.running)
     two.a.emit(Event("", {"id": "K", "x": "a"}, time=earlier))
     until(two.queue)
     with two.running.pipeline.work() as work:  # merging again does not settle it

@@ -8,7 +8,8 @@ from crdtsync.hub.stages.core.worker import backoff
 from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store import state
 from crdtsync.support.clock import SYSTEM_CLOCK
-from tests.hub.helpers import flow, ready, rows, settle, system, until
+from tests.hub.helpers import flow, ready, rows, system, until
+from tests.hub.idleness import settle
 
 
 def label(data, record):
@@ -51,7 +52,7 @@ def test_a_flow_with_a_map_or_filter_sends_only_what_concerns_it(hub, systems):
         {"x": -1, "visible": 1},
     ):
         item.update(change)
-        settle(running, systems)
+        settle(running)
     assert [(w.data, w.deleted) for w in systems["out"].writes] == [
         ({"a": {"b": 1}, "label": "x=1"}, False),
         ({}, True),
@@ -114,7 +115,7 @@ def test_a_two_way_write_that_is_refused_is_not_repeated(hub, systems):
     shop.answer = lambda write: Result("rejected", "no") if write.changed["x"] == 2 else None
     running.node.map("item:K")["x"] = 2
     until(lambda: rows(running, state.DEAD_LETTERS))
-    settle(running, systems)
+    settle(running)
     assert [call for call in shop.calls if call[0] == "write"] == [("write", 1)]
     running.node.map("item:K")["x"] = 3
     until(lambda: shop.get("K", "x") == 3 and not rows(running, state.DEAD_LETTERS))
@@ -135,7 +136,7 @@ def test_the_batch_tier_waits_for_its_schedule(hub, systems):
     text += flow("out", "out", 'tier = "batch"\nevery = "1h"')
     running = hub(text)
     until(lambda: len(rows(running, state.CURSORS)) == 2)
-    settle(running, systems)
+    settle(running)
     running.node.map("item:K")["x"] = 1
     until(lambda: systems["now"].get("K"))
     running.stop()
@@ -159,7 +160,7 @@ def test_a_rate_limit_bounds_batches_and_spaces_them(hub, systems, monkeypatch):
 
 def test_a_paused_flow_keeps_its_backlog(hub, systems):
     running = start(hub)
-    settle(running, systems)
+    settle(running)
     running.pipeline.state.rows.put(state.PAUSED + "out.item", {})
     until(lambda: status(running)["state"] == "paused")
     running.node.map("item:K")["x"] = 1

@@ -15,7 +15,8 @@ from crdtsync.hub.stages.outbound import failures, ignored_values
 from crdtsync.hub.tasks import budget
 from tests.hub import fakes
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 
 ON_REQUEST = "verify_every = 0\nlatency_max = 0\n"
 
@@ -74,7 +75,7 @@ class Site:
         self.settle()
 
     def settle(self):
-        settle(self.running, self._systems)
+        settle(self.running)
 
     def stores(self, change):
         """The API stores `change(write, values)` in place of a write's values."""

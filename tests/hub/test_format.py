@@ -20,7 +20,8 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from tests.hub import fakes, test_contention
-from tests.hub.helpers import events, flow, ready, rows, settle, system, until
+from tests.hub.helpers import events, flow, ready, rows, system, until
+from tests.hub.idleness import settle
 from tests.hub.schedules import Clock
 from tests.hub.test_shared_links import KEYS, Hub
 
@@ -59,7 +60,7 @@ def write_backup(path):
                 lambda: erp.delete("GONE", "items"),
             ):
                 step()
-                settle(running, systems)
+                settle(running)
         node.backup(path)
 
 
@@ -73,7 +74,7 @@ def test_a_hub_goes_on_from_stored_state(backup, hub, systems, tmp_path):
         for name, memory in (("erp", erp), ("shop", shop)):  # their logs go on where they were
             memory.log = [None] * store.rows.get(f"{state.POSITIONS}{name}/stream")
     running = hub(FILE)
-    settle(running, systems)
+    settle(running)
     assert (erp.writes, shop.writes, list(running.node.keys("item:"))) == ([], [], ["item:K"])
     assert "quarantined" in [entry.status for entry in events(running)]
     (letter,) = rows(running, state.DEAD_LETTERS)

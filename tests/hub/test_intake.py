@@ -13,7 +13,8 @@ from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from tests.hub.fakes import Log
-from tests.hub.helpers import events, flow, ready, rows, settle, system, until
+from tests.hub.helpers import events, flow, ready, rows, system, until
+from tests.hub.idleness import settle
 
 
 def enrich(record, data):
@@ -46,7 +47,7 @@ def test_filter_and_transform(hub, systems):
     systems["a"].put("low", n=1)
     systems["a"].put("skipped", n=2, skip=True)
     systems["a"].put("kept", n=Decimal(3))
-    settle(running, systems)
+    settle(running)
     assert [(item.key, item.value) for item in running.node.items("item:")] == [("item:kept", {"n": 3, "double": 6})]
     assert [entry.status for entry in events(running)] == ["filtered", "filtered", "applied"]
 
@@ -93,10 +94,10 @@ def test_repeated_and_late_events_change_nothing(hub, systems):
     running, a = start(hub), systems["a"]
     a.emit(Event("", {"id": "K", "x": 1, "text": "old"}, id="one", version=10))
     a.emit(Event("", {"id": "K", "x": 3}, id="three", version=30))
-    settle(running, systems)
+    settle(running)
     a.emit(Event("", {"id": "K", "x": 1, "text": "old"}, id="one", version=40))
     a.emit(Event("", {"id": "K", "x": 2, "text": "new"}, id="two", version=20))  # no later event sent `text`
-    settle(running, systems)
+    settle(running)
     assert running.node.get("item:K") == {"x": 3, "text": "new"}
     assert [entry.status for entry in events(running)] == ["applied", "applied", "duplicate", "applied"]
 
@@ -107,7 +108,7 @@ def test_aliases_find_records_and_notice_a_new_key(hub, systems):
         a.emit(Event("", {"id": key, "x": 1}, aliases=[variant, "p1"], ref=variant))
     a.emit(Event("", {"x": 2}, aliases=["v2"]))
     a.emit(Event("", {"id": "XS", "x": 1}, aliases=["v1", "p1"], ref="v1"))
-    settle(running, systems)
+    settle(running)
     assert {item.key: item.value["x"] for item in running.node.items("item:")} == {"item:XS": 1, "item:M": 2}
     a.emit(Event("", {}, deleted=True, aliases=["p1"]))
     until(lambda: not list(running.node.keys("item:")))
@@ -165,7 +166,7 @@ def test_a_full_quarantine_stops_reading_until_it_has_room(hub, systems):
     running = ready(hub(fields + system("a") + flow("a", "in", 'backoff = "10ms"\nbreaker_pause = "10ms"')))
     for key in "AB":
         systems["a"].put(key, x="bad")
-    settle(running, systems)
+    settle(running)
     systems["a"].put("C", x=1)
     until(lambda: "reaches quarantine_max" in running.workers()["stream/a"]["error"])
     assert "item:C" not in running.node

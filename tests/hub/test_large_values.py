@@ -21,7 +21,8 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues, undo_log
 from crdtsync.hub.store.pieces import Pieces, Reference
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, packed, ready, rows, settle, system, until
+from tests.hub.helpers import flow, packed, ready, rows, system, until
+from tests.hub.idleness import settle
 
 pytestmark = pytest.mark.long
 
@@ -66,7 +67,7 @@ def test_large_values_reach_every_system_from_scans_and_streams_without_echo(hub
     for edit in ({"price": 2}, {"body": second}, {"body": "short"}):
         shop.put("A", **edit)
         until(lambda: erp.get("A") == systems["copy"].get("A") == shop.get("A"))
-    settle(running, systems)
+    settle(running)
     assert [write.changed for write in erp.writes] == [{"price": 2}, {"body": second}, {"body": "short"}]
     assert len(shop.writes) == 1 and running.node.get("item:A") == {"body": "short", "price": 2}
     logged = [change.new.get("body") for change in running.pipeline.change_log.changes("item")]
@@ -84,7 +85,7 @@ def test_a_value_keeps_its_form_when_its_neighbours_change(hub, systems):
     erp.put("wide", **dict.fromkeys(wide.keys() - {"f0"}, ""))
     everywhere(systems, "small", f0=wide["f0"], f1=wide["f1"])
     until(lambda: systems["shop"].get("wide") == erp.get("wide"))
-    settle(running, systems)
+    settle(running)
     updates = [change for change in running.pipeline.change_log.changes("item") if change.kind == "update"]
     assert len(updates) == 2 and not any("f0" in change.new for change in updates)
     compared = Reconciler(running.pipeline.state, running.config).with_store()
@@ -201,12 +202,12 @@ def test_personal_values_are_encrypted_and_forgotten(hub, systems):
     assert len(stored_sizes(store)) == 4
     assert scan[:100] not in repr([list(node.bucket(name).items()) for name in node.buckets()])
     assert whole_value(node, node.get("item:A")["scan"]).startswith("pii:1:large:")
-    settle(running, systems)
+    settle(running)
     echo = next(event for event in systems["erp"].log if event.data.get("scan") == scan)
     actions.forget(store, "item", "A")
     assert stored_sizes(store) == [len(body) + 5] and whole_value(node, node.get("item:B")["body"]) == body
     systems["erp"].emit(Event("", dict(echo.data), own=True))  # it is read after the erasure
-    settle(running, systems)
+    settle(running)
     assert stored_sizes(store) == [len(body) + 5]
 
 
@@ -220,14 +221,14 @@ def test_large_values_follow_a_rename_and_an_undo_and_are_forgotten_under_both_k
         erp.records["", "B"] = erp.records.pop(("", "A")) | {"id": "B"}
         erp.emit(Event("", dict(erp.get("B")), previous={"id": "A"}))
     everywhere(systems, "B", **values)
-    settle(running, systems)
+    settle(running)
     since = clock.time()
     erp.put("B", scan="", body="")
     everywhere(systems, "B", scan="", body="")
     with undo.plan(store, Selection(system="erp", since=since)) as plan:
         undo.execute(store, plan, by="dana", reason="A slip.")
     everywhere(systems, "B", **values)
-    settle(running, systems)
+    settle(running)
     actions.forget(store, "item", "B")
     assert not stored_keys(running.node)
 

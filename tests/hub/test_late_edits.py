@@ -4,7 +4,8 @@ from crdtsync.clocks.hybrid import lifted, stamp_of_ms
 from crdtsync.kernels import latest_set
 from crdtsync.rows import values
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 
 
 def test_an_edit_from_before_a_deletion_is_taken_back_and_a_later_one_is_not(hub, systems):
@@ -22,7 +23,7 @@ def test_an_edit_from_before_a_deletion_is_taken_back_and_a_later_one_is_not(hub
 
     node.local.store.transact("default", replayed_edit)
     until(lambda: node.get("item:K") is None)
-    settle(running, systems)
+    settle(running)
     assert not erp.records
     node.map("item:K")["x"] = 3
     until(lambda: erp.get("K", "x") == 3)

@@ -21,6 +21,7 @@ from crdtsync.hub.store.pii import Cipher
 from tests.hub import fakes, helpers
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 
 KEY = base64.b64encode(bytes(32)).decode()
 FILE = f"""
@@ -95,20 +96,13 @@ def running(hub, systems):
     systems["crm"].put("7", email="ada@example.org", age=36)
     started = hub(FILE)
     until(lambda: len(systems["shop"].records) == 3 and len(systems["cache"].records) == 4, 10)
-    settle(started.pipeline.state)
+    settle(started)
     return started
 
 
 @pytest.fixture
 def store(running):
     return description.find(running.node)
-
-
-def settle(store):
-    quiet = 0
-    while quiet < 3:
-        clock.sleep(0.02)
-        quiet = 0 if any(row["lag"] for row in status(store)["flows"]) else quiet + 1
 
 
 def flow(store, name, direction="out"):
@@ -384,7 +378,7 @@ def test_reconcile_deletes_only_after_a_complete_scan_and_within_the_limit(runni
 def test_reconcile_does_not_revive_a_deleted_record(running, store, systems):
     systems["erp"].delete("A")
     until(lambda: not systems["shop"].get("A"), 10)
-    settle(store)
+    settle(running)
     systems["cache"].records["", "A"] = {"id": "A", "title": "Item A"}
     assert found(Reconciler(store, running.config).with_store("cache", fix=True)) == {
         ("cache.product", "A", "extra", "")

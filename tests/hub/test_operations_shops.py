@@ -6,7 +6,8 @@ from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import table
-from tests.hub.test_operations import found, settle
+from tests.hub.idleness import settle
+from tests.hub.test_operations import found
 from tests.system.integration.waiting import until
 
 ENTITY = '[entities.product.fields]\ntitle = "lww"\nprice = { type = "decimal" }\n'
@@ -23,7 +24,7 @@ def test_lost_webhooks_of_two_shops_are_made_up_for(hub):
             shopify.add_product(sku, f"Tea & cake {sku}", "4.5", None)
         running = hub(text)  # neither shop has a webhook URL
         until(lambda: len(woo.products()) == 3, 20)
-        settle(running.pipeline.state)
+        settle(running)
         reconciler = Reconciler(running.pipeline.state, running.config)
         results = reconciler.with_store() + reconciler.between("woo", "shopify")
         assert [(result["read"], result["different"]) for result in results] == [(3, 0)] * 3

@@ -8,7 +8,8 @@ import pytest
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.store import state
-from tests.hub.helpers import events, flow, ready, rows, settle, system, until
+from tests.hub.helpers import events, flow, ready, rows, system, until
+from tests.hub.idleness import settle
 
 EMAIL = "ada@example.org"
 KEY = {"PII_KEY": base64.b64encode(bytes(range(32))).decode()}
@@ -30,7 +31,7 @@ def test_only_allowed_flows_get_personal_data(hub, systems, caplog, tmp_path):
     for key, age in (("1", 36), ("2", 36), ("3", "old")):
         systems["shop"].put(key, email=EMAIL, age=age)
     until(lambda: len(rows(running, state.DEAD_LETTERS)) == 2)
-    settle(running, systems)
+    settle(running)
     assert systems["crm"].get("1") == {"id": "1", "email": EMAIL, "age": 36}
     assert systems["search"].get("1") == {"id": "1", "age": 36}
     assert running.node.get("item:1")["email"] != running.node.get("item:2")["email"]
@@ -59,7 +60,7 @@ def test_erasing_reaches_store_logs_and_targets_and_lasts(hub, systems):
     until(lambda: not any(systems[name].get("1") for name in ("shop", "crm", "search")))
     assert systems["crm"].writes[-1].erase
     shop.emit(Event("", first.data))
-    settle(running, systems)
+    settle(running)
     assert "item:1" not in running.node and sealed not in stored(running.node)
     assert not rows(running, state.DEAD_LETTERS) and not any(entry.payload for entry in events(running))
 

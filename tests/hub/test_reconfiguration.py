@@ -7,7 +7,8 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.runtime import merging, requests
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 
 KEY = f'[hub]\npii_key = "{base64.b64encode(bytes(32)).decode()}"\n'
 BOTH = flow("a", "both") + flow("b", "both")
@@ -30,7 +31,7 @@ class Site:
             self.running.stop()
 
     def record(self):
-        settle(self.running, self.systems)
+        settle(self.running)
         return self.running.node.get("item:K")
 
 

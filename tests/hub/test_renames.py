@@ -15,7 +15,8 @@ from crdtsync.hub.stages.core.layouts import Standing
 from crdtsync.hub.stages.outbound import moves
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, rows, settle, system, until
+from tests.hub.helpers import flow, ready, rows, system, until
+from tests.hub.idleness import settle
 from tests.hub.renaming import FIELDS, Postgres, SQLite
 
 ERP = system("erp") + flow("erp", "in")
@@ -92,7 +93,7 @@ def test_a_system_that_cannot_rename_gets_the_new_key_and_keeps_its_contribution
     expected = {"B": ("Lamp", "red"), "C": ("Desk", "oak")}
     for memory in (pim, cache):
         until(lambda: {id: (row["name"], row["colour"]) for (_, id), row in memory.records.copy().items()} == expected)  # noqa: B023
-    settle(running, systems)
+    settle(running)
     assert not any(write.previous for write in pim.writes + cache.writes)
     assert sorted(running.node.keys("item:")) == ["item:B", "item:C"]
     renames = [each for each in running.pipeline.change_log.changes("item") if each.kind == "rename"]
@@ -138,10 +139,10 @@ def test_a_system_that_follows_by_creation_and_deletion_deletes_no_record(hub, s
     running = ready(hub("[entities.item]" + ERP + system("pim") + flow("pim", "in")))
     rename(erp, ("A", "B"))
     erp.put("A", name="Rug")
-    settle(running, systems)
+    settle(running)
     pim.put("B", colour="blue")
     pim.delete("A")
-    settle(running, systems)
+    settle(running)
     assert (value(running, "A", "name"), value(running, "B", "colour")) == ("Rug", "blue")
 
 
@@ -152,7 +153,7 @@ def test_stock_and_the_later_movements_of_earlier_orders_follow(hub, systems):
     running = ready(hub(STOCK + ORDERS))
 
     def levels():
-        settle(running, systems)
+        settle(running)
         return {key.removeprefix("item:"): running.node.map(key)["stock"] for key in running.node.keys("item:")}
 
     shop.put("order 1", sku="A", amount=3)
@@ -179,7 +180,7 @@ def test_an_open_conflict_follows(hub, systems):
     running = ready(hub("[entities.item.fields]\nprice = { review_above = '50%' }" + ERP))
     systems["erp"].put("A", price=99)
     rename(systems["erp"], ("A", "B"))
-    settle(running, systems)
+    settle(running)
     (conflict,) = views.conflict_log(running.pipeline.state, status="open")
     assert (conflict["key"], value(running, "B", "price")) == ("B", 10)
     actions.resolve(running.pipeline.state, conflict["id"], side="erp", by="ada", reason="It is right.")
@@ -271,7 +272,7 @@ def test_a_row_of_the_targets_own_is_not_overwritten(start, copy, systems):
     until(lambda: 3 in copy.names())
     erp.delete("3")
     until(lambda: 3 not in copy.names())
-    settle(running, systems)
+    settle(running)
     copy.run("INSERT INTO products (id, name) VALUES (3, 'Own')")
     rename(erp, ("2", "3"), ("1", "2"))
     until(lambda: reasons(running))
@@ -318,7 +319,7 @@ def test_a_key_that_another_systems_record_has_is_refused_until_it_is_free(hub, 
     assert "belongs to a record of another system" in letter["reason"]
     assert value(running, "B", "name") == "Desk"
     pim.delete("B")
-    settle(running, systems)
+    settle(running)
     letters.replay(running.pipeline.state, [letter["id"]])
     until(lambda: list(running.node.keys("item:")) == ["item:B"])
     assert (value(running, "B", "name"), reasons(running)) == ("Red lamp", [])

@@ -10,7 +10,8 @@ from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from tests.hub import fakes
-from tests.hub.helpers import flow, ready, rows, settle, system, until
+from tests.hub.helpers import flow, ready, rows, system, until
+from tests.hub.idleness import settle
 from tests.hub.renaming import Postgres
 from tests.hub.test_renames import ERP, rename, value
 
@@ -72,10 +73,10 @@ def test_an_echo_that_comes_before_the_response_is_no_second_record(hub, systems
     running = ready(hub("[entities.item]" + ERP + other))
     systems["erp"].put("a-1", name="Lamp")
     until(lambda: systems["other"].get("A-1"))
-    settle(running, systems)
+    settle(running)
     systems["other"].put("A-1", name="Red lamp")
     systems["other"].put("B-2", name="Desk")
-    settle(running, systems)
+    settle(running)
     assert sorted(running.node.keys("item:")) == ["item:B-2", "item:a-1"]
     assert value(running, "a-1", "name") == "Red lamp"
     systems["other"].delete("A-1")

@@ -8,7 +8,8 @@ from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, rows, settle, system, until
+from tests.hub.helpers import flow, ready, rows, system, until
+from tests.hub.idleness import settle
 
 ITEMS = (
     '[entities.item.fields]\ntitle = "lww"\nstock = "ledger"\n' + system("a") + flow("a", "both", 'resource = "items"')
@@ -21,7 +22,7 @@ def with_orders(hub, options=""):
 
 
 def level(running, systems):
-    settle(running, systems)
+    settle(running)
     return systems["a"].get("K", "stock", "items")
 
 
@@ -93,7 +94,7 @@ def test_a_refused_field_does_not_hold_up_the_stock(hub, systems):
 def test_an_order_that_is_cancelled_after_a_crash_returns_its_stock(hub, systems, monkeypatch):
     systems["a"].put("K", "items", stock=10)
     running = with_orders(hub)
-    settle(running, systems)
+    settle(running)
     running.stop()
     intake = Intake(running.pipeline, "a")
 
@@ -113,7 +114,7 @@ def test_an_order_that_is_cancelled_after_a_crash_returns_its_stock(hub, systems
 def test_a_record_that_a_service_deletes_during_its_first_merge_is_deleted(hub, systems, monkeypatch):
     """Its count is in the store before the rest of the record is."""
     running, commit = ready(hub(ITEMS)), Committer.commit
-    settle(running, systems)
+    settle(running)
 
     def delete_first(*arguments, **options):
         if "item:L" in running.node:

@@ -6,7 +6,8 @@ import pytest
 
 from crdtsync.hub.connector import Event, Result
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 
 TWO_WAY = """
 [entities.product.fields]
@@ -56,7 +57,7 @@ def start(hub, systems):
     running = hub(TWO_WAY)
     wanted = {"id": "A", "title": "Kettle", "price": Decimal("25.00"), "stock": 10}
     until(lambda: systems["shop"].get("A", None, "products") == systems["cache"].get("A") == wanted)
-    settle(running, systems)
+    settle(running)
     return running
 
 
@@ -70,7 +71,7 @@ def test_an_edit_reaches_the_others_with_only_its_field(hub, systems):
     running = start(hub, systems)
     systems["shop"].put("A", "products", title="Red kettle")
     until(lambda: systems["erp"].get("A", "name", "products") == "Red kettle")
-    settle(running, systems)
+    settle(running)
     assert [write.changed for write in systems["erp"].writes] == [{"name": "Red kettle"}]
     assert len(systems["shop"].writes) == 1
 
@@ -125,7 +126,7 @@ def test_a_deletion_stays_and_a_new_record_starts_from_nothing(hub, systems):
     systems["erp"].delete("A", "products")
     until(lambda: shop.get("A", None, "products") is None and systems["cache"].get("A") is None)
     shop.emit(late)
-    settle(running, systems)
+    settle(running)
     assert "product:A" not in running.node
     shop.put("A", "products", title="Another")
     until(lambda: systems["erp"].get("A", None, "products") == {"id": "A", "name": "Another"})
@@ -159,7 +160,7 @@ def test_deleting_a_row_that_the_flow_skips_deletes_nothing(hub, systems):
     flows = flow("a", "in") + flow("b", "in", 'where = "live"')
     running = ready(hub("[entities.item]" + system("a") + system("b") + flows))
     systems["b"].delete("K")
-    settle(running, systems)
+    settle(running)
     assert running.node.get("item:K") == {"x": 1}
 
 
@@ -174,5 +175,5 @@ def test_a_reload_of_a_table_is_an_update(hub, systems):
         Event("", {"id": "K"}, deleted=True, version=version + 1),
         Event("", {"id": "K", "x": 15}, version=version + 2),
     ]
-    settle(running, systems)
+    settle(running)
     assert running.node.get("item:K") == {"x": 15}

@@ -20,7 +20,8 @@ from crdtsync.hub.store.logs import queues, undo_log
 from crdtsync.service.server import serve
 from crdtsync.testing import Cluster
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, settle, system, until, worker_for
+from tests.hub.helpers import flow, ready, system, until, worker_for
+from tests.hub.idleness import settle
 from tests.hub.test_renames import rename
 from tests.web.hub_world import token_for
 from tests.web.serving import served
@@ -42,7 +43,7 @@ class World:
 
     def settle(self):
         """Returns the time, for `since`."""
-        settle(self.running, self.systems)
+        settle(self.running)
         return clock.time()
 
     def put(self, name, key, /, **values):
@@ -409,7 +410,7 @@ def test_personal_data_stays_masked_and_encrypted_and_forget_erases_it(hub, syst
 
     def change(email):
         systems["erp"].put("K", email=email)
-        settle(running, systems)
+        settle(running)
 
     running = start('email = "lww"')
     change("clear@example.org")

@@ -20,7 +20,8 @@ from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import cursors
 from tests.archives import unpack
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 from tests.hub.stored_state import FILE
 from tests.hub.test_format import GOLDEN
 
@@ -72,7 +73,7 @@ def assert_goes_on(running, systems, versions_before):
         *map(systems.__getitem__, ("crm", "cache", "erp", "branch")),
     )
     until(lambda: is_converted(store, *ENTITIES))
-    settle(running, systems)
+    settle(running)
     assert sorted((write.key, write.data) for write in cache.writes) == [
         ("P2", {"email": "ada@example.org", "age": 38}),
         ("P3", {}),
@@ -80,7 +81,7 @@ def assert_goes_on(running, systems, versions_before):
     ]
     branch.put("N2", own=True, text="second", stars=1)
     branch.put("N6", own=True, text="new", stars=2)
-    settle(running, systems)
+    settle(running)
     assert (crm.calls, erp.calls, branch.calls, versions(store)) == ([], [], [], versions_before)
     assert settled_keys(store, "person") == ["P0", "P2", "P4", "P5", "P6"]
     assert settled_keys(store, "note") == ["N0", "N2", "N3", "N4", "N5", "N6"]
@@ -90,7 +91,7 @@ def assert_goes_on(running, systems, versions_before):
     crm.put("P0", email="ada@example.org", age=40)
     branch.put("N2", stars=3)
     erp.put("N0", text="third", stars=5)
-    settle(running, systems)
+    settle(running)
     assert [(write.key, write.data["age"]) for write in cache.writes[3:]] == [("P0", 40)]
     assert [(write.key, write.changed) for write in erp.writes + branch.writes] == [
         ("N2", {"stars": 3}),
@@ -195,7 +196,7 @@ def test_the_format_stays_until_every_hub_announces_the_next(mixed, systems):
     erp.put("K", x=2)
     running.node.map("item:L").update({"x": 3})
     until(lambda: systems["cache"].get("K", "x") == 2 and systems["cache"].get("L"))
-    settle(running, systems)
+    settle(running)
     warning = f"The hub keeps its old format until these nodes run it with this version of crdtsync: {other.name}."
     until(lambda: status(store)["warnings"] == [warning])
     assert (store.rows.get(state.FORMAT_KEY), cursors.load_all(store)) == (1, {})
@@ -207,7 +208,7 @@ def test_the_format_stays_until_every_hub_announces_the_next(mixed, systems):
     written = len(systems["cache"].writes)
     store.rows.put(state.HEARTBEATS + other.name, old_heartbeat() | {"format": 2})
     until(lambda: is_converted(store, "item") and not status(store)["warnings"])
-    settle(running, systems)
+    settle(running)
     assert (store.rows.get(state.FORMAT_KEY), len(systems["cache"].writes)) == (2, written)
     assert "K" in settled_keys(store, "item")
 
@@ -215,7 +216,7 @@ def test_the_format_stays_until_every_hub_announces_the_next(mixed, systems):
 def test_the_change_log_has_no_values_that_an_old_hub_would_have_to_erase(mixed, systems):
     running, _, _ = mixed
     systems["erp"].put("K", name="Ada")
-    settle(running, systems)
+    settle(running)
     assert [(each.key, each.old, each.new) for each in running.pipeline.change_log.changes("item")] == [
         ("K", None, None)
     ]
@@ -262,6 +263,6 @@ def test_the_first_copy_of_a_new_hub_is_not_converted(hub, systems, monkeypatch)
     monkeypatch.setattr(upgrade, "_convert_slice", lambda pipeline, entity: sliced.append(entity))
     systems["crm"].put("P1", email="ada@example.org", age=36)
     running = hub(FILE)
-    settle(running, systems)
+    settle(running)
     assert settled_keys(running.pipeline.state, "person") == ["P1"]
     assert is_converted(running.pipeline.state, *ENTITIES) and not sliced

@@ -25,7 +25,8 @@ from crdtsync.hub.tasks import budget
 from crdtsync.hub.tasks.lifecycle.alerts import DRIFT, SLOW, UNVERIFIED
 from tests.hub import fakes
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 
 pytestmark = pytest.mark.long
 
@@ -93,7 +94,7 @@ def start(hub, systems):
             text += system(name, type).replace("tests.hub.fakes", __name__)
         running = ready(hub(text))
         until(lambda: len(systems["cache"].records) == 25)
-        settle(running, systems)
+        settle(running)
         return running
 
     return start
@@ -387,7 +388,7 @@ def test_after_a_restore_new_writes_flow_and_the_rest_waits_for_a_person(start, 
     backup = {key: dict(row) for key, row in erp.records.items()}
     erp.put("01", price=50), erp.delete("02"), erp.put("later", name="Desk", price=1)
     until(lambda: cache.records == erp.records == systems["branch"].records)
-    settle(running, systems)
+    settle(running)
     unlogged = {("", "after"): {"id": "after", "name": "Mat", "price": 2}}
     good, restored = erp.records | unlogged, backup | unlogged
     erp.records = {key: dict(row) for key, row in restored.items()}
@@ -556,13 +557,13 @@ def test_short_steps_take_their_rests_together(monkeypatch):
 def test_the_hubs_write_to_a_restored_row_does_not_decide_about_its_other_fields(start, systems, editor, side):
     running, erp, cache = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["cache"]
     systems[editor].put("01", price=50)
-    settle(running, systems)
+    settle(running)
     erp.records["", "01"]["price"] = 1
     report_gap(erp, "restored")
     conflict = question(running)
     systems["branch"].put("01", name="Desk")
     until(lambda: erp.get("01", "name") == "Desk")
-    settle(running, systems)
+    settle(running)
     assert (erp.get("01", "price"), cache.get("01", "price")) == (1, 50)
     actions.resolve(running.pipeline.state, conflict["id"], side=side, by="dana", reason="It is right.")
     expected = {"id": "01", "name": "Desk", "price": 1 if side == "erp" else 50}
@@ -574,7 +575,7 @@ def test_the_hubs_write_to_a_restored_row_does_not_decide_about_its_other_fields
 def test_a_value_that_the_hub_has_never_read_was_not_reverted_by_a_restore(start, systems, name):
     running, erp, cache = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["cache"]
     erp.put("new", name="Desk")  # as if it was read while its other column had another name
-    settle(running, systems)
+    settle(running)
     erp.records["", "new"] |= {"name": name, "price": 7}
     erp.records["", "01"]["price"] = 99
     report_gap(erp, "restored")
@@ -586,14 +587,14 @@ def test_a_value_that_the_hub_has_never_read_was_not_reverted_by_a_restore(start
 def test_the_hubs_write_to_a_row_does_not_undo_an_edit_in_a_gap(start, systems):
     running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
     branch.put("01", price=50)
-    settle(running, systems)
+    settle(running)
     erp.records["", "01"]["price"] = 60
     erp.hides_rows = True  # so that the echo comes before the verification
     report_gap(erp, "lost")
     until(lambda: verification(running, "erp")["state"] == "failed")
     branch.put("01", name="Desk")
     until(lambda: erp.get("01", "name") == "Desk")
-    settle(running, systems)
+    settle(running)
     erp.hides_rows = False
     until(lambda: erp.get("01") == branch.get("01") == {"id": "01", "name": "Desk", "price": 60})
 
@@ -601,7 +602,7 @@ def test_the_hubs_write_to_a_row_does_not_undo_an_edit_in_a_gap(start, systems):
 def test_an_edit_in_a_gap_is_found_although_the_hub_writes_to_the_row_during_the_pass(start, systems, monkeypatch):
     running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
     branch.put("01", price=50)
-    settle(running, systems)
+    settle(running)
     erp.put("02", price=7)  # so that the pass reads at a later version
     erp.records["", "01"]["price"] = 60
     read_range = Database.read_range
@@ -816,11 +817,11 @@ def test_a_count_in_a_gap_is_not_dropped_for_being_a_level_that_the_hub_has_had(
     for level in 9, 8:
         running.node.map("item:01").ledger("stock").post(f"sale-{level}", -1)
         until(lambda level=level: erp.get("01", "stock") == level)
-    settle(running, systems)
+    settle(running)
     erp.answer = without_echoes(erp)
     running.node.map("item:01").ledger("stock").post("sale-7", -1)
     until(lambda: erp.get("01", "stock") == 7)
-    settle(running, systems)
+    settle(running)
     erp.answer, erp.records["", "01"]["stock"] = lambda write: None, typed
     report_gap(erp, "lost")
     until(lambda: list(views.conflict_log(running.pipeline.state, status="open")))
@@ -834,12 +835,12 @@ def test_an_edit_in_a_gap_is_not_overwritten_by_the_write_whose_echo_was_lost(st
     erp.answer = without_echoes(erp)
     branch.put("01", name="From the branch")
     until(lambda: erp.get("01", "name") == "From the branch")
-    settle(running, systems)
+    settle(running)
     erp.answer, erp.records["", "01"]["name"] = lambda write: None, "Edited in the gap"
     open_a_lasting_gap(running, erp)
     branch.put("01", price=50)
     until(lambda: erp.get("01", "price") == 50)
-    settle(running, systems)
+    settle(running)
     erp.hides_rows = False
     until(lambda: branch.get("01", "name") == erp.get("01", "name") == "Edited in the gap")
 
@@ -850,7 +851,7 @@ def test_a_row_of_the_hubs_that_is_gone_after_a_gap_was_deleted_unless_a_failove
     erp.answer = without_echoes(erp)
     branch.put("new", name="Desk")
     until(lambda: erp.get("new"))
-    settle(running, systems)
+    settle(running)
     erp.answer = lambda write: None
     del erp.records["", "new"]
     report_gap(erp, kind)

@@ -4,7 +4,8 @@ import pytest
 
 from crdtsync.hub import Event
 from tests.hub import fakes
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 from tests.hub.renaming import Postgres, SQLite
 from tests.hub.test_renames import rename
 
@@ -30,7 +31,7 @@ def start(hub, systems):
         text += flow("erp", "in", erp) + flow("cache", "out", cache) + flow("branch", "both", branch)
         running = ready(hub(text))
         until(lambda: systems["cache"].get("A") and systems["branch"].get("A"))
-        settle(running, systems)
+        settle(running)
         return running
 
     return start
@@ -43,7 +44,7 @@ def test_it_leaves_the_cache_and_comes_back(start, systems, erp, cache):
     systems["erp"].put("A", status="withdrawn")
     until(lambda: not systems["cache"].records)
     systems["branch"].put("A", price=2)
-    settle(running, systems)
+    settle(running)
     assert (systems["cache"].records, running.node.map("item:A")["price"]) == ({}, 2)
     systems["erp"].put("A", status="active")
     until(lambda: systems["cache"].get("A", "price") == 2)
@@ -65,7 +66,7 @@ def test_it_leaves_the_cache_and_comes_back(start, systems, erp, cache):
 def test_it_stays(start, systems, options):
     running = start(**options)
     systems["erp"].put("A", status="withdrawn")
-    settle(running, systems)
+    settle(running)
     assert systems["cache"].get("A", "status") == "active"
 
 
@@ -74,11 +75,11 @@ def test_late_events_and_unsent_columns_do_not_count(start, systems):
     erp.put("A", price=2)
     erp.emit(Event("", {"id": "A", "status": "draft"}, version=1))
     erp.emit(Event("", {"id": "A", "price": 3}))
-    settle(running, systems)
+    settle(running)
     assert systems["cache"].get("A", "price") == 2
     left = erp.put("A", status="withdrawn")
     erp.emit(Event("", {"id": "A", "status": "active"}, version=left.version - 1))
-    settle(running, systems)
+    settle(running)
     assert not systems["cache"].records
 
 
@@ -86,7 +87,7 @@ def test_a_row_that_is_outside_can_be_renamed_and_deleted(start, systems):
     running, erp = start(), systems["erp"]
     rename(erp, ("A", "B"), status="withdrawn")
     until(lambda: systems["branch"].get("B") and not systems["branch"].get("A"))
-    settle(running, systems)
+    settle(running)
     assert not systems["cache"].records
     erp.delete("B")
     until(lambda: not systems["branch"].records)
@@ -113,5 +114,5 @@ def test_another_row_with_the_same_key_changes_nothing(hub, systems, tmp_path, r
 def test_a_condition_on_a_column_that_the_rows_lack_withdraws_nothing(start, systems):
     running = start()
     systems["erp"].emit(Event("", {"id": "A", "state": "active", "price": 1}, current=True))
-    settle(running, systems)
+    settle(running)
     assert systems["cache"].get("A")

@@ -14,7 +14,8 @@ from crdtsync.hub.operations import verify
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from tests.hub import fakes
-from tests.hub.helpers import flow, ready, settle, system
+from tests.hub.helpers import flow, ready, system
+from tests.hub.idleness import settle
 from tests.hub.orders.cycle import LIST_FLOW, letters
 from tests.system.integration.waiting import eventually
 
@@ -143,7 +144,7 @@ def test_one_backfill_reads_the_lists_too_and_verification_repairs_them(hub, sys
     ready(hub(text)).stop()
     till.calls.clear()
     running = ready(hub(text + LIST_FLOW))
-    settle(running, systems)
+    settle(running)
     assert items(running.node) == {"s0": 1, "s1": 1, "s2": 1}
     assert till.calls == [("scan", 0)]
 

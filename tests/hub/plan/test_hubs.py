@@ -11,7 +11,8 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.runtime.plan import plan
 from tests.cli.running import call, started
 from tests.hub import fakes
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 from tests.hub.partitions import test_one_node as partitions
 from tests.hub.plan.planning import counted, kinds, rows_of
 from tests.hub.whole_databases.databases import SQLite
@@ -34,7 +35,7 @@ def planned(tmp_path, text, *nodes):
 
 def stopped(hub, systems, text):
     """The node of a hub that has run."""
-    settle(running := ready(hub(text)), systems)
+    settle(running := ready(hub(text)))
     running.stop()
     return running.node
 

@@ -8,7 +8,8 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.redis import serve_redis
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.databases import has
 from tests.redis.commands import FORWARD
 from tests.redis.wire import NULL, OK, Wire, refused, words
@@ -93,7 +94,7 @@ def test_personal_fields_are_encrypted_as_for_other_clients(hub, systems, wire_t
     read = wire("HGETALL item:1")
     assert b"ada" not in b"".join(read) and wire("HGET item:1 email").startswith(b"pii:1:")
     assert wire(["HSET", "item:1", *read]) == 0
-    settle(running, systems)
+    settle(running)
     assert not systems["shop"].writes
     wire("HSET item:1 email new@example.com")
     until(lambda: systems["shop"].get("1", "email") == "new@example.com")
