@@ -17,7 +17,8 @@ from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 
 KEYS = ["A", "A", "A", "A", "B", "B", "C", "D", 7]
 FIELDS = {
@@ -151,7 +152,7 @@ def selling(hub, systems):
     items = '[entities.item.fields]\ntitle = "lww"\nstock = "ledger"\n' + system("a")
     movements = 'resource = "orders"\nkey = "sku"\nmovements = { field = "stock", sign = -1 }'
     running = ready(hub(items + flow("a", "both", 'resource = "items"') + flow("a", "in", movements)))
-    settle(running, systems)
+    settle(running)
     return running
 
 
