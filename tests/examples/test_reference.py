@@ -39,7 +39,7 @@ def examples(page):
 
 
 def test_the_examples_of_metrics_and_logs_run():
-    code = "".join(examples("reference/metrics.md"))  # in a process of its own, since one replaces the handlers of the log
+    code = "".join(examples("reference/metrics.md"))  # one replaces the log's handlers, so they get a process
     done = subprocess.run([sys.executable, "-W", "error", "-c", code], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0 and done.stdout.endswith("/metrics\n"), done.stderr
     assert '"message": "refused: why"' in done.stderr
