@@ -87,22 +87,23 @@ class Session:
 
 
 class Till(Session):
-    def __init__(self, database, site, journal, seed=0):
+    def __init__(self, database, site, journal):
         super().__init__(database)
-        self._site, self._journal, self._random = site, journal, random.Random(f"{seed}/{site}")
+        self._site, self._journal, self._random = site, journal, random.Random(site)
         self._begin = "BEGIN IMMEDIATE" if isinstance(database, SQLite) else "BEGIN"
         self.sales = []
 
-    def sell(self, customer=None):
+    def sell(self):
         """Try to sell to a customer of this database.  A deadlock, a migration or her move can prevent that."""
         products = sorted(self._random.sample(PRODUCTS, self._random.randint(2, 3)))
         name, units = f"s{self._site}-{len(self.sales)}", {each: self._random.randint(1, 9) for each in products}
-        is_new = self._site and not customer and self._random.random() < NEW_CUSTOMERS
+        is_new = self._site and self._random.random() < NEW_CUSTOMERS
         self.run(self._begin)
         try:
             if is_new:
                 self.run(_new_customer(customer := f"of-{name}", self._site))
-            customer = customer or self._random.choice(self.run("SELECT name FROM customer ORDER BY name"))[0]
+            else:
+                customer = self._random.choice(self.run("SELECT name FROM customer ORDER BY name"))[0]
             sale = self._enter(Sale(name, customer, units))
         except ERRORS as error:
             self.last_error = error

@@ -78,8 +78,8 @@ class Subsets:
         for name in list(TABLES)[:-1]:
             self._create(name, dice)
         office = self._trial.source
-        self._run(office, "INSERT INTO shop (tag) VALUES ('1'), ('2'), ('3')")
-        self._run(office, "INSERT INTO article (tag, stock) VALUES ('tea', 1000)")
+        self.run(office, "INSERT INTO shop (tag) VALUES ('1'), ('2'), ('3')")
+        self.run(office, "INSERT INTO article (tag, stock) VALUES ('tea', 1000)")
         for write in [self._add_client] * 7 + [self._sell] * 10 + [self._add_visit] * 2:
             write(office, dice)
 
@@ -100,7 +100,7 @@ class Subsets:
         self._create("coupon", dice)
         for client in dice.some(self._tags(self._trial.source, "client"), 5):
             row = f"'{dice.name('k')}', {_id('client', client)}"
-            self._run(self._trial.source, f"INSERT INTO coupon (tag, client_id) VALUES ({row})")
+            self.run(self._trial.source, f"INSERT INTO coupon (tag, client_id) VALUES ({row})")
 
     def rename_column(self):
         self._trial.migrate([f"ALTER TABLE client RENAME COLUMN {FIRST_NAME} TO {LATER_NAME}"])
@@ -115,26 +115,26 @@ class Subsets:
 
     def move(self, site, dice):
         if self._claim(site, ("shop", client := self._pick(site, "client", dice))):
-            self._run(site, _set("client", client, "{shop} = " + _shop(dice)))
+            self.run(site, _set("client", client, "{shop} = " + _shop(dice)))
 
     def _earn(self, site, dice):
         self.add_points(site, self._pick(site, "client", dice), dice.randint(1, 99))
 
     def add_points(self, site, client, amount):
         self._trial.questions.bare_updates.note(site, "client", client, "points", amount)
-        self._run(site, _set("client", client, f"points = points + {amount}"))
+        self.run(site, _set("client", client, f"points = points + {amount}"))
 
     def _note(self, site, dice):
         if self._claim(site, ("note", client := self._pick(site, "client", dice))):
-            self._run(site, _set("client", client, f"note = {dice.number()}"))
+            self.run(site, _set("client", client, f"note = {dice.number()}"))
 
     def _add_client(self, site, dice):
-        self._run(site, f"INSERT INTO client (tag, {{shop}}, points) VALUES ('{dice.name('c')}', {_shop(dice)}, 5)")
+        self.run(site, f"INSERT INTO client (tag, {{shop}}, points) VALUES ('{dice.name('c')}', {_shop(dice)}, 5)")
 
     def _sell(self, site, dice):
         sale, client = dice.name("s"), self._pick(site, "client", dice)
         insert = f"INSERT INTO sale (tag, client_id, size) VALUES ('{sale}', {_id('client', client)}, 0)"
-        self._run(site, insert, *(each for _ in range(dice.randint(1, 3)) for each in self._item(sale, dice)))
+        self.run(site, insert, *(each for _ in range(dice.randint(1, 3)) for each in self._item(sale, dice)))
 
     def _item(self, sale, dice):
         row = f"'{dice.name('i')}', {_id('sale', sale)}, {_id('article', 'tea')}"
@@ -144,24 +144,24 @@ class Subsets:
 
     def _extend_sale(self, site, dice):
         if self._claim(site, sale := self._pick(site, "sale", dice), is_shared=True):
-            self._run(site, *self._item(sale, dice))
+            self.run(site, *self._item(sale, dice))
 
     def _hand_sale_over(self, site, dice):
         sale, client = self._pick(site, "sale", dice), self._pick(site, "client", dice)
         if self._claim(site, sale, is_shared=True) and self._claim(site, ("client", sale)):
-            self._run(site, _set("sale", sale, f"client_id = {_id('client', client)}"))
+            self.run(site, _set("sale", sale, f"client_id = {_id('client', client)}"))
 
     def _cancel_sale(self, site, dice):
         if self._claim(site, sale := self._pick(site, "sale", dice)):
             items = f"DELETE FROM item WHERE sale_id = {_id('sale', sale)}"
-            self._run(site, items, f"DELETE FROM sale WHERE tag = '{sale}'")
+            self.run(site, items, f"DELETE FROM sale WHERE tag = '{sale}'")
 
     def _add_visit(self, site, dice):
         row = f"'{dice.name('v')}', {_shop(dice)}, id FROM client WHERE tag = '{self._pick(site, 'client', dice)}'"
-        self._run(site, f"INSERT INTO visit (tag, shop_id, client_id) SELECT {row}")
+        self.run(site, f"INSERT INTO visit (tag, shop_id, client_id) SELECT {row}")
 
     def _cancel_visit(self, site, dice):
-        self._run(site, f"DELETE FROM visit WHERE tag = '{self._pick(site, 'visit', dice)}'")
+        self.run(site, f"DELETE FROM visit WHERE tag = '{self._pick(site, 'visit', dice)}'")
 
     def _tags(self, site, table):
         return [tag for (tag,) in site.run(f"SELECT tag FROM {table}")]
@@ -180,8 +180,8 @@ class Subsets:
         self._users.clear()
         self._owners.clear()
 
-    def _run(self, site, *statements):
-        """A branch may not have got the column's new name yet."""
+    def run(self, site, *statements):
+        """Run one transaction, if the site has its rows.  A branch may not have got the column's new name yet."""
         for name in dict.fromkeys([self.column, FIRST_NAME]):
             if self._commits(site, [each.format(shop=name) for each in statements]):
                 for each in statements:

@@ -87,6 +87,10 @@ class VirtualHub(Hub):
         return self._running is not None
 
     @property
+    def node(self):
+        return self._running.node
+
+    @property
     def store(self):
         return self._running.pipeline.state
 
@@ -96,12 +100,16 @@ class VirtualHub(Hub):
             return
         try:
             config = crdtsync.hub.load(self.file)
-            self._running = crdtsync.hub.run(self._cluster.start(self.address), config, scheduler=clock.virtual)
+            self._running = crdtsync.hub.run(self.start_node(), config, scheduler=clock.virtual)
         except ConfigError as error:
             log.error("%s", error)
             self.stop()
         else:  # a process works for a moment before it says that it is ready
             clock.sleep(self._running.node.time_source.random.uniform(0, READY_SECONDS_MAX))
+
+    def start_node(self):
+        """Without its hub, it only replicates."""
+        return (self._cluster.node if self._cluster.is_up(self.address) else self._cluster.start)(self.address)
 
     def kill(self):
         self._running = None
