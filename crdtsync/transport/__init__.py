@@ -23,5 +23,6 @@ docs/reference/replication-protocol.md describes the wire format.
 
 import os
 
-# By default gRPC logs every fork and closed connection to standard error. It reads this variable at startup.
-os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+# gRPC logs to standard error, even at the level ERROR, the server name that an unauthenticated caller requests. It does
+# not escape line breaks in it, so that caller could forge lines of a log. gRPC reads this variable at startup.
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")

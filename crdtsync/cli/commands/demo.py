@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import click
@@ -51,7 +50,6 @@ def store() -> int:
     One node is cut off, and both sides change the same counter, map and set. Each node's values are printed and checked
     before, during and after the partition. Exit status 1 on any difference.
     """
-    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # otherwise gRPC logs every reconnect of the node that is cut off
     from crdtsync.devtools.demo.partition import run
 
     return run()
@@ -96,7 +94,6 @@ def shop(
     if full and (lines or products):
         raise click.UsageError("--full cannot be combined with --lines or --products.")
     refuse_on_windows("demo shop")
-    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # otherwise gRPC logs every reconnect of the offline till
     try:
         from crdtsync.devtools.demo.shop.main import run
     except ModuleNotFoundError as error:

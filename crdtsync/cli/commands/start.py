@@ -76,7 +76,6 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     """
     if hub_file is not None:
         prepare_for_hub()
-    from crdtsync.daemon.grpclog import GrpcLog
     from crdtsync.daemon.logs import configure
     from crdtsync.daemon.process import run
     from crdtsync.daemon.settings.sources import DEFAULT
@@ -89,7 +88,6 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     # With a log level, or under a service manager or in a container, standard error is the log.
     is_brief = service.log_format == "text" and settings.origins["log_level"] == DEFAULT and sys.stderr.isatty()
     with ExitStack() as stack:
-        handshakes = stack.enter_context(GrpcLog()) if settings.config.tls_cert else None
         terminal = stack.enter_context(TerminalLog(sys.stderr)) if is_brief else None
 
         def log_as(name: str) -> None:
@@ -97,8 +95,6 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
                 configure(service.log_format, service.log_level, name)
 
         def on_ready(node: Node, addresses: Addresses) -> None:
-            if handshakes is not None and node.tls is not None:
-                handshakes.count_into(node.tls.counters)
             announce(service, hub_config, terminal, node, addresses)
 
         log_as(settings.config.name)

@@ -10,12 +10,11 @@ import shlex
 import sys
 import threading
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, nullcontext, suppress
+from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from crdtsync.daemon.grpclog import GrpcLog
 from crdtsync.daemon.logs import configure
 from crdtsync.daemon.process import after_resync, tune_for_hub
 from crdtsync.daemon.signals import Deadline, Signals, Stopped
@@ -167,7 +166,7 @@ def _open(stack: ExitStack, launch: Launch, parent: Parent, signals: Signals) ->
     return node
 
 
-def _run(connection: Connection, launch: Launch, handshakes: GrpcLog | None) -> int:
+def _run(connection: Connection, launch: Launch) -> int:
     with Signals() as signals, Deadline(launch.stop_timeout) as deadline:
 
         def stop() -> None:
@@ -180,8 +179,6 @@ def _run(connection: Connection, launch: Launch, handshakes: GrpcLog | None) -> 
             with ExitStack() as stack:
                 node = _open(stack, launch, parent, signals)
                 signals.ready()
-                if handshakes is not None and node.tls is not None:
-                    handshakes.count_into(node.tls.counters)
                 parent.node = node
                 log.info("%s is ready: peers %s", node.name, node.address)
                 signals.wait()
@@ -202,9 +199,8 @@ def main() -> int:
     connection = Connection(int(sys.argv[1]))
     with suppress(EOFError, ConnectionError):  # the parent has ended
         launch: Launch = connection.recv()
-        with GrpcLog() if launch.config.tls_cert else nullcontext() as handshakes:
-            configure(launch.log_format, launch.log_level, launch.config.name)
-            return _run(connection, launch, handshakes)
+        configure(launch.log_format, launch.log_level, launch.config.name)
+        return _run(connection, launch)
     return 0
 
 

@@ -16,7 +16,6 @@ from contextlib import suppress
 from multiprocessing.connection import Connection, Pipe
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from crdtsync.daemon.grpclog import VERBOSE, VERBOSITY
 from crdtsync.support.portable.processes import resume
 
 if TYPE_CHECKING:
@@ -207,7 +206,5 @@ class Child:
 def _environment() -> dict[str, str]:
     """Return this process's environment, without what is meant for it alone."""
     variables = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
-    if variables.get(VERBOSITY) == VERBOSE:  # set by GrpcLog, as the child will do itself
-        del variables[VERBOSITY]
     variables["PYTHONPATH"] = os.pathsep.join(os.path.abspath(entry) for entry in sys.path)
     return variables

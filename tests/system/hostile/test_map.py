@@ -112,7 +112,7 @@ OPERATORS = {  # files, directories, settings, certificates, logs
     ],
     "log injection": [
         "cli/test_paths.py::test_names_cannot_forge_log_lines",
-        "daemon/test_grpclog.py::test_server_name_cannot_forge_log_lines",
+        "daemon/test_handshake_failures.py::test_server_name_cannot_forge_log_lines",
         "daemon/test_logs.py::test_untrusted_text_cannot_start_a_new_log_line",
     ],
     "metrics injection": ["web/test_metrics.py::test_label_values_are_escaped"],
