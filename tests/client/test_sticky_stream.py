@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import queue
 import subprocess
 import sys
@@ -18,13 +19,13 @@ from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.sync import sticky_stream
 from crdtsync.client.sync.bidi_stream import BidiStream
-from crdtsync.client.sync.cygrpc_stream import CygrpcStream
-from crdtsync.client.sync.sticky_stream import IN_A_ROW, REQUEST_BYTES, TIMEOUT_MIN, StickyStream
+from crdtsync.client.sync.sticky_stream import IN_A_ROW, REQUEST_BYTES, StickyStream
 from crdtsync.config import ConnectConfig
 from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import CrdtsyncError, FieldTypeError, OutcomeUnknown, StartingOver
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.client.conftest import Served, until
+from tests.platforms.marks import needs
 
 NODE = Node("127.0.0.1:1", ConnectConfig())
 
@@ -36,24 +37,6 @@ def write_calls(served: Served) -> dict[str, int]:
 
 
 # -- against a real node
-
-
-@pytest.fixture(params=[CygrpcStream, BidiStream], autouse=True)
-def kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> type[CygrpcStream | BidiStream]:
-    """Run each test with both stream implementations."""
-    if request.param is BidiStream:
-        monkeypatch.setattr("crdtsync.client.sync.driver.begin", lambda *arguments: None)
-    found: type[CygrpcStream | BidiStream] = request.param
-    return found
-
-
-def test_expected_stream_implementation_is_used(served: Served, kind: type[CygrpcStream | BidiStream]) -> None:
-    """Fails if a gRPC release changes the internals that CygrpcStream relies on."""
-    with crdtsync.connect(served.address) as client:
-        for _ in range(2 * IN_A_ROW):
-            client.flag("f").enable()
-        [sticky] = client._conn._lanes.values()
-        assert type(sticky._stream) is kind
 
 
 @pytest.mark.long
@@ -177,7 +160,6 @@ def test_interrupted_write_is_not_confused_with_the_next_one(served: Served, mon
             raise KeyboardInterrupt
 
         with monkeypatch.context() as patch:
-            patch.setattr(CygrpcStream, "_answered", interrupted)
             patch.setattr(BidiStream, "next", interrupted)
             with pytest.raises(KeyboardInterrupt), client.batch(request_id="mine"):
                 client.gcounter("k").increment()
@@ -214,7 +196,7 @@ def test_closing_the_client_ends_its_streams(served: Served) -> None:
     [failure] = failures
     assert isinstance(failure, OutcomeUnknown)
     until(
-        lambda: not [t for t in threading.enumerate() if t.name in ("crdtsync-lane", "crdtsync-stream")],
+        lambda: not [t for t in threading.enumerate() if t.name == "crdtsync-stream"],
         "the threads to exit",
     )
 
@@ -228,6 +210,31 @@ def test_program_exits_cleanly_without_closing_the_client(served: Served) -> Non
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=30)
     assert (done.returncode, done.stderr) == (0, "")
     assert served.node.gcounter("k").value == 3 * IN_A_ROW
+
+
+FORK = """
+import os, sys, crdtsync
+counter = crdtsync.connect(sys.argv[1]).gcounter("k")
+def write():
+    for _ in range(20):
+        counter.increment()
+for _ in range(2):
+    write()
+    if not (child := os.fork()):
+        write()
+        sys.exit()
+    print(os.waitpid(child, 0)[1], counter.value)
+"""
+
+
+@pytest.mark.long
+@needs("fork")
+def test_parent_and_child_go_on_writing_after_a_fork_with_an_open_stream(served: Served) -> None:
+    """This needs gRPC's fork handlers, which are disabled in the test process."""
+    variables = {name: value for name, value in os.environ.items() if name != "GRPC_ENABLE_FORK_SUPPORT"}
+    arguments = [sys.executable, "-u", "-c", FORK, served.server.address]
+    done = subprocess.run(arguments, env=variables, capture_output=True, text=True, timeout=60)
+    assert done.stdout == "0 40\n0 80\n", done.stderr
 
 
 # -- against a fake stream
@@ -291,7 +298,7 @@ def test_late_response_is_not_matched_to_a_later_write() -> None:
 
     sticky, streams = make_sticky(answer)
     with pytest.raises(CallFailed, match="no answer in time") as caught:
-        sticky.exchange(apply_call(b"one", timeout=TIMEOUT_MIN))
+        sticky.exchange(apply_call(b"one", timeout=0.05))
     assert (caught.value.timed_out, caught.value.maybe_applied, caught.value.error) == (True, True, None)
     late.set()
     assert streams[0].cancelled

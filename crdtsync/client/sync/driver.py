@@ -11,14 +11,13 @@ from typing import Any, TypeVar
 
 import grpc
 
-from crdtsync.client.core.channels import ChannelFactory, method
+from crdtsync.client.core.channels import ChannelFactory
 from crdtsync.client.core.effects import Diagnose, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
 from crdtsync.client.sync.bidi_stream import BidiStream, cancel
 from crdtsync.client.sync.connection import Connection
-from crdtsync.client.sync.cygrpc_stream import CygrpcStream, begin
 from crdtsync.client.sync.sticky_stream import METADATA, StickyStream
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.support.channel_states import connected
@@ -173,14 +172,17 @@ class SyncDriver(Connection):
             lane = self._lanes.setdefault(node, StickyStream(partial(self._begin, node), STREAM_IDLE))
         return lane
 
+<<<<<<< Updated upstream
     def _begin(self, node: Node, may_end: Callable[[], bool]) -> CygrpcStream | BidiStream:
         """Open the call behind a sticky stream. Raises Closed, or ValueError if the channel has just been closed."""
         idle = STREAM_IDLE
+=======
+    def _begin(self, node: Node, may_end: Callable[[], bool]) -> BidiStream:
+        """Open the call behind a sticky stream."""
+>>>>>>> Stashed changes
         metadata = (*METADATA, *self._factory.metadata)
-        direct = begin(self._channel(node), method("ApplyStream"), metadata, idle, may_end)
-        if direct is not None:
-            return direct
-        return BidiStream(partial(self.open, node, "ApplyStream", "stream_stream", metadata=metadata), idle, may_end)
+        start = partial(self.open, node, "ApplyStream", "stream_stream", metadata=metadata)
+        return BidiStream(start, self.caller.config.lane_idle, may_end)
 
     def _call(self, node: Node, name: str, kind: str) -> Callable[..., Any]:
         call = self._calls.get((node, name))

@@ -19,7 +19,6 @@ from crdtsync.client.core.effects import UnaryCall
 from crdtsync.client.core.failures import CallFailed, refused
 from crdtsync.client.core.nodes import Instance
 from crdtsync.client.sync.bidi_stream import BidiStream
-from crdtsync.client.sync.cygrpc_stream import POLL_INTERVAL, CygrpcStream
 from crdtsync.errors import ServerBusy, WaitTimeout
 from crdtsync.support.clock import monotonic
 from crdtsync.transport.pb import data_pb2 as pb
@@ -27,7 +26,6 @@ from crdtsync.transport.pb import data_pb2 as pb
 METADATA = (("crdtsync-lane", "1"),)  # lets the node reject the stream, since the client can fall back
 IN_A_ROW = 8  # consecutive writes before a stream is worth opening
 REQUEST_BYTES = 8192  # larger requests use a unary call
-TIMEOUT_MIN = 2 * POLL_INTERVAL  # seconds; the stream cannot enforce shorter timeouts
 AGE_MAX = 60.0  # seconds before a stream is replaced, so that a node's request to reconnect takes effect
 PAUSE = 10.0  # seconds without a stream after the node rejected one as busy
 
@@ -35,18 +33,18 @@ PAUSE = 10.0  # seconds without a stream after the node rejected one as busy
 class StickyStream:
     """The reusable stream from one client to one node. Thread-safe."""
 
-    def __init__(self, begin: Callable[[Callable[[], bool]], CygrpcStream | BidiStream], idle: float) -> None:
+    def __init__(self, begin: Callable[[Callable[[], bool]], BidiStream], idle: float) -> None:
         """`begin(may_end)` opens a stream, which calls `may_end` after `idle` seconds without a write."""
         self._begin, self._idle = begin, idle
         self._busy = threading.Lock()
-        self._stream: CygrpcStream | BidiStream | None = None
+        self._stream: BidiStream | None = None
         self._instance: Instance | None = None  # the incarnation that the stream goes to
         self._streak = 0  # consecutive writes so far
         self._last = self._opened_at = self._not_before = 0.0
 
     def exchange(self, step: UnaryCall) -> bytes | None:
         """Send an Apply and return its response, or None if it needs a unary call instead. Raises CallFailed."""
-        if len(step.request) > REQUEST_BYTES or step.timeout < TIMEOUT_MIN or not self._busy.acquire(blocking=False):
+        if len(step.request) > REQUEST_BYTES or not self._busy.acquire(blocking=False):
             return None
         try:
             stream, fresh = self._current(step.node.instance)
@@ -54,7 +52,7 @@ class StickyStream:
         finally:
             self._busy.release()
 
-    def _current(self, instance: Instance) -> tuple[CygrpcStream | BidiStream | None, bool]:
+    def _current(self, instance: Instance) -> tuple[BidiStream | None, bool]:
         """Return the stream, opening one if it is due, or None; and whether it was just opened."""
         now = monotonic()
         self._streak = self._streak + 1 if now - self._last < self._idle else 0
@@ -69,7 +67,7 @@ class StickyStream:
         self._stream = stream = self._begin(self._may_end)
         return stream, True
 
-    def _answer(self, stream: CygrpcStream | BidiStream, step: UnaryCall, fresh: bool) -> bytes | None:
+    def _answer(self, stream: BidiStream, step: UnaryCall, fresh: bool) -> bytes | None:
         answered = False
         try:
             answer = stream.exchange(step.request, step.timeout)
