@@ -5,18 +5,18 @@
     credentials        gRPC server and channel credentials, and `caller(context)`; imports gRPC
     hello              the choice between the host name and the node's fixed name in a TLS hello
     loopback           without TLS, keeps the users of one machine apart
-    validity           parses a certificate's dates, to check resumed sessions and revocations
+    validity           reads a certificate's dates, to check resumed sessions and revocations
     revocations        decides whether the certificate of a removed node is refused
     failed_handshakes  counts failed handshakes between nodes, which gRPC does not report
     diagnosis          `diagnose`: finds the cause when gRPC only reports UNAVAILABLE
     keypair            loads one set of files and validates it, with in-memory handshakes from `selftest`
     algorithms         rejects keys and signatures that OpenSSL accepts but gRPC cannot use
     rejections         decides from failed dials whether a node is cut off by its own files
-    issue              issues certificates for `crdtsync tls` and tests; needs `cryptography`
-    invitations        makes and reads the token of a site, and signs its certificate; needs `cryptography`
+    issue              issues certificates for `crdtsync tls` and tests
+    invitations        makes and reads the token of a site, and signs its certificate
     expiry             the lifetimes of certificates, and the advice for one that is near its end
-    renewal            extends a certificate in its file; needs `cryptography`
-    inspection         describes PEM files for `crdtsync tls inspect`; needs `cryptography`
+    renewal            extends a certificate in its file
+    inspection         describes PEM files for `crdtsync tls inspect`
 
 A server with mutual TLS:
 
@@ -43,5 +43,5 @@ attempt.
 
 import os
 
-# By default gRPC logs every fork and closed connection to standard error. It reads this variable at startup.
-os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+# As in `transport`, since either package may be the first to import gRPC.
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")
