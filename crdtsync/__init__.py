@@ -12,6 +12,7 @@ Names are imported on first use, so that a program that is only a client does no
 from __future__ import annotations
 
 from importlib import import_module
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from crdtsync import errors
@@ -95,6 +96,13 @@ __all__ = [
     "open",
     "serve",
 ]
+
+# Checked here, since the store, the hub and the Redis listener each import a compiled module, in many places.
+if find_spec("crdtsync._native") is None:
+    raise ImportError(
+        f"{__path__[0]} has no compiled modules for this Python. In a checkout, build them with `make env` or "
+        "`pip install -e .`. Otherwise install crdtsync again with this Python's pip."
+    )
 
 # The module of each public name. Names not listed here are handles, from crdtsync.handles.
 _HOMES = {
