@@ -13,6 +13,7 @@ OF_SERVER = (
     "metadata_bytes_max", "stall_max", "window_bytes", "heartbeat", "work_bytes_max", "backlog_max", "streams_max",
     "inline_bytes", "handshake_timeout", "connection_idle_max", "ping_interval_min",
 )  # fmt: skip
+OF_BUILD = ("kernels", "pure")  # existed only as environment variables
 OF_CLIENT = (
     "lane_idle", "page_items", "page_bytes", "watch_ahead", "watch_heartbeat", "stream_operations", "stream_bytes",
     "stream_window",

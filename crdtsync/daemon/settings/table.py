@@ -20,13 +20,13 @@ import msgspec
 
 from crdtsync.config import ClusterSettings, Config, ServeConfig
 from crdtsync.daemon.settings.service import START_DEFAULTS, ServiceSettings
-from crdtsync.settings.removed import OF_NODE, OF_SERVER
+from crdtsync.settings.removed import OF_BUILD, OF_NODE, OF_SERVER
 from crdtsync.web.settings import WebSettings
 
 PREFIX = "CRDTSYNC_"
 SERVER = "server."  # the TOML table with the limits of the client and admin services
-REMOVED = (*OF_NODE, *(SERVER + name for name in OF_SERVER))
-# Variables that are not settings. They select the build, the settings file, or options of client commands.
+REMOVED = (*OF_NODE, *OF_BUILD, *(SERVER + name for name in OF_SERVER))
+# Variables that are not settings. They select the settings file, or options of client commands.
 OTHER_VARIABLES = {
     "CRDTSYNC_CONFIG": "TOML settings file, like `--config`",
     "CRDTSYNC_NODE": "node to connect to, like `--node`; separate several with commas",
@@ -37,8 +37,6 @@ OTHER_VARIABLES = {
     "CRDTSYNC_DATABASE": "URL of a site's database, like `start --database`",
     "CRDTSYNC_TIMEOUT": "request timeout, like `--timeout`",
     "CRDTSYNC_OUTPUT": "output format, like `--output`",
-    "CRDTSYNC_KERNELS": "native (compiled) or pure (Python): which version of the speed-critical code to use",
-    "CRDTSYNC_PURE": "set to 1 during installation to build without the compiled kernels",
 }
 
 
