@@ -36,7 +36,7 @@ ARROWS = {
     "listener": {"errors", "config", "support.extras", "support.portable"},
     "encryption": {"errors", "support.extras"},
     "_native": set(),
-    "kernels": {"_native", "support.portable"},
+    "kernels": {"_native"},
     "clocks": KERNELS,
     "membership": CLOCKS,
     "rows": CLOCKS,
