@@ -3,11 +3,12 @@ from typing import Any, Never, Self, TypeVar, final
 
 from typing_extensions import disjoint_base
 
-from crdtsync.kernels.pure.frames import PushFields
-
 _Rows = dict[bytes, bytes | None]
 _Layers = tuple[_Rows, ...]
 _Below = Callable[[bytes], bytes | None] | None
+_Clock = dict[int, int]
+# The arguments of `push_pack`.
+_PushFields = tuple[int, str, str, int, _Clock, _Clock, _Clock, int, tuple[int, ...], int, bytes, bytes]
 _H = TypeVar("_H", bound=HandleState)
 _F = TypeVar("_F", bound=Callable[..., Any])
 _BelowMany = Callable[[list[bytes]], list[bytes | None]] | None
@@ -62,7 +63,7 @@ def push_pack(
     keys: bytes,
     images: bytes,
 ) -> bytes | None: ...
-def push_unpack(frame: bytes, actors_max: int) -> PushFields | None: ...
+def push_unpack(frame: bytes, actors_max: int) -> _PushFields | None: ...
 def token_unwrap(token: str) -> bytes | None: ...
 def operations_read(
     data: bytes,
@@ -544,7 +545,7 @@ class Writer:
     dirty_max: int
     syncing: bool
     @property
-    def lock(self) -> StoreLock: ...
+    def lock(self) -> Any: ...  # a StoreLock, which the stub of threading.Condition would not accept
     def __init__(self, core: Any, dirty_max: int, batch_max: int, value_max: int, each: bool) -> None: ...
     def write(self, name: str, verb: Any, place: PlaceState, argument: Any) -> int: ...
     def write_all(self, name: str, operations: list[Any]) -> int: ...

@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
 
 from tests.lengths import cases
 
 State = TypeVar("State")
-
-def implementations() -> list[str]:
-    """Return the kernel implementations to test: both, unless this is a build without a compiler."""
-    return ["pure"] if os.environ.get("CRDTSYNC_PURE", "0") not in ("", "0") else ["pure", "native"]
 
 
 def seeds(count: int) -> range:

@@ -10,7 +10,7 @@ import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from crdtsync.kernels import Entries
+    from crdtsync._native import Entries
 
 # The first byte of an encoded row: one of the four row kinds, or a packed record.
 PRESENCE, VALUES, LATEST, CELL, PACKED_RECORD = range(5)

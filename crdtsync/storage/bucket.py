@@ -100,7 +100,7 @@ class Bucket(BucketState):
         self.table_clock: Clock = {}  # covers the row table's event log, so later events need no table lookup
         self.active: Memtable = Memtable()
         self.frozen: Memtable | None = None
-        self.cache = Cache(cache)
+        self.cache: Cache = Cache(cache)
         self.objects = self.cache.objects
         self.deadlines = Deadlines(self.peek)
         self.expiring = self.deadlines.by_name

@@ -4,10 +4,7 @@ import sys
 
 import pytest
 
-from crdtsync import kernels
-
 REASONS = {
-    "compiled kernels": "the pure kernels have no fast paths",
     "fork": "Windows has no fork",
     "signals": "Windows cannot send a signal to a thread",
     "unix sockets": "Python has no Unix sockets on Windows",
@@ -23,6 +20,5 @@ REASONS = {
 
 
 def needs(what):
-    """Return the mark for a key of `REASONS`.  Other systems lack only the compiled kernels, and only on request."""
-    is_lacking = kernels.IMPLEMENTATION == "pure" if what == "compiled kernels" else sys.platform == "win32"
-    return pytest.mark.skipif(is_lacking, reason=REASONS[what])
+    """Return the mark for a key of `REASONS`."""
+    return pytest.mark.skipif(sys.platform == "win32", reason=REASONS[what])
