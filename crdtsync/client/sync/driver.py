@@ -172,17 +172,11 @@ class SyncDriver(Connection):
             lane = self._lanes.setdefault(node, StickyStream(partial(self._begin, node), STREAM_IDLE))
         return lane
 
-<<<<<<< Updated upstream
-    def _begin(self, node: Node, may_end: Callable[[], bool]) -> CygrpcStream | BidiStream:
-        """Open the call behind a sticky stream. Raises Closed, or ValueError if the channel has just been closed."""
-        idle = STREAM_IDLE
-=======
     def _begin(self, node: Node, may_end: Callable[[], bool]) -> BidiStream:
         """Open the call behind a sticky stream."""
->>>>>>> Stashed changes
         metadata = (*METADATA, *self._factory.metadata)
         start = partial(self.open, node, "ApplyStream", "stream_stream", metadata=metadata)
-        return BidiStream(start, self.caller.config.lane_idle, may_end)
+        return BidiStream(start, STREAM_IDLE, may_end)
 
     def _call(self, node: Node, name: str, kind: str) -> Callable[..., Any]:
         call = self._calls.get((node, name))
