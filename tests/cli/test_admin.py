@@ -287,7 +287,7 @@ def test_status_report_warns_about_each_problem() -> None:
     status["unreachable"] = {"127.0.0.1:1": {"reason": "Connection refused.", "times": 7}}
     expiry = {"not_after": "2026-03-31T00:00:00Z", "ca_not_after": "2026-01-31T00:00:00Z"}
     status["tls"] = {"days_left": 3.0, "last_error": "expired", **expiry}
-    del status["warnings"]  # as from an earlier release, whose certificate the command judges itself
+    status["warnings"] = [{"text": "It expires in 3.0 days.", "remedy": "Replace it.", "reason": "", "peers": []}]
     status["members"] = {"b\x1b": {"state": "member\x1b", "address": "\x1b:1"}}
     status["state"] = status["encryption"] = "\x1b"
     status["peers"], status["rescue"] = {"b\x1b": peer}, ["rescue-1"]
@@ -297,7 +297,7 @@ def test_status_report_warns_about_each_problem() -> None:
     status["storage"] |= {"checkpoint_error": "There is no room.", "journal_error": "EIO \x1b", "disk_free_bytes": 0}
     shown = list(lines(status))
     assert sum(line.startswith("!") for line in shown) == 11
-    assert "! The node or CA certificate expires in 3.0 days, at 2026-01-31T00:00:00Z. Replace it." in shown
+    assert "! It expires in 3.0 days. Replace it." in shown
     assert "! Replication is busy: the peer information above is 12 s old." in shown
     assert "! The last checkpoint failed. Check the disk (0 B free). Error: There is no room." in shown
     assert not any("\x1b" in line for line in shown)
