@@ -5,7 +5,7 @@ says that a user, role, rule, grant or token exists. It depends on some subjects
 role), and is stamped with the number of revocations of those subjects that its writer had seen. It counts only while
 that is still the number of their revocations. A revocation therefore also cancels the facts written concurrently.
 
-The rules of end users and their blocks are facts of their own kinds, which earlier releases skip.
+The rules of end users and their blocks are facts of their own kinds.
 
 Programs for those releases may give their own users and roles names that start with "login:". So that is refused only
 once `Policy.has_end_users`. A role may thus have both kinds of rules under one name, and changes apply to both.
@@ -20,7 +20,6 @@ import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -28,8 +27,7 @@ import msgspec
 from crdtsync.access.actions import ACTIONS, DATA_ACTIONS, POLICY_BUCKET, RESERVED_BUCKETS, is_hub_state
 from crdtsync.access.claims import check_patterns, example_of
 from crdtsync.access.policy import BUILT_IN_ROLES, LOGIN, OFF, SUBJECT_BYTES, Policy, Rule, Token
-from crdtsync.errors import Misuse, RowDamaged, UnsupportedByMember
-from crdtsync.membership.records import missing_features
+from crdtsync.errors import Misuse, RowDamaged
 from crdtsync.rows import keys
 from crdtsync.security.identity import NAME_BYTES
 
@@ -52,9 +50,6 @@ TOKEN = re.compile(r"crdtsync_([0-9a-f]{12})_[0-9a-f]{64}")  # the group is the 
 WEB_TOKEN = re.compile(r"eyJ[\w-]+\.[\w.-]*")  # a JSON Web Token, or its start
 OWN_ROLE = "user:"  # + a user's name: the role that the command line creates for that user's own rules
 LOCKED = Policy(True, {}, {}, ())  # applies while the policy cannot be read
-# Holds a date while access control is on. The first release, which does not enforce it, cannot read dates, so such a
-# node is refused when it asks to join.
-MARKER, DATE_FEATURE = "access control enabled", "value.date"
 
 
 def digest_of(token: str) -> str:
@@ -174,24 +169,13 @@ class Registry:
     # -- changes; all raise Misuse for an unknown name, and the errors of a write
 
     def set_enabled(self, enabled: bool) -> None:
-        """Switch access control on or off. If both happen concurrently, it is on.
-
-        Raises UnsupportedByMember if a member would not enforce it.
-        """
+        """Switch access control on or off. If both happen concurrently, it is on."""
         bucket = self._node.bucket(POLICY_BUCKET)
-        members = self._local.store.identity.members().values()
-        if enabled and (old := list(missing_features(members, (DATE_FEATURE,), self._node.name))):
-            raise UnsupportedByMember(
-                f"These members run a release that does not enforce access control: {', '.join(map(repr, old))}.",
-                hint="Upgrade them, or remove them from the cluster.",
-            )
         with bucket.batch(sync=True):
             if enabled:
                 bucket.flag("enabled").enable()
-                bucket.lwwregister(MARKER).set(datetime.now(UTC).date())
             else:
                 bucket.flag("enabled").disable()
-                bucket.lwwregister(MARKER).clear()
 
     def allow(self, role: str, rules: Sequence[Rule]) -> None:
         """Add rules to a role, creating it if needed."""

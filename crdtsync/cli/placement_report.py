@@ -66,7 +66,7 @@ def own_edge(status: Status) -> Iterator[str]:
     link = f"online with {_listed(edge['servers'])}" if edge["online"] else "offline"
     yield f"{'Edge:':<11}{link}; changes pending: {edge['pending']:,}; lease {duration(edge['lease'])}"
     refusal = edge["refusal"]
-    if refusal and not any(each["reason"] == refusal["code"] for each in status.get("warnings", ())):
+    if refusal and not any(each["reason"] == refusal["code"] for each in status["warnings"]):
         yield safe(f"! {refusal['address']} refuses this node: {refusal['text']} {refusal['hint']}".rstrip())
 
 
@@ -81,7 +81,7 @@ def edge_cells(status: Status, bucket: str) -> list[str]:
 
 def delaying_edges(status: Status, bucket: str) -> list[str]:
     """Name the edge nodes for which a bucket's tombstones are kept, or count them if there are several."""
-    nodes = status["edges"]["nodes"] if status.get("edges") else {}
+    nodes = status["edges"]["nodes"] if status["edges"] else {}
     names = [f"edge node {safe(name)}" for name, edge in nodes.items() if bucket in edge["delays_collection"]]
     return names if len(names) <= 1 else [f"{len(names):,} edge nodes"]
 
@@ -95,9 +95,9 @@ def warnings(status: Status) -> Iterator[str]:
         yield f"{name} {held}; holders_min is {placement['holders_min']}. {fix}"
     for name, holder in placement["lost"].items():
         yield f"{name} lost its last holder, {holder}. Add it to a member, then merge a backup if you have one."
-    for name, reason in status["edge"]["blocked"].items() if status.get("edge") else ():
+    for name, reason in status["edge"]["blocked"].items() if status["edge"] else ():
         yield f"{name} is not exchanged. {reason}"
-    for name, edge in status["edges"]["nodes"].items() if status.get("edges") else ():
+    for name, edge in status["edges"]["nodes"].items() if status["edges"] else ():
         if edge.get("rescue_files"):
             yield f"The edge node {safe(name)} holds writes back. Review them there with `crdtsync rescue show`."
     if placement["setting_problem"]:

@@ -60,9 +60,9 @@ def _source(url: str, timeout: float) -> tuple[Endpoint, int | None]:
 def _listener(remote: Remote) -> Endpoint:
     with remote.operator() as operator:
         status = operator.status()
-    server = next((each for each in status["service"] if "scripts" in each), None)  # which older listeners lack
+    server = next((each for each in status["service"] if "redis_address" in each), None)
     if server is None:
-        hint = "Start it with --redis HOST:PORT, in this version of crdtsync."
+        hint = "Start it with --redis HOST:PORT."
         raise Misuse(f"Node {status['node']} has no Redis listener that can take the keys.", hint=hint)
     (node,), (host, _, port) = remote.nodes, server["redis_address"].rpartition(":")
     is_local = node.startswith("unix:") or Path(node).is_dir()

@@ -11,7 +11,6 @@ from crdtsync.cli.units import duration, size
 from crdtsync.daemon.escape import safe
 from crdtsync.membership.workers import is_worker, parent_of
 
-CERTIFICATE_WARNING_DAYS = 14.0  # for a node of 0.6.0 or earlier, whose status has no `warnings`
 STALE_SECONDS = 1.0  # warn when the replication status is older than this
 LAG_WARNING_SECONDS = 60.0  # warn when a connected member has lagged or blocked GC for longer than this
 STATE_WARNINGS = {
@@ -25,23 +24,23 @@ STATE_WARNINGS = {
 def lines(status: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines of the report for one status snapshot."""
     yield from _node(status)
-    if status.get("edge"):
+    if status["edge"]:
         yield from placement_report.own_edge(status)
     yield ""
     yield from _members(status)
     yield ""
-    if status.get("workers"):  # an older node has no such field
+    if status["workers"]:
         yield from workers_report.table_of(status)
         yield ""
     if _is_partial(status):
         yield from placement_report.members(status)
         yield ""
-    if status.get("edges") and status["edges"]["nodes"]:
+    if status["edges"] and status["edges"]["nodes"]:
         yield from placement_report.edges(status)
         yield ""
     yield from _buckets(status)
     yield ""
-    if consumers := [consumer_row(each) for each in status.get("consumers", ())]:  # an older node has no such field
+    if consumers := [consumer_row(each) for each in status["consumers"]]:
         rows = [list(row.values()) for row in consumers]
         yield from table(rows, ("bucket", "consumer", "prefix", "state", "lag", "last commit"))
         yield ""
@@ -52,7 +51,7 @@ def lines(status: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _is_partial(status: Mapping[str, Any]) -> bool:
-    return bool(status.get("placement", {}).get("partial"))  # an older node has no such field
+    return bool(status["placement"]["partial"])
 
 
 def _labelled(label: str, text: str) -> str:
@@ -60,7 +59,7 @@ def _labelled(label: str, text: str) -> str:
 
 
 def _node(status: Mapping[str, Any]) -> Iterator[str]:
-    state = "edge node" if status.get("edge") and status["state"] == "member" else status["state"]
+    state = "edge node" if status["edge"] and status["state"] == "member" else status["state"]
     yield _labelled("Node", f"{status['node']} ({state}), up {duration(status['up_seconds'])}")
     yield _labelled("Cluster", status["cluster"] or "no id yet (assigned when the first peer joins)")
     yield _labelled("Data", f"{status['path'] or 'in memory'} (durability: {status['durability']})")
@@ -86,7 +85,7 @@ def _addresses(status: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 def _members(status: Mapping[str, Any]) -> Iterator[str]:
     rows = [_member(name, record, status) for name, record in sorted(status["members"].items())]
-    if not status.get("edge") and not any(row[0] == status["node"] for row in rows):
+    if not status["edge"] and not any(row[0] == status["node"] for row in rows):
         rows.insert(0, [safe(status["node"]), status["state"], status["address"] or "-", "this node", "-", "-", "-"])
     columns = ("node", "state", "address", "connection", "events to send", "events to receive", "clock skew")
     yield from table(rows, columns)
@@ -132,7 +131,7 @@ def _buckets(status: Mapping[str, Any]) -> Iterator[str]:
             f"{waits.get('rows_waiting', 0):,}", waiting(waits.get("waits_for", {}), delaying),
         ])  # fmt: skip
     columns = ["bucket", "events", "not fsynced", "actors", "tombstones", "gc waiting for"]
-    if status.get("edge"):
+    if status["edge"]:
         columns[-1:] = ["access", "pending", "synced"]
         for row, name in zip(rows, status["buckets"], strict=True):
             row[-1:] = placement_report.edge_cells(status, name)
@@ -173,8 +172,8 @@ def waiting(names: Mapping[str, float], edges: Iterable[str] = ()) -> str:
 
 def _storage(storage: Mapping[str, Any]) -> Iterator[str]:
     rows = f"{_count(storage['rows'], 'row')} ({_count(storage['dead_rows'], 'tombstone')})"
-    free = f" ({size(storage['table_free_bytes'])} free)" if "table_free_bytes" in storage else ""  # not in 0.1.0
-    compacting = ", compacting" if storage.get("compacting") else ""
+    free = f" ({size(storage['table_free_bytes'])} free)"
+    compacting = ", compacting" if storage["compacting"] else ""
     yield _labelled("Row table", f"{rows}, {size(storage['table_bytes'])}{free}{compacting}")
     yield _labelled("Memtable", f"{size(storage['dirty_bytes'])} awaiting a checkpoint")
     yield _labelled("WAL", f"{size(storage['unsynced_bytes'])} not yet fsynced")
@@ -184,21 +183,20 @@ def _storage(storage: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
-    own, explained = status.get("warnings", ()), _refused_peers(status)  # an older node has no such field
+    own, explained = status["warnings"], _refused_peers(status)
     yield from (f"{each['text']} {each['remedy']}" for each in own)
-    if bootstrap := status.get("bootstrap"):
+    if bootstrap := status["bootstrap"]:
         yield f"This node has no cluster yet. {bootstrap['waiting_for']}"
     elif status["state"] in STATE_WARNINGS and not any(each["reason"] == status["state"] for each in own):
         yield STATE_WARNINGS[status["state"]]
-    elif status.get("catching_up"):
+    elif status["catching_up"]:
         yield "This node is catching up on the writes that it missed, and serves no clients until then."
     yield from workers_report.warnings(status)
     for name, record in sorted(status["members"].items()):
         is_covered = name in explained or (is_worker(name) and _absence(record) and _has_other_warning(name, status))
         if name != status["node"] and not is_covered:
             yield from _member_warnings(name, record, status)
-    if "placement" in status:
-        yield from placement_report.warnings(status)
+    yield from placement_report.warnings(status)
     for name, peer in status["peers"].items():
         if peer["skew_alarm"]:
             yield f"The clock of {name} differs by {peer['skew']:+.1f} s. Check time synchronization on both hosts."
@@ -212,7 +210,7 @@ def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
 
 def _refused_peers(status: Mapping[str, Any]) -> set[str]:
     """Return the names and addresses of the members whose absence follows from a refusal, which has its own warning."""
-    peers = {peer for each in status.get("warnings", ()) for peer in each["peers"]}
+    peers = {peer for each in status["warnings"] for peer in each["peers"]}
     if peers and not status["address"] and not status["reachable"]:  # a spoke reaches the others through that peer
         peers.update(status["members"])
     return peers | {record["address"] for name, record in status["members"].items() if name in peers}
@@ -246,9 +244,6 @@ def _node_warnings(status: Mapping[str, Any]) -> Iterator[str]:
     if storage["checkpoint_error"]:
         free = size(storage["disk_free_bytes"])
         yield f"The last checkpoint failed. Check the disk ({free} free). Error: {storage['checkpoint_error']}"
-    if tls and "warnings" not in status and (days := tls["days_left"]) < CERTIFICATE_WARNING_DAYS:
-        when = f"expires in {days:.1f} days, at" if days > 0 else "expired at"
-        yield f"The node or CA certificate {when} {min(tls['not_after'], tls['ca_not_after'])}. Replace it."
     if tls and tls["last_error"]:
         yield f"Reloading the TLS files failed, so the previous ones are still in use. Error: {tls['last_error']}"
     if storage["damaged_rows"]:

@@ -33,7 +33,7 @@ def table_of(status: Status) -> Iterator[str]:
 
 def warnings(status: Status) -> Iterator[str]:
     """Yield a warning for each worker that is down or stuck."""
-    if not (workers := status.get("workers")):
+    if not (workers := status["workers"]):
         return
     for worker in workers["each"]:
         if worker["state"] == "down":

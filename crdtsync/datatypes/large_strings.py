@@ -1,7 +1,7 @@
 """Large strings: an LWW register may hold text or bytes beyond `cluster.value_bytes_max`, as Redis clients expect.
 
-Raising that setting's default would have kept an upgraded node from connecting to the others. So large strings are a
-feature, which waits until every member has it. They do not count towards the size of a batch, and travel in fragments.
+The setting's default is not raised for them, since all members must agree on it. They do not count towards the size of
+a batch, and travel in fragments.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from crdtsync.datatypes import lwwregister
 from crdtsync.kernels import LATEST, SLOW_PATH, row_latest
 from crdtsync.rows.values import BYTES_MAX
 
-FEATURE = "value.large"
 DATA_BYTES_MAX = 8 * MIB
 HEADER_BYTES = 5
 HEADERS = (b"\xdb", b"\xc6")  # with which MessagePack begins a long str, and long bytes

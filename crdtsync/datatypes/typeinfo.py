@@ -44,7 +44,7 @@ class TypeInfo(NamedTuple):
     verbs: tuple[Verb, ...]
     value: Reader
     plain: Reader  # the value as shown inside a map, a listing or a change; never raises
-    feature: str = ""  # every member must advertise it before the type may be written; "" if all versions know it
+    feature: str = ""  # every member must advertise it before the type may be written; "" for the basic types
     system: bool = False  # bookkeeping under the empty key: replicated, but never listed, watched or exported
     views: Mapping[str, Reader] = MappingProxyType({})  # additional readers by name; each returns a storable value
     load: Verb | None = None

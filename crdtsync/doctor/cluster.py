@@ -59,23 +59,23 @@ def compare(nodes: Sequence[Described]) -> Iterator[Finding]:
 def check_status(status: Status, config: Config, local: bool) -> Iterator[Finding]:
     """Yield findings about `Node.status()`. `local`: the node's disk and files were checked directly."""
     node = status["node"]
-    if status.get("edge"):  # it links to one server, not to all members
+    if status["edge"]:  # it links to one server, not to all members
         yield _own_edge(status)
         for name, reason in status["edge"]["blocked"].items():
             fix = "Check this node's buckets, and the servers' edge_roles and buckets."
             yield Finding(WARNING, "edge", f"{node} does not exchange {name}. {reason}", fix)
     else:
         yield from _or_ok(_members(status), "members", f"{node} reaches all members; there are {_size(status)}.")
-    if workers := status.get("workers"):  # an older node has no such field
+    if workers := status["workers"]:
         yield from _or_ok(_workers(status), "workers", f"All workers of {node} are up; there are {workers['count']}.")
     yield from _or_ok(_clocks(status, config), "clock", f"{node} sees no clock skew to its peers.")
     yield from _or_ok(_features(status), "version", f"No member lacks a feature of {node}.")
     yield from _or_ok(_collection(status), "gc", f"No member blocks garbage collection on {node}.")
     yield from _or_ok(_storage(status), "storage", f"{node} reports no storage errors.")
-    placement = status.get("placement")  # an older node has no such field
-    if placement and (placement["partial"] or placement["setting_problem"]) and not status["edge"]:
+    placement = status["placement"]
+    if (placement["partial"] or placement["setting_problem"]) and not status["edge"]:
         yield from _or_ok(_placement(status), "placement", f"{node} sees enough holders of every bucket.")
-    if status.get("edges") and status["edges"]["nodes"]:
+    if status["edges"] and status["edges"]["nodes"]:
         yield _edges(status)
     if not local and status["path"]:
         yield check_space(node, status["storage"]["disk_free_bytes"], config)
@@ -108,10 +108,10 @@ def _evict(name: str) -> str:
 
 def _members(status: Status) -> Iterator[Finding]:
     node, failures = status["node"], dict(status["unreachable"])
-    if bootstrap := status.get("bootstrap"):
+    if bootstrap := status["bootstrap"]:
         yield Finding(ERROR, "members", f"{node}: {bootstrap['waiting_for']}", "Start the other nodes that join names.")
     # A node that has lost its directory has no members, and hears of them only by refusing them.
-    refusals = [each for each in status.get("warnings", ()) if each["cause"] == "refused"]  # an older node has none
+    refusals = [each for each in status["warnings"] if each["cause"] == "refused"]
     for each in refusals:
         if each["reason"] != status["state"]:  # which `check_state` reports
             yield Finding(ERROR, "members", each["text"], each["remedy"])
@@ -200,7 +200,7 @@ def _clocks(status: Status, config: Config) -> Iterator[Finding]:
 
 def _edge_clocks(status: Status, config: Config) -> Iterator[Finding]:
     """Yield one finding for all linked edge nodes, since there may be thousands."""
-    nodes = status["edges"]["nodes"] if status.get("edges") else {}
+    nodes = status["edges"]["nodes"] if status["edges"] else {}
     skews = {name: edge.get("skew") or 0.0 for name, edge in nodes.items()}
     wrong = [name for name, skew in skews.items() if abs(skew) > config.max_clock_skew_warn]
     if wrong:
@@ -244,7 +244,7 @@ def _storage(status: Status) -> Iterator[Finding]:
     if rows := storage["damaged_rows"]:
         fix = "Check the disk. A reachable peer repairs them automatically."
         yield Finding(ERROR, "storage", f"{node} has corrupt rows: {rows:,}.", fix)
-    size, free = storage["table_bytes"], storage.get("table_free_bytes", 0)  # an older node has no such field
+    size, free = storage["table_bytes"], storage["table_free_bytes"]
     if mostly_free(size, free) and not storage["compacting"]:
         message = f"The row table of {node} takes {size / MIB:,.0f} MiB, of which {free / MIB:,.0f} MiB are free."
         yield Finding(WARNING, "storage", message, "New data reuses that space. `crdtsync compact` returns it now.")

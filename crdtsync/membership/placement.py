@@ -17,8 +17,6 @@ import msgspec
 from crdtsync.membership.records import EVERYTHING, EVICTED, JOINING, MEMBER, Holding, MemberRecord, Members, Patterns
 from crdtsync.membership.workers import is_worker
 
-FEATURE = "placement"
-PARTITIONS_FEATURE = "partitions"  # the rule for partition buckets, and the rules for workers
 PARTITION = "~partition-"  # prefix of the buckets that `*` does not match
 RESERVED = "~crdtsync-"  # prefix of the buckets that every member holds
 PATTERNS_MAX = 256  # patterns that a user may give one node
@@ -47,16 +45,6 @@ def _compiled(patterns: Patterns, for_partition: bool) -> tuple[frozenset[str], 
 def partition_patterns(patterns: Iterable[str]) -> Patterns:
     """Return those of the patterns, or bucket names, that stand for partitions."""
     return tuple(pattern for pattern in patterns if pattern.startswith(PARTITION))
-
-
-def uses_partitions(node: str, patterns: Iterable[str]) -> bool:
-    """Return whether a member with this name and these patterns needs PARTITIONS_FEATURE of all the others."""
-    return is_worker(node) or bool(partition_patterns(patterns))
-
-
-def partitions_unsupported(node: str, old: Iterable[str]) -> str:
-    """Return the reason why a node that uses partitions is refused."""
-    return f"{node!r} cannot hold partitions or be a worker, because the version of {listing(old)} has neither"
 
 
 def subsumes(patterns: Iterable[str], pattern: str) -> bool:
@@ -165,7 +153,8 @@ class Placement:
     @cached_property
     def has_partitions(self) -> bool:
         """Whether some member or joiner names a partition or is a worker."""
-        return any(uses_partitions(node, (*one.wanted, *one.ready)) for node, one in self.holdings.items())
+        holdings = self.holdings.items()
+        return any(is_worker(node) or partition_patterns((*one.wanted, *one.ready)) for node, one in holdings)
 
     @cached_property
     def outline(self) -> dict[str, tuple[str, Holding]]:

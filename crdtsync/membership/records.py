@@ -15,6 +15,13 @@ JOINING, EXPIRED, MEMBER, LEFT, EVICTED = "joining", "expired", "member", "left"
 RANK = {state: rank for rank, state in enumerate((JOINING, EXPIRED, MEMBER, LEFT, EVICTED))}
 Patterns = tuple[str, ...]  # bucket names and prefixes; see `placement`
 EVERYTHING: Patterns = ("*",)
+# The features of 0.7.0. No older release passes the handshake, so no member counts as lacking one of them, whatever its
+# stored record says. They are advertised all the same, or a node of 0.7.0 would take this one for an old release.
+BASELINE_FEATURES = frozenset({
+    "boundedcounter", "consumer", "decimalcounter", "edge", "emptied_buckets", "expiry", "ledger", "partitions",
+    "placement", "ranked", "retirement", "sortedset", "upload", "value.date", "value.frozenset", "value.large",
+    "value.set", "value.time", "value.timedelta",
+})  # fmt: skip
 
 
 class Holding(msgspec.Struct, frozen=True, order=False):
@@ -55,7 +62,7 @@ class MemberRecord(msgspec.Struct, frozen=True, order=False):
     revision: int = 0  # incremented when the node changes its ballot, or when a peer confirms that it is still joining
     ballot: Ballot | None = None  # see `votes`
     # Sorted features that incarnation `start` can read; see datatypes/features.py. They are excluded from the version
-    # and from the list's digest, because the first release drops them from the records that it relays.
+    # and from the list's digest, which must be the same as in 0.7.0.
     features: tuple[str, ...] = ()
     holding: Holding | None = None  # None if the node has always held every bucket
 
@@ -68,7 +75,7 @@ class MemberRecord(msgspec.Struct, frozen=True, order=False):
         """Return a total-order key. Records with equal versions are equal, except for their features."""
         ballot = () if self.ballot is None else msgspec.structs.astuple(self.ballot)
         version = (self.epoch, RANK[self.state], self.start, self.revision, self.address, ballot)
-        if self.holding is None:  # the same key, and so the same digest, as in the first release
+        if self.holding is None:
             return version
         return (*version, self.holding.serial, msgspec.structs.astuple(self.holding))
 
@@ -100,7 +107,7 @@ def missing_features(
 ) -> dict[str, frozenset[str]]:
     """Map each member or joiner that lacks some of `features` to those it lacks, in name order, except `besides`."""
     others = (r for r in records if r.features != features and r.state in (JOINING, MEMBER) and r.node != besides)
-    wanted = frozenset(features)
+    wanted = frozenset(features) - BASELINE_FEATURES
     return dict(sorted((record.node, lacks) for record in others if (lacks := wanted.difference(record.features))))
 
 

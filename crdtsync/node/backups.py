@@ -206,7 +206,7 @@ class Backups:
             _, parts = source.deltas.stream(bucket, held, self._local.config.part_bytes)
             with closing(parts):
                 for part in parts:
-                    gaps.refuse(first_packed_need(part, gaps.features, gaps.value_max))
+                    gaps.refuse(first_packed_need(part, gaps.features))
 
     def _merge_bucket(self, source: Store, section: Section) -> Merged:
         store, config = self._store, self._local.config

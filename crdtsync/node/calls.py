@@ -22,7 +22,6 @@ from crdtsync.errors import (
     NotOffered,
     ServerBusy,
     Unreachable,
-    UnsupportedByMember,
     ValueTooLarge,
 )
 from crdtsync.membership.records import MEMBER
@@ -49,7 +48,6 @@ MAY_HAVE_RUN = "The handler may have run."
 _OUTCOMES: dict[type[CrdtsyncError], tuple[str, str]] = {
     Unreachable: ("cannot be reached", "Check that it is running, with `crdtsync status`."),
     DeadlineExceeded: ("has not answered in time", "Try again, or raise timeout."),
-    UnsupportedByMember: ("runs a version without calls between members", "Upgrade crdtsync on that member."),
     Denied: ("has refused", "Check with `crdtsync members` on both nodes that this one is a member."),
     NotOffered: ("has no such handler", "Try again if it is starting, or check that it runs the same program."),
     ServerBusy: ("is busy", "Try again in a moment."),
@@ -151,7 +149,7 @@ class Calls:
         call = Call(self._store.identity.cluster(), node, mine.epoch, member, name, request)
         try:
             reply = self._transport.call(theirs.address, call, timeout)
-        except (Unreachable, DeadlineExceeded, UnsupportedByMember, Denied) as error:
+        except (Unreachable, DeadlineExceeded, Denied) as error:
             raise _described(type(error), f"{member} at {theirs.address}", name, error.message) from None
         if reply.error:
             raise _described(_BY_NAME.get(reply.error, CallFailed), member, name, reply.message[: 2 * MESSAGE_MAX])

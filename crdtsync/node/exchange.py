@@ -22,7 +22,7 @@ REASONS_SHOWN = 4
 # The refusals that a retry does not change, by code.
 FINAL: dict[str, type[CrdtsyncError]] = {
     "cluster": ClusterMismatch, "settings": ClusterMismatch, "identity": Denied, "role": Denied,
-    "protocol": Offline, "kinds": Offline, "edges": Offline,
+    "protocol": Offline, "kinds": Offline,
 }  # fmt: skip
 
 

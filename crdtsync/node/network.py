@@ -44,6 +44,7 @@ from crdtsync.replication.cluster import compatibility
 from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.engine import Engine
+from crdtsync.replication.links.handshake import OUTDATED
 from crdtsync.replication.messages import Message
 
 if TYPE_CHECKING:
@@ -99,6 +100,7 @@ class Network:
         self._snapshot: dict[str, Any] = {}  # the engine's part of the last status
         self._snapshot_at = 0.0  # its monotonic time
         self._logged_at: dict[tuple[str, str], float] = {}  # (host, kind of refusal) -> when it was last logged
+        self._logged_outdated: set[str] = set()  # the texts, each of which names a node that needs an upgrade
         self.on_state: list[Callable[[str], None]] = []  # called when the state changes
 
     def _make_transport(self, make: Callable[[Config], Transport] | None) -> Transport:
@@ -299,6 +301,11 @@ class Network:
 
     def _should_log(self, refusal: dict[str, Any]) -> bool:
         """Return whether to log a refusal. Refused nodes retry constantly, from changing ports, so this rate-limits."""
+        if refusal["code"] == OUTDATED:  # it may go on for weeks, and the status shows it meanwhile
+            is_new = refusal["text"] not in self._logged_outdated and len(self._logged_outdated) < REFUSALS_KEPT
+            if is_new:
+                self._logged_outdated.add(refusal["text"])
+            return is_new
         kind, now = (refusal["address"].rpartition(":")[0], refusal["code"]), self._clock.monotonic()
         if now - self._logged_at.get(kind, -REFUSAL_INTERVAL) < REFUSAL_INTERVAL:
             return False

@@ -452,7 +452,7 @@ class Node(TypedAccessors, BulkCalls):
         Returns once new buckets are copied, and dropped ones are handed over and deleted. `force` deletes them even if
         that loses data. `timeout` is as in `sync_now`; after WaitTimeout the change continues.
 
-        Raises ConfigError, LastHolder, and UnsupportedByMember if a member's version holds only all buckets.
+        Raises ConfigError and LastHolder.
         """
         network = self._net()
         wanted = [patterns] if isinstance(patterns, str) else patterns
@@ -481,7 +481,7 @@ class Node(TypedAccessors, BulkCalls):
 
         After Unreachable, DeadlineExceeded and CallFailed (the handler raised), the handler may have run. It has not
         after NotOffered (no such handler), ServerBusy, Denied (the other node does not count this one as a member),
-        UnsupportedByMember, MembershipMisuse (one of the two is no member) and ValueTooLarge.
+        MembershipMisuse (one of the two is no member) and ValueTooLarge.
         """
         return self._net().calls.call(member, name, request, timeout)
 

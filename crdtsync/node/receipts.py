@@ -28,8 +28,7 @@ TRACE_BYTES_MAX = 1 << 16  # a batch with more counters is not corrected
 
 def is_replicated(store: Store, id: str) -> bool:
     """Return whether an id gets a receipt. An edge node's role may not allow it, and no other node sees its retries."""
-    is_unreadable = (gaps := store.identity.gaps) is not None and uploads.NAME in gaps.features
-    return not (store.config.is_edge or is_unreadable or request_ids.generated(id))
+    return not (store.config.is_edge or request_ids.generated(id))
 
 
 def run_once(store: Store, bucket: str, request: Request, run: Callable[[Txn], object], txn: Txn) -> bool:

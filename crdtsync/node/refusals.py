@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from crdtsync.config import Config
+from crdtsync.replication.links.handshake import OUTDATED, UPGRADE_STEP
 from crdtsync.support.clock import Clock
 
 PEERS_KEPT = 64
@@ -20,10 +21,9 @@ REMEDIES = {
         "with --join. If they do not belong together, stop the one that dials, or correct its --join."
     ),
     "settings": "Give both nodes the same value, and restart the one that you have changed.",
-    "protocol": UPGRADE,
+    OUTDATED: UPGRADE_STEP,
     "kinds": UPGRADE,
     "features": UPGRADE,
-    "edges": UPGRADE,
     "identity": "Give each node the certificate that was made for its name.",
     "role": "Start a node that has an edge certificate with --role edge, and list its role in the servers' edge_roles.",
     "name_taken": "Stop one of the two nodes that have this name.",

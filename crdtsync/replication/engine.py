@@ -330,7 +330,7 @@ class Engine:
     def set_buckets(self, patterns: Iterable[str] | None, force: bool, now: float) -> None:
         """Begin to hold exactly the buckets that match `patterns`, or all if None.
 
-        Raises LastHolder unless `force` is set, UnsupportedByMember, MembershipMisuse and ValueError.
+        Raises LastHolder unless `force` is set, MembershipMisuse and ValueError.
         """
         self.ctx.now = max(self.ctx.now, now)
         self.holdings.set_buckets(patterns, force)

@@ -13,6 +13,7 @@ from crdtsync.rows.packed import PackedRows
 
 Clock = dict[int, int]
 PROTOCOL_MIN = PROTOCOL_MAX = 1
+PROTOCOL_OUTDATED = 0  # what the transport reports for a release before 0.7.0, whose Hello also says 1
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +49,7 @@ class Hello(Message, frozen=True):
     members: tuple[MemberRecord, ...] = ()
     members_digest: int = 0  # of the sender's list (see membership/records.py); 0 if not given
     zstd: bool = False  # the sender accepts compressed chunks; set and read only by transport/compression.py
-    features: tuple[str, ...] = ()  # types and value encodings that the sender can read; see datatypes/features.py
+    features: tuple[str, ...] = ()  # data types that the sender can read; see datatypes/features.py
     edge: EdgeRequest | None = None  # set if the sender is an edge node
 
 
@@ -97,7 +98,7 @@ class Announce(Message, frozen=True):
     members: tuple[MemberRecord, ...] = ()  # the author's list; omitted if the receiver reported the same digest
     members_digest: int = 0  # of the author's list (see membership/records.py); 0 if not given
     buckets: tuple[BucketClocks, ...] = ()
-    features_digest: int = 0  # of the nodes whose features the author knows; 0 from a version without features
+    features_digest: int = 0  # of the nodes whose features the author knows; 0 if not given
     founding: FoundingState | None = None  # only while the author waits to found a cluster
     drops: int = 0  # of the author's holding; vectors from before a drop never count
     reach: bytes = b""  # a bit for each counted node, in name order: whether it is reached through the author
@@ -274,7 +275,7 @@ class EdgeReport(Message, frozen=True):
     buckets: tuple[EdgeBucket, ...] = ()
     members: tuple[MemberRecord, ...] = ()  # from a server: its member list, if that has changed
     grant: EdgeGrant | None = None  # from a server, until it is acknowledged
-    wall_ms: int = 0  # a server's corrected time, or an edge node's wall clock; 0 from an edge node of version 0.2.0
+    wall_ms: int = 0  # a server's corrected time, or an edge node's wall clock
     rescue_files: int = 0  # from an edge node: how many wait there for an operator
 
 

@@ -120,7 +120,7 @@ class Peer:
         self.epoch = 0  # of its member record, as it last reported
         self.state = ""  # its node state, from its Hello or a later heartbeat
         self.is_spoke = False  # its Hello had no address
-        self.transfer_bytes_max = 0  # its setting; 0 from an older version that does not send it
+        self.transfer_bytes_max = 0  # its setting, from its Hello
         self.features: tuple[str, ...] = ()  # from its Hello
         self.lacks: frozenset[str] = frozenset()  # features that this node has and the peer does not
         self.link: Link | None = None  # the ready link

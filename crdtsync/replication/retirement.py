@@ -21,10 +21,9 @@ from typing import Any
 
 from crdtsync.clocks.hybrid import stamp_of_ms
 from crdtsync.clocks.vector import covers
-from crdtsync.datatypes.retirement import NAME as FEATURE
 from crdtsync.errors import EnvironmentFault
 from crdtsync.membership.placement import HELD
-from crdtsync.membership.records import EVICTED, JOINING, missing_features
+from crdtsync.membership.records import EVICTED, JOINING
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import NEVER, Context
 from crdtsync.replication.messages import Clock, Part
@@ -155,7 +154,7 @@ class Retirement:
             retirements.activate(bucket, marker)
         markers = retirements.markers(bucket)
         ended = self._observe(bucket, watch, markers)
-        if self._blockers() or not watch.clock.keys() >= set(markers):  # only a faulty peer causes the latter
+        if not watch.clock.keys() >= set(markers):  # only a faulty peer causes that
             watch.step = "blocked"
             return False
         heads = {marker: watch.clock[marker] for marker in markers}
@@ -276,14 +275,8 @@ class Retirement:
     def _elapsed(self, since: float, heartbeats: int) -> bool:
         return self.ctx.now >= since + heartbeats * self.ctx.settings.heartbeat_interval
 
-    def _blockers(self) -> list[str]:
-        """Return the members and joiners that cannot read retirements."""
-        store = self.ctx.store
-        lacking = missing_features(store.identity.members().values(), (FEATURE,), store.node)
-        return list(lacking) if FEATURE in store.identity.features else [store.node, *lacking]
-
     # -- reporting
     def status(self) -> dict[str, Any]:
-        """Return the members that block retirement, and the ended actors and current step of each watched bucket."""
+        """Return the ended actors and current step of each watched bucket."""
         buckets = {bucket: {"ended": watch.ended, "step": watch.step} for bucket, watch in sorted(self.watches.items())}
-        return {"blocked_by": self._blockers(), "buckets": buckets}
+        return {"blocked_by": [], "buckets": buckets}  # programs may read the first, which the manual of 0.7.0 shows

@@ -51,7 +51,6 @@ class Buckets(Protocol):
 
     def names(self) -> list[str]: ...
     def names_max(self) -> int: ...  # the limit of buckets, including emptied ones
-    def is_emptied(self, name: str) -> bool: ...  # whether the bucket exists and has no live row
     def check_room(self, name: str) -> None: ...  # raises ValueTooLarge if no new bucket may be written to
     def clock(self, bucket: str) -> Clock: ...
     def has(self, bucket: str, vector: Clock) -> bool: ...  # whether the bucket covers it; `covers(clock)` is not exact

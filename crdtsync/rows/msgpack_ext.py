@@ -1,25 +1,22 @@
-"""The MessagePack extensions of canonical values: their codes, their bytes, and the features that they need.
+"""The MessagePack extensions of canonical values: their codes and their bytes.
 
-    code  type             data (integers are big-endian)
-    1     int              beyond 64 bits: two's complement, in the fewest bytes
-    2     tuple            a MessagePack array
-    3     naive datetime   int64 microseconds since 1970-01-01T00:00 by its own wall clock
-    4     aware datetime   the same, then int64 microseconds of offset from UTC
-    5     Decimal          ``-``? digits ``E`` exponent, or ``-``? ``Infinity``, in ASCII
-    6     UUID             16 bytes
-    7     date             int32 days since 1970-01-01
-    8     naive time       int64 microseconds since midnight
-    9     aware time       the same, then int64 microseconds of offset from UTC
-    10    timedelta        int64 seconds, rounded down, then uint32 microseconds below 1,000,000
-    11    set              a MessagePack array of distinct elements, ordered by their canonical bytes
-    12    frozenset        the same
-
-Every node reads codes 1 to 6. Each later code belongs to a feature, which a member advertises if it can read it.
+code  type             data (integers are big-endian)
+1     int              beyond 64 bits: two's complement, in the fewest bytes
+2     tuple            a MessagePack array
+3     naive datetime   int64 microseconds since 1970-01-01T00:00 by its own wall clock
+4     aware datetime   the same, then int64 microseconds of offset from UTC
+5     Decimal          ``-``? digits ``E`` exponent, or ``-``? ``Infinity``, in ASCII
+6     UUID             16 bytes
+7     date             int32 days since 1970-01-01
+8     naive time       int64 microseconds since midnight
+9     aware time       the same, then int64 microseconds of offset from UTC
+10    timedelta        int64 seconds, rounded down, then uint32 microseconds below 1,000,000
+11    set              a MessagePack array of distinct elements, ordered by their canonical bytes
+12    frozenset        the same
 """
 
 from __future__ import annotations
 
-import re
 import struct
 from collections.abc import Callable
 from datetime import UTC, date, datetime, time, timedelta, timezone
@@ -122,42 +119,3 @@ def _unpack_extension(code: int, data: memoryview) -> Any:
 
 # Does not check for canonical form: `values.decode` does, by encoding the result again.
 unpack = msgspec.msgpack.Decoder(ext_hook=_unpack_extension).decode
-
-
-# ---- features
-
-_FEATURE_OF = {
-    DATE: "value.date",
-    NAIVE_TIME: "value.time",
-    AWARE_TIME: "value.time",
-    DURATION: "value.timedelta",
-    SET: "value.set",
-    FROZEN_SET: "value.frozenset",
-}
-FEATURES: frozenset[str] = frozenset(_FEATURE_OF.values())
-_NO_FEATURES: frozenset[str] = frozenset()
-
-# First bytes of a map, an array or an extension. Any other payload is one plain scalar.
-_COMPOUND = frozenset([*range(0x80, 0xA0), *range(0xC7, 0xCA), *range(0xD4, 0xD9), *range(0xDC, 0xE0)])
-# The header of an extension that needs a feature. Text and numbers can contain the same bytes.
-_HEADER = re.compile(
-    rb"(?:\xd4|\xd5|\xd6|\xd7|\xd8|\xc7.|\xc8..|\xc9....)[%b]" % re.escape(bytes(_FEATURE_OF)), re.DOTALL
-)
-
-
-def features_of(payload: bytes) -> frozenset[str]:
-    """Return the `FEATURES` that a node needs to read a canonical payload."""
-    if not payload or payload[0] not in _COMPOUND or not _HEADER.search(payload):
-        return _NO_FEATURES
-    found: set[str] = set()
-    pending: list[bytes | memoryview] = [payload]
-
-    def visit(code: int, data: memoryview) -> None:
-        if code in _FEATURE_OF:
-            found.add(_FEATURE_OF[code])
-        if code in (TUPLE, SET, FROZEN_SET):
-            pending.append(data)
-
-    while pending:
-        msgspec.msgpack.decode(pending.pop(), ext_hook=visit)
-    return frozenset(found)

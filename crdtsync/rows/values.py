@@ -31,8 +31,6 @@ from crdtsync.errors import InvalidValue, ValueTooLarge
 from crdtsync.rows import msgpack_ext
 from crdtsync.rows.coercion import Unstorable, coerce, type_name
 from crdtsync.rows.msgpack_ext import BIG_INT, DECIMAL, FROZEN_SET, SET, TUPLE, UNIQUE, Ext, unpack
-from crdtsync.rows.msgpack_ext import FEATURES as FEATURES
-from crdtsync.rows.msgpack_ext import features_of as features_of
 
 DEPTH_MAX = 16  # default of ClusterSettings.depth_max
 BYTES_MAX = 1024 * 1024  # default of ClusterSettings.value_bytes_max

@@ -1,7 +1,7 @@
 """The addresses at which members serve clients, so that a client can be sent to the holder of a bucket.
 
 Each member keeps its own address in a register of a reserved bucket. Nothing is written while every member holds every
-bucket, since clients then need no routing and a member of the first release would list that bucket.
+bucket, since clients then need no routing.
 """
 
 from __future__ import annotations

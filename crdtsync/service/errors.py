@@ -86,7 +86,7 @@ def make_error(error: BaseException, token: str = "") -> pb.Error:
             name="InternalError", message="A bug in crdtsync; see the node's log.", hint=e.InternalError.hint
         )
     message = pb.Error(
-        name="Denied" if isinstance(error, e.Unauthenticated) else type(error).__name__,  # which older clients know
+        name="Denied" if isinstance(error, e.Unauthenticated) else type(error).__name__,  # as clients of 0.7.0 expect
         message=_truncate(error.message),
         hint=_truncate(error.hint),
         changed=_truncate(error.changed),

@@ -8,10 +8,8 @@ import xxhash
 
 from crdtsync.clocks.vector import Clock, covers, join, missing
 from crdtsync.datatypes import retirement
-from crdtsync.datatypes.features import EMPTIED_BUCKETS
 from crdtsync.errors import RowDamaged, ValueTooLarge
 from crdtsync.kernels import row_dead
-from crdtsync.membership.records import missing_features
 from crdtsync.rows.keys import AFTER_SYSTEM, SYSTEM
 from crdtsync.storage.actors import PRIVATE
 from crdtsync.storage.bucket import HIDDEN, LIVE, Bucket
@@ -140,9 +138,7 @@ class Catalog:
 
     def names_max(self) -> int:
         """Return how many buckets the store may have, including emptied ones."""
-        core = self._core
-        has_older_member = missing_features(core.member_records.values(), (EMPTIED_BUCKETS,), core.node)
-        return core.config.buckets_max if has_older_member else core.config.bucket_names_max
+        return self._core.config.bucket_names_max
 
     def check_room(self, name: str) -> None:
         """Raise ValueTooLarge if the bucket is new, and `buckets_max` others have data or no name is left."""
@@ -155,15 +151,9 @@ class Catalog:
                 raise ValueTooLarge(f"The store has {most} buckets with data, which is its limit.", hint=hint)
             self._check_names()
 
-    def is_emptied(self, name: str) -> bool:
-        """Return whether a bucket exists and has no live row."""
-        with self._core.lock:
-            held = self._core.named.get(name)
-            return held is not None and not self._has_data(held)
-
     def _check_names(self) -> None:
         if (count := len(self._core.named)) >= self.names_max():
-            hint = "Raise buckets_max on every node, and upgrade any member that has an older version."
+            hint = "Raise buckets_max on every node."
             raise ValueTooLarge(f"The store has {count} buckets with the emptied ones, which is its limit.", hint=hint)
 
     def _has_data(self, bucket: Bucket) -> bool:

@@ -146,8 +146,8 @@ class Identity:
     def node_of(self, actor_id: int) -> str | None:
         """Return the name of the node that wrote under an actor id, or None if it is unknown. Takes no lock.
 
-        Names arrive before the rows of their actor. They are missing for rows from a backup, and can be missing or
-        late for rows that a version without features wrote or relayed.
+        Names arrive before the rows of their actor. They are missing for rows from a backup, and can be missing for
+        rows that release 0.1.0 has written.
         """
         if actor_id in (0, self._core.actors.ids[PRIVATE]):
             return self._core.node
@@ -185,7 +185,7 @@ class Identity:
 
     def _gaps_of(self, members: Members) -> FeatureGaps | None:
         missing = missing_features(members.values(), self.features, self._core.node)
-        return FeatureGaps(missing, self._core.config.cluster.value_bytes_max) if missing else None
+        return FeatureGaps(missing) if missing else None
 
     def _set_members(self, members: Members, gaps: FeatureGaps | None) -> None:
         self._core.member_records, self.gaps = members, gaps

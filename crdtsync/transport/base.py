@@ -127,7 +127,7 @@ class CallTransport(Protocol):
     def call(self, address: str, call: Call, timeout: float) -> Reply:
         """Send a call, at most once, and wait for the reply.
 
-        Raises Unreachable, DeadlineExceeded, UnsupportedByMember and Denied.
+        Raises Unreachable, DeadlineExceeded and Denied.
         """
 
 

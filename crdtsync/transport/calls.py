@@ -24,7 +24,6 @@ from crdtsync.errors import (
     Denied,
     Revoked,
     Unreachable,
-    UnsupportedByMember,
 )
 from crdtsync.security.hello import is_handshake_failure
 from crdtsync.support.channel_states import connected
@@ -40,7 +39,6 @@ IDLE_MAX = 64  # unused channels that are kept, to all members together
 CONNECTIONS_KNOWN = 4096  # incoming connections that are remembered as having made a call
 _ERRORS: dict[grpc.StatusCode, type[CrdtsyncError]] = {
     grpc.StatusCode.DEADLINE_EXCEEDED: DeadlineExceeded,
-    grpc.StatusCode.UNIMPLEMENTED: UnsupportedByMember,
     grpc.StatusCode.PERMISSION_DENIED: Denied,
 }
 

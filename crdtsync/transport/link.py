@@ -15,9 +15,11 @@ import threading
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from crdtsync.config import Config
 from crdtsync.errors import BadFrame
-from crdtsync.replication.messages import Hello
+from crdtsync.replication.messages import PROTOCOL_OUTDATED, Hello
 from crdtsync.transport.base import DRAIN_TIMEOUT, NOT_READING, PREFIX_BYTES, SILENT, Traffic, TransportEvents
 from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.loop import shared_mailbox
@@ -43,7 +45,7 @@ class StreamLost(Exception):
 class Stream(Protocol):
     """Either end of a gRPC stream. `read` and `write` raise StreamLost if it breaks."""
 
-    takes_pieces: bool  # whether both ends have offered to send large frames in pieces
+    takes_pieces: bool  # whether the peer has offered to send large frames in pieces, as every release from 0.7.0 does
     keeps_history: bool  # whether both have also offered to compress the pieces on a slow line
 
     async def read(self) -> bytes | None: ...  # None: the peer has finished sending
@@ -226,7 +228,7 @@ class Link:
                 self.end(self._closing or "closed by the other side")
                 return
             size = len(frame)
-            if frame.startswith(MARK) and self._stream.takes_pieces:
+            if frame.startswith(MARK):
                 frame, size = self._receive_piece(frame), self._joiner.frame_bytes
             if frame is not None and not self._closing:
                 self._check_accepted()
@@ -261,6 +263,8 @@ class Link:
         for message in messages:
             if isinstance(message, Hello):
                 self.accepts_zstd = message.zstd
+                if not self._stream.takes_pieces:  # the handshake refuses it
+                    message = replace(message, protocol_min=PROTOCOL_OUTDATED, protocol_max=PROTOCOL_OUTDATED)
             self._events.message(self.number, message)
 
     def _sent(self, frame: bytes, messages: int, bytes_on_line: int) -> None:

@@ -1,4 +1,4 @@
-"""The policy as replicated state: concurrent changes, restarts, joins and members of the first release."""
+"""The policy as replicated state: concurrent changes, restarts and joins."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ def test_every_rpc_is_denied_without_a_valid_token_or_a_role(secured: Secured) -
     for name in NAMES:
         for given, code in (("", Code.UNAUTHENTICATED), (wrong, Code.UNAUTHENTICATED), (token, Code.PERMISSION_DENIED)):
             refused = refusal(secured, name, given)
-            assert (refused.code, refused.name) == (code, "Denied"), name  # a class that the first release knows
+            assert (refused.code, refused.name) == (code, "Denied"), name
             assert token[-20:-1] not in refused.details
 
 

@@ -56,5 +56,5 @@ def test_status_and_doctor_show_free_space() -> None:
     assert any("1,000.0 MiB (900.0 MiB free)" in line for line in lines(status))
     (finding,) = [each for each in check_status(status, Config(), local=True) if each.level != "ok"]
     assert "900 MiB" in finding.message and "crdtsync compact" in finding.fix
-    del status["storage"]["table_free_bytes"], status["storage"]["compacting"]  # an older node
+    status["storage"]["table_free_bytes"] = 0
     assert all(each.level == "ok" for each in check_status(status, Config(), local=True))

@@ -38,6 +38,7 @@ from crdtsync.errors import (
     WaitTimeout,
 )
 from crdtsync.transport.pb import data_pb2 as pb
+from crdtsync.version import __version__
 from tests.client.conftest import DEADLINE, Served, until
 from tests.platforms.marks import needs
 
@@ -329,7 +330,7 @@ class ScriptedHandler(grpc.GenericRpcHandler):  # type: ignore[misc]
     def service(self, details: Any) -> Any:
         if details.method == SERVICE + "Describe":
             bounds = {"depth_max": 16, "key_bytes_max": 255, "value_bytes_max": 1000, "batch_bytes_max": 1000}
-            good = pb.DescribeResponse(node="n", **bounds)
+            good = pb.DescribeResponse(node="n", version=__version__, **bounds)
             return grpc.unary_unary_rpc_method_handler(lambda request, context: good.SerializeToString())
         if details.method in (SERVICE + "Scan", SERVICE + "Watch"):
             return grpc.unary_stream_rpc_method_handler(self._stream)

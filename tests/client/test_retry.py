@@ -30,6 +30,7 @@ from crdtsync.errors import (
 )
 from crdtsync.rows import keys
 from crdtsync.transport.pb import data_pb2 as pb
+from crdtsync.version import __version__
 from tests.client.world import FakeNode, Status, World
 
 PLACE = keys.top("k", gcounter.CODE)
@@ -443,7 +444,9 @@ def test_tokens_are_refreshed_when_a_standalone_node_gets_its_first_peer() -> No
     world = World(2)
     one, two = world.nodes.values()
     one.cluster = one.name  # type: ignore[assignment]
-    described = pb.DescribeResponse(node=one.name, cluster=two.cluster, instance=one.instance, store=one.store)
+    described = pb.DescribeResponse(
+        node=one.name, cluster=two.cluster, instance=one.instance, store=one.store, version=__version__
+    )
     one.describe = lambda request: described  # type: ignore[method-assign]
     write(world)
     write(world)
@@ -461,7 +464,9 @@ def test_failed_token_refresh_loses_the_session_but_not_the_write(elsewhere: boo
     world = World(2, timeout=1.0)
     one, two = world.nodes.values()
     one.cluster = one.name  # type: ignore[assignment]
-    described = pb.DescribeResponse(node=one.name, cluster=two.cluster, instance=one.instance, store=one.store)
+    described = pb.DescribeResponse(
+        node=one.name, cluster=two.cluster, instance=one.instance, store=one.store, version=__version__
+    )
     one.describe = lambda request: described  # type: ignore[method-assign]
     write(world)
     one.cluster, two.reachable = two.cluster, elsewhere

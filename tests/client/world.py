@@ -14,6 +14,7 @@ from crdtsync.clocks.tokens import make_token, open_token
 from crdtsync.clocks.vector import covers, join
 from crdtsync.config import make_connect_config
 from crdtsync.transport.pb import data_pb2 as pb
+from crdtsync.version import __version__
 
 CLUSTER = 7
 
@@ -57,7 +58,7 @@ class FakeNode:
     def describe(self, request: bytes) -> Any:
         return pb.DescribeResponse(
             node=self.name, cluster=self.cluster, instance=self.instance, store=self.store, depth_max=16,
-            key_bytes_max=255,
+            key_bytes_max=255, version=__version__,
         )  # fmt: skip
 
     def restart(self) -> None:

@@ -14,7 +14,6 @@ import crdtsync
 from crdtsync import Node, errors
 from crdtsync.node import calls
 from crdtsync.testing import Cluster
-from crdtsync.transport import grpc as grpc_transport
 from crdtsync.transport.base import Call
 from tests.security.support import DEADLINE, edge_pair, node_pair, open_node, settings, until, write
 
@@ -112,16 +111,6 @@ def test_an_evicted_node_and_an_edge_node_are_refused(tmp_path: Path) -> None:
                 till.call("a", "echo", b"", timeout=DEADLINE)
             with pytest.raises(errors.Denied, match="edge node"):
                 till._net()._transport.call(a.address, Call(cluster, "t", 1, "a", "echo", b""), DEADLINE)
-
-
-def test_a_member_without_the_method_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(grpc_transport, "CALL", "/not/Served")
-    with (
-        open_node(None, name="a") as a,
-        open_node(None, name="old", join=a.address),
-        pytest.raises(errors.UnsupportedByMember, match=r"member old at .* Upgrade"),
-    ):
-        a.call("old", "echo", b"", timeout=DEADLINE)
 
 
 def test_a_node_without_a_network_calls_itself(node: Node) -> None:

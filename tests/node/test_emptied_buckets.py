@@ -6,7 +6,6 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import ValueTooLarge, WaitTimeout
-from crdtsync.storage.identity import Identity
 from tests.node.test_edge import NOBODY, SERVER, Site, site
 from tests.security.support import until
 
@@ -40,14 +39,6 @@ def test_their_names_are_limited_too() -> None:
         use_and_empty(node, range(16))
         with pytest.raises(ValueTooLarge, match="emptied"):
             use_and_empty(node, range(16, 17))
-
-
-def test_they_count_while_a_member_would_reject_their_names(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Identity, "features", tuple(sorted(set(Identity.features) - {"emptied_buckets"})))
-    server = site.server(buckets_max=2)
-    site.open("old", listen=NOBODY, join=SERVER, buckets_max=2)
-    with pytest.raises(ValueTooLarge, match="emptied"):
-        use_and_empty(server, range(3))
 
 
 @pytest.mark.long

@@ -8,13 +8,11 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-import crdtsync
 from crdtsync.devtools.ports import free_port
 from tests.cli.running import started
 from tests.lengths import KILLS, long_seeds
 from tests.node.test_renewals import set_ahead
 from tests.redis.wire import NULL, Error, Status, Wire
-from tests.system.integration.released import Released, unpack_release
 from tests.system.integration.waiting import until
 
 LONG = "k" * 300
@@ -248,21 +246,3 @@ def test_acknowledged_transactions_survive_kills_whole(tmp_path):
         until(lambda: len(found := totals()) == 1 and min(found) >= acknowledged, 120)
         assert min(totals()) <= min(acknowledged + KILLS, sum(client.sent for client in clients))
         assert not any(client.torn for client in clients)
-
-
-@pytest.mark.long
-def test_a_node_of_an_earlier_release_replicates_every_kind_of_key(stack, wire_to, tmp_path):
-    old = Released(unpack_release(tmp_path, "8e82e4b8"))  # 0.4.0
-    stack.callback(old.stop)
-    node = stack.enter_context(crdtsync.open(None, listen="127.0.0.1:0", join=[old.open(tmp_path / "old")]))
-    wire = wire_to(node)
-    wire.pipeline(
-        "SET s 5 EX 1000", "INCRBY s 0", "INCRBY zero 0", "HSET h n 1", "HINCRBY h n 2", ["SADD", LONG, b"\xff"]
-    )
-    until(lambda: old("node.digest()") == node.digest(), 60)
-    assert old("[node.get('h'), node.ttl('s') > 900]") == [{"n": {"lwwregister": "1", "pncounter": 2}}, True]
-    old("[node.pncounter('s').increment(), node.map('h').pncounter('n').increment()]")
-    until(lambda: wire.pipeline("GET s", "HGET h n") == [b"6", b"4"], 60)
-    for command in "ZADD z 1 a", "INCRBYFLOAT s 0.5", "SETRANGE large 2000000 x":
-        assert "Upgrade crdtsync on that member" in wire(command).text
-    old("node.close()")

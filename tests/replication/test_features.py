@@ -1,21 +1,20 @@
 """Members know each other's features, and no node is given rows that it cannot read.
 
-An old node here is this version without features, whose messages lose the fields that the first release does not know.
-tests/system/integration/test_mixed_versions.py runs the real one.
+Flags stand for a type that a later release adds. An old node here is one that does not advertise their feature.
 """
 
 from __future__ import annotations
 
-import datetime
 from typing import Any
 
 import msgspec
 import pytest
 
 from crdtsync import kernels
+from crdtsync.datatypes import features
 from crdtsync.datatypes.features import SUPPORTED
 from crdtsync.errors import UnsupportedByMember
-from crdtsync.membership.records import EXPIRED, MEMBER, MemberRecord, Roster, join_members
+from crdtsync.membership.records import EXPIRED, MEMBER, MemberRecord, Roster, join_members, missing_features
 from crdtsync.replication import messages as m
 from crdtsync.replication.cluster import compatibility
 from crdtsync.rows.values import encode
@@ -23,29 +22,27 @@ from crdtsync.storage.identity import Identity
 from tests.replication.cluster import BUCKET, SPARSE, Cluster, Node, linked
 from tests.replication.test_gossip import mesh, sent
 
-DATE = datetime.date(2024, 2, 29)
-ADDED_FIELDS = {"features": (), "features_digest": 0, "writers": {}}
+FUTURE = "future"
+LATER = tuple(sorted([*SUPPORTED, FUTURE]))
+NEW = object()  # as the value of `put`: a row of the new type
 
 
-def as_released(message: m.Message) -> m.Message:
-    fields: dict[str, Any] = {name: empty for name, empty in ADDED_FIELDS.items() if hasattr(message, name)}
-    if hasattr(message, "members"):
-        fields["members"] = tuple(msgspec.structs.replace(record, features=()) for record in message.members)
-    return msgspec.structs.replace(message, **fields)
+@pytest.fixture(autouse=True)
+def later_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(features._OF_TYPE, ord("f"), FUTURE)
+    monkeypatch.setattr(Identity, "features", LATER)
 
 
 def start_old(node: Node, **settings: object) -> Node:
-    node.send = lambda link, message: node.cluster.send(node, link, as_released(message))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Identity, "features", ())
+        patch.setattr(Identity, "features", SUPPORTED)
         node.start(**settings)
-    node.store.identity.features = ()
+    node.store.identity.features = SUPPORTED
     return node
 
 
 def upgrade(node: Node) -> None:
     node.kill()
-    del node.send
     node.start()
 
 
@@ -56,11 +53,14 @@ def join_old(cluster: Cluster, sponsor: Node) -> Node:
 
 
 def put(node: Node, key: str, value: object, bucket: str = BUCKET) -> None:
-    """Set an LWW register."""
-    row = key.encode() + b"\0l"
+    """Set an LWW register, or enable a flag."""
+    row = key.encode() + (b"\0f" if value is NEW else b"\0l")
 
     def write(txn: Any) -> None:
         current = txn.get(row)
+        if value is NEW:
+            txn.put(row, kernels.presence_add(current, *txn.next_event()))
+            return
         stamp = txn.stamp(0 if current is None else kernels.row_latest(current)[0])
         txn.put(row, kernels.latest_set(current, *txn.next_event(), stamp, encode(value)))
 
@@ -88,7 +88,7 @@ def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
 # ---- records
 
 
-def test_features_are_not_in_the_digest_and_survive_a_relay_that_drops_them() -> None:
+def test_features_are_not_in_the_digest_and_survive_a_merge_with_a_record_without_them() -> None:
     full = MemberRecord("n", 1, MEMBER, start=5, features=("ledger",))
     bare, later = MemberRecord("n", 1, MEMBER, start=5), MemberRecord("n", 1, MEMBER, start=5, revision=1)
     assert Roster({"n": full}).digest == Roster({"n": bare}).digest
@@ -96,6 +96,12 @@ def test_features_are_not_in_the_digest_and_survive_a_relay_that_drops_them() ->
     assert join_members({"n": full}, [bare]) == join_members({"n": bare}, [full]) == {"n": full}
     assert join_members({"n": full}, [later])["n"] == msgspec.structs.replace(later, features=("ledger",))
     assert join_members({"n": full}, [MemberRecord("n", 1, MEMBER, start=6)])["n"].features == ()
+
+
+def test_a_record_of_a_release_before_0_7_lacks_only_the_later_features() -> None:
+    records = [MemberRecord("first", 1, MEMBER), MemberRecord("second", 1, MEMBER, features=("ledger",))]
+    assert missing_features(records, SUPPORTED, "me") == {}
+    assert missing_features(records, LATER, "me") == {"first": {FUTURE}, "second": {FUTURE}}
 
 
 # ---- learning members' features
@@ -112,7 +118,7 @@ def test_joins_and_restarts_of_new_nodes_never_refuse_a_write(
         node.kill()
         node.start(join=(nodes[-1].address,))
     cluster.run(3.0)
-    assert all(record.features == SUPPORTED for node in nodes for record in node.store.identity.members().values())
+    assert all(record.features == LATER for node in nodes for record in node.store.identity.members().values())
     assert not any(node.engine.compatibility.steps for node in nodes)
 
 
@@ -121,7 +127,7 @@ def test_a_node_that_restarts_alone_still_knows_the_features_of_the_others() -> 
     for node in nodes:
         node.kill()
     nodes[1].start()
-    put(nodes[1], "day", DATE)
+    put(nodes[1], "day", NEW)
     assert unguarded(nodes[1])
 
 
@@ -134,12 +140,12 @@ def test_a_write_is_refused_while_a_member_is_old_also_after_a_restart() -> None
     node.kill()
     node.start()
     before = node.store.buckets.clock(BUCKET)
-    with pytest.raises(UnsupportedByMember, match=r"member 'old' cannot read a date value in key 'day'.*Upgrade"):
-        put(node, "day", [DATE])
+    with pytest.raises(UnsupportedByMember, match=r"member 'old' cannot read the type flag in key 'day'.*Upgrade"):
+        put(node, "day", NEW)
     assert node.store.buckets.clock(BUCKET) == before
     members = node.engine.status()["members"]
     assert {name: shown["missing_features"] for name, shown in members.items()} == {
-        "n0": [], "n1": [], "old": list(SUPPORTED),
+        "n0": [], "n1": [], "old": [FUTURE],
     }  # fmt: skip
 
 
@@ -167,16 +173,16 @@ def test_writes_are_accepted_once_the_old_node_is_removed(way: str) -> None:
         nodes[0].engine.evict("old", False, cluster.now)
     cluster.settle(old if old.up else nodes[0])
     cluster.until(lambda: unguarded(*nodes))
-    put(nodes[1], "day", DATE)
+    put(nodes[1], "day", NEW)
     cluster.until(lambda: cluster.equal("n0", "n1"))
 
 
-def test_features_dropped_by_an_old_relay_arrive_despite_equal_digests() -> None:
+def test_features_that_a_record_lacks_arrive_despite_equal_digests() -> None:
     cluster, (node, other) = mesh(2)
     members = node.store.identity.members()
     node.store.core.member_records = members | {"n1": msgspec.structs.replace(members["n1"], features=())}
     assert node.engine.ctx.replica.roster().digest == other.engine.ctx.replica.roster().digest
-    cluster.until(lambda: node.store.identity.members()["n1"].features == SUPPORTED, 5.0)
+    cluster.until(lambda: node.store.identity.members()["n1"].features == LATER, 5.0)
     cluster.run(3.0)
     cluster.sent.clear()
     cluster.run(3.0)
@@ -194,7 +200,7 @@ def test_features_file_that_missed_a_downgrade_is_ignored() -> None:
     nodes[0].disk.files["features"] = stale
     nodes[0].start()
     with pytest.raises(UnsupportedByMember, match="'n1'"):
-        put(nodes[0], "day", DATE)
+        put(nodes[0], "day", NEW)
 
 
 # ---- joining
@@ -223,15 +229,16 @@ def test_a_search_that_outlasts_the_request_serves_the_next_one(monkeypatch: pyt
 def test_an_old_node_is_refused_without_being_counted_until_the_rows_are_gone() -> None:
     cluster, nodes = mesh(2)
     fill(nodes[0])
-    put(nodes[0], "last", DATE)
+    put(nodes[0], "last", NEW)
     cluster.until(cluster.equal)
     cluster.sent.clear()
     old = start_old(cluster.node("old"), join=(nodes[0].address,))
     cluster.run(10.0)
-    assert "holds a date value in key 'last', which 'old' cannot read: upgrade" in refusals(old)[0]
+    assert "holds the type flag in key 'last', which 'old' cannot read: upgrade" in refusals(old)[0]
     assert not sent(cluster, m.Part) and old.store.identity.cluster() == 0
     assert unguarded(*nodes) and all("old" not in node.store.identity.members() for node in nodes)
-    put(nodes[0], "last", "2024-02-29")
+    row = b"last\0f"
+    nodes[0].store.transact(BUCKET, lambda txn: txn.put(row, kernels.presence_remove(txn.get(row), *txn.next_event())))
     cluster.until(lambda: old.engine.state == "member")
 
 
@@ -240,7 +247,7 @@ def test_an_evicted_old_node_cannot_resync_before_it_is_upgraded() -> None:
     old = join_old(cluster, node)
     old.kill()
     node.engine.evict("old", True, cluster.now)
-    put(node, "day", DATE)
+    put(node, "day", NEW)
     start_old(old)
     cluster.run(10.0)
     assert old.engine.state == "starting_over" and "cannot read" in refusals(old)[-1]
@@ -258,11 +265,11 @@ def test_a_private_store_with_new_rows_joins_only_after_the_upgrade(sponsor: str
     private = cluster.node("private")
     private.start()
     fill(private)
-    put(private, "last", DATE)
+    put(private, "last", NEW)
     private.engine.join([cluster.nodes[sponsor].address], cluster.now)
     cluster.settle(private)
     cluster.run(5.0)
-    assert "'old'" in refusals(private)[0] and "cannot read a date value in key 'last'" in refusals(private)[0]
+    assert "'old'" in refusals(private)[0] and "cannot read the type flag in key 'last'" in refusals(private)[0]
     assert private.store.identity.cluster() == 0 and "private" not in node.store.identity.members()
     old.stays = True
     upgrade(old)
@@ -280,7 +287,7 @@ def test_a_joiner_that_was_admitted_before_the_rows_arrived_is_refused_and_expir
     cluster.lose = lambda sender, receiver, message: sender == "old" and isinstance(message, m.Pull)
     old = start_old(cluster.node("old"), join=(sponsor.address,))
     cluster.until(lambda: not unguarded(sponsor))
-    put(writer, "day", DATE)
+    put(writer, "day", NEW)
     cluster.heal()
     cluster.until(lambda: cluster.equal("n0", "n1"))
     cluster.lose = lambda sender, receiver, message: False
@@ -296,7 +303,7 @@ def test_a_downgraded_member_is_sent_only_the_buckets_that_it_can_read(transfer_
     cluster, (node, member) = mesh(2, transfer_bytes_max=transfer_bytes_max)
     member.kill()
     fill(node)
-    put(node, "last", DATE)
+    put(node, "last", NEW)
     start_old(member)
     cluster.run(1.0)
     put(member, "own", 1)

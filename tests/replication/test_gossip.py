@@ -7,7 +7,6 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
-from crdtsync.membership.records import Roster
 from crdtsync.replication import messages as m
 from crdtsync.replication.links.heartbeat import FULL_EVERY
 from crdtsync.replication.sync.gossip import SMALL, TINY_WINDOW
@@ -213,15 +212,6 @@ def test_member_list_is_omitted_for_a_peer_that_has_the_same() -> None:
     cluster.sent.clear()
     cluster.run(2.0)
     assert announced(cluster) and not any(announce.members for announce in announced(cluster))
-
-
-@pytest.mark.long
-def test_peer_without_digests_is_always_sent_the_member_list(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An older version has no digests, so it needs the member list with every version vector."""
-    monkeypatch.setattr(Roster, "digest", 0)
-    cluster, _ = mesh(3)
-    cluster.run(2.0)
-    assert announced(cluster) and all(len(announce.members) == 3 for announce in announced(cluster))
 
 
 def test_vector_with_an_unknown_list_digest_counts_only_once_the_list_arrives() -> None:

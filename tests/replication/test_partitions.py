@@ -5,12 +5,11 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from crdtsync.errors import MembershipMisuse, QuorumMissing, UnsupportedByMember
+from crdtsync.errors import MembershipMisuse, QuorumMissing
 from crdtsync.membership.placement import intersection, matches, normalized, subsumes
 from crdtsync.replication.peers import Link
-from crdtsync.storage.identity import Identity
 
-from .placed import contents, hold, join, leave, placed, restart, settle
+from .placed import contents, hold, leave, placed, restart, settle
 
 P0, P1 = "~partition-default-0", "~partition-default-1"
 X = ["s/x"]
@@ -49,25 +48,6 @@ def test_a_changed_setting_keeps_the_partitions_that_it_did_not_add():
     settle(cluster)
     restart(a, buckets=("stock",))
     cluster.until(lambda: a.engine.placement().patterns("a") == ("stock", P0))
-
-
-def test_partitions_and_a_version_without_them_exclude_each_other(monkeypatch):
-    cluster, (a,) = placed(a=None)
-    with monkeypatch.context() as patch:
-        patch.setattr(Identity, "features", older := tuple(f for f in Identity.features if f != "partitions"))
-        old = join(cluster, "old", None, a)
-        old.store.identity.features = older
-    with pytest.raises(UnsupportedByMember, match="cannot hold partitions"):
-        hold(a, ["*", P0])
-    worker = cluster.node("a~worker-2", buckets=("catalog",), join=(a.address,))
-    worker.start()
-    cluster.until(lambda: worker.engine.ctx.counters["refused_by_peer_features"])
-    worker.kill()
-
-    old.kill()
-    a.engine.evict("old", True, cluster.now)
-    hold(a, ["*", P0])
-    assert "does not support" in a.engine.handshake.placement_refusal("old", older).text
 
 
 @pytest.mark.long

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from crdtsync.errors import DiskFull, LastHolder, MembershipMisuse, UnsupportedByMember
+from crdtsync.errors import DiskFull, LastHolder, MembershipMisuse
 from crdtsync.membership.records import LEFT, Holding, MemberRecord
-from crdtsync.storage.identity import Identity
 
 from .cluster import Cluster
 from .placed import contents, hold, isolate, placed, report, restart, settle
@@ -16,14 +15,6 @@ X = ["s/x"]
 
 def patterns(node):
     return node.engine.placement().patterns(node.name)
-
-
-def start_old(monkeypatch, node, **settings):
-    """Start a node that advertises no features, like the first release."""
-    with monkeypatch.context() as patch:
-        patch.setattr(Identity, "features", ())
-        node.start(**settings)
-        node.store.identity.features = ()
 
 
 def refusals(node):
@@ -131,31 +122,3 @@ def test_patterns_that_would_overfill_the_member_list_are_refused():
     c = cluster.node("c", buckets=many, join=(a.address,))
     c.start()
     cluster.until(lambda: any("member list too large" in text for text in refusals(c)))
-
-
-def test_narrowing_waits_until_every_member_supports_it(monkeypatch):
-    cluster, (a,) = placed(a=None)
-    old = cluster.node("old", join=(a.address,))
-    start_old(monkeypatch, old)
-    settle(cluster)
-    with pytest.raises(UnsupportedByMember, match="version of 'old'"):
-        hold(a, ["x"])
-    for seed in (a, old):
-        joiner = cluster.node(f"through-{seed.name}", buckets=("x",), join=(seed.address,))
-        joiner.start()
-        cluster.until(lambda joiner=joiner: any("must hold every bucket" in text for text in refusals(joiner)))
-        joiner.kill()
-    restart(a, buckets=("x",))
-    cluster.until(lambda: "version of 'old'" in report(a)["setting_problem"])
-    assert a.engine.access("y") == "held" and set(a.store.identity.members()) == {"a", "old"}
-    restart(old)
-    cluster.until(lambda: a.engine.access("y") == "absent")
-
-
-def test_a_version_without_placement_cannot_join_a_cluster_that_uses_it(monkeypatch):
-    cluster, (a, _) = placed(a=None, b=["x"])
-    old = cluster.node("old", join=(a.address,))
-    start_old(monkeypatch, old)
-    cluster.until(lambda: any("upgrade crdtsync" in text for text in refusals(old)))
-    cluster.run(3)
-    assert old.engine.state == "joining" and "old" not in a.store.identity.members()

@@ -12,7 +12,6 @@ from crdtsync.replication import retirement
 from crdtsync.rows.txn import remove_below
 from tests.replication import test_gossip
 from tests.replication.cluster import BUCKET, SPARSE, Cluster, Node
-from tests.replication.test_features import join_old, upgrade
 from tests.replication.test_gossip import sent
 
 COUNTER = b"hits\0p"
@@ -189,17 +188,6 @@ def test_an_old_copy_resyncs_and_a_joiner_gets_the_folded_counter() -> None:
     cluster.node("new").start(join=(a.address,))
     cluster.until(lambda: folded(cluster, 4))
     assert any(details.get("state") == "starting_over" for _, details in copy.events)
-
-
-def test_a_member_without_the_feature_blocks_it_until_its_upgrade() -> None:
-    cluster, (a, b) = mesh(2, retire_after=4)
-    old = join_old(cluster, a)
-    count(b, 4)
-    cluster.run(2 * retirement.QUIET)
-    assert not markers(a) and counter(old) == (4, 4)
-    assert a.engine.status()["retirement"]["blocked_by"] == ["old"]
-    upgrade(old)
-    cluster.until(lambda: folded(cluster, 4))
 
 
 def test_actors_of_non_members_are_retired_once_quiet_and_not_in_use() -> None:

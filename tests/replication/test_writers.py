@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
 from crdtsync.replication import messages as m
@@ -79,25 +78,6 @@ def test_names_survive_a_kill_right_after_the_first_write() -> None:
     node.kill()
     node.start()
     assert names(node) == ["n0", "n1"]
-
-
-def test_an_actor_that_only_an_older_version_relayed_has_no_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster, (relay, writer, reader) = mesh(3)
-    reader.kill()
-    writer.add("k", "relayed")
-    cluster.until(cluster.equal)
-    writer.kill()
-    relay.kill()
-    relay.start()
-
-    def send(link: int, message: m.Message) -> bool:
-        plain = msgspec.structs.replace(message, writers={}) if isinstance(message, m.Part) else message
-        return cluster.send(relay, link, plain)
-
-    monkeypatch.setattr(relay, "send", send)
-    reader.start(join=(relay.address,))
-    cluster.until(cluster.equal)
-    assert names(reader) == [None, "n0"]
 
 
 def test_corrupt_names_file_loses_only_the_names() -> None:

@@ -257,27 +257,6 @@ def test_the_bytes_of_a_value_are_fixed(value: Any, expected: str) -> None:
     assert values.encode(value).hex() == expected
 
 
-def features(value: Any) -> set[str]:
-    own = {f"value.{type(value).__name__}"} & values.FEATURES
-    if isinstance(value, dict):
-        value = list(value.values())
-    return own.union(*map(features, value)) if isinstance(value, list | tuple | set | frozenset) else own
-
-
-@settings(max_examples=cases(300))
-@given(anything)
-def test_features_are_those_of_the_types_in_a_value(value: Any) -> None:
-    assert values.features_of(values.encode(value)) == features(value)
-
-
-def test_features_are_found_at_any_size_and_not_in_lookalike_bytes() -> None:
-    assert values.features_of(values.encode([values.encode(date.min), 0xD607])) == set()
-    for size in (0, 1, 9, 300, 30_000):
-        assert values.features_of(values.encode([set(range(size))])) == {"value.set"}
-    everything = [{(date.min, frozenset({time(1)}))}, timedelta(1)]
-    assert values.features_of(values.encode(everything)) == values.FEATURES
-
-
 def test_depth_is_bounded_and_a_cycle_is_too_deep() -> None:
     def nest(depth: int) -> list[Any]:
         value: list[Any] = []

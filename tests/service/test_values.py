@@ -9,7 +9,7 @@ from hypothesis import given, settings
 
 from crdtsync.client.core.decode import plain
 from crdtsync.errors import InvalidValue
-from crdtsync.rows.values import encode, features_of
+from crdtsync.rows.values import encode
 from crdtsync.service.values import Limits, from_payload, make_value, read_value
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.lengths import cases
@@ -26,8 +26,7 @@ def test_every_value_survives_the_wire(value: Any) -> None:
     assert LIMITS.payload(message, "argument") == payload
     assert LIMITS.payload(from_payload(payload), "argument") == payload
     assert LIMITS.payload(pb.Value(packed=payload), "argument") == payload
-    # The client asks for packed values, and also reads the kinds that every version has.
-    assert encode(plain(pb.Value(packed=payload) if features_of(payload) else message)) == payload
+    assert encode(plain(pb.Value(packed=payload))) == payload  # the client asks for packed values
     nested = pb.Value(list=pb.Values(values=[pb.Value(packed=payload)]))
     assert Limits(17, 1 << 20).payload(nested, "argument") == encode([value], 17)
 

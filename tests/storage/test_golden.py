@@ -60,7 +60,7 @@ def test_golden_stores_open(source: Path, tmp_path: Path) -> None:
 @needs("old releases")
 def test_the_first_release_refuses_this_format_and_leaves_it_intact(tmp_path: Path) -> None:
     (tmp_path / "release").mkdir()
-    path, released = unpacked(GOLDEN, tmp_path), Released(unpack_release(tmp_path / "release"))
+    path, released = unpacked(GOLDEN, tmp_path), Released(unpack_release(tmp_path / "release", "0.1.0"))
     try:
         for _ in ("after a crash", "after a clean close"):
             with pytest.raises(ReleasedError, match="UnsupportedFormat"):

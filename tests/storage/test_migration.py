@@ -148,7 +148,7 @@ def test_check_leaves_an_earlier_format_as_it_is(tmp_path: Path) -> None:
 def test_the_first_release_refuses_a_partly_converted_store(tmp_path: Path) -> None:
     (tmp_path / "release").mkdir()
     source = next(path for path in EARLIER if path.name == "storage-v1.4")
-    path, released = unpacked(source, tmp_path), Released(unpack_release(tmp_path / "release"))
+    path, released = unpacked(source, tmp_path), Released(unpack_release(tmp_path / "release", "0.1.0"))
     assert open_until(path, 1)
     try:
         with pytest.raises(ReleasedError, match="UnsupportedFormat"):
@@ -174,7 +174,7 @@ READ = """{
 @needs("old releases")
 def test_a_store_that_the_first_release_left_unclosed_keeps_every_value(tmp_path: Path) -> None:
     (tmp_path / "release").mkdir()
-    released, fill = Released(unpack_release(tmp_path / "release")), " ".join(FILL.split())
+    released, fill = Released(unpack_release(tmp_path / "release", "0.1.0")), " ".join(FILL.split())
     try:
         released.open(tmp_path / "s")
         released(fill)

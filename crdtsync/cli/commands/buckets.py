@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 import click
 
 from crdtsync.cli.options import Function, Remote, operator_options, wait_option
 from crdtsync.cli.output import say
 from crdtsync.daemon.escape import safe
-from crdtsync.errors import BucketNotHeld, LastHolder, NotOffered, WaitTimeout
+from crdtsync.errors import BucketNotHeld, LastHolder, WaitTimeout
 
 POLL_INTERVAL = 0.2  # seconds between status calls while a change is in progress
 REPORT_INTERVAL = 2.0  # seconds between progress lines
@@ -40,7 +39,7 @@ def show(remote: Remote) -> None:
 
     with remote.operator() as operator:
         status = operator.status()
-    remote.printer.one(_placement(status), list(overview(status)))
+    remote.printer.one(status["placement"], list(overview(status)))
 
 
 @command.command("add")
@@ -69,18 +68,11 @@ def set_(remote: Remote, patterns: Sequence[str], force: bool, wait: float) -> N
     _change(remote, patterns, ("*",), force, wait)
 
 
-def _placement(status: Mapping[str, Any]) -> dict[str, Any]:
-    if "placement" not in status:
-        raise NotOffered("The node runs a version that holds every bucket.", hint="Upgrade it.")
-    return dict(status["placement"])
-
-
 def _change(remote: Remote, add: Sequence[str], drop: Sequence[str], force: bool, wait: float) -> None:
     """Start a change, and report its progress until it is complete. Raises WaitTimeout."""
     from crdtsync.cli.placement_report import progress
 
     with remote.operator() as operator:
-        _placement(operator.status())
         wanted = operator.change_buckets(add, drop, force)
         deadline, report_at = time.monotonic() + wait, time.monotonic() + REPORT_INTERVAL / 2
         while doing := progress(status := operator.status()):

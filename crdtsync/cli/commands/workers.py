@@ -34,7 +34,7 @@ def command(remote: Remote, count: int | None, wait: float) -> None:
     """
     with remote.operator() as operator:
         status = operator.status()
-        if not status.get("workers"):
+        if not status["workers"]:
             hint = "Start it with --hub FILE, and give an entity `partitions` in that file."
             raise NotOffered(f"{status['node']} runs no hub with partitions, so it has no workers.", hint=hint)
         if count is not None:

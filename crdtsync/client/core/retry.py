@@ -40,6 +40,7 @@ from crdtsync.errors import (
     InvalidToken,
     MembershipMisuse,
     Misuse,
+    NotOffered,
     OtherInstance,
     OutcomeUnknown,
     TokenLost,
@@ -50,6 +51,7 @@ from crdtsync.rows import request_ids
 from crdtsync.security.hello import is_handshake_failure
 from crdtsync.support.clock import monotonic
 from crdtsync.transport.pb import data_pb2 as pb
+from crdtsync.version import OLDEST_PEER, is_before
 
 TLS_PROBLEMS = (
     "needs_tls", "plaintext", "wrong_ca", "expired", "wrong_name", "wrong_role", "no_certificate", "refused_ours",
@@ -254,6 +256,9 @@ class Caller:
         """Identify the node with a Describe call."""
         answer = yield from self._describe(node, min(attempts.left(self.now()), self.config.connect_timeout))
         described = self.read(pb.DescribeResponse, answer)
+        if is_before(described.version, OLDEST_PEER):
+            text = f"{described.node} at {node.address} runs crdtsync {described.version}, too old for this client."
+            raise CallFailed(text, NotOffered(text, hint="Stop that node's process, and start it with this version."))
         if described.cluster and self.cluster and described.cluster != self.cluster:
             text = f"{described.node} at {node.address} belongs to another cluster than the nodes used so far."
             raise CallFailed(text, ClusterMismatch(text, hint="List only nodes of one cluster."))

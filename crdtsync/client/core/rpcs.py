@@ -21,7 +21,6 @@ from crdtsync.errors import (
     CrdtsyncError,
     Denied,
     InvalidToken,
-    NotOffered,
     ValueTooLarge,
     WaitTimeout,
 )
@@ -233,9 +232,6 @@ def page(
     ).SerializeToString()
     _, answers, complete = yield from caller.make(Call("Scan", request, bucket=bucket, pages=True))
     responses = [caller.read(pb.ScanResponse, answer) for answer in answers]
-    if within != ALL_KEYS and not all(response.ranged for response in responses):
-        error = NotOffered("The node's version has no start, stop or reverse for listings.", hint="Upgrade the node.")
-        raise caller.counters.refused(error)
     received = [item for response in responses for item in response.items]
     decode: Callable[[pb.Item], str | Item] = _key_of if keys_only else item_of
     if caller.session.mode == "reads":

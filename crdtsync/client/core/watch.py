@@ -12,7 +12,6 @@ from crdtsync.errors import (
     BucketNotHeld,
     CrdtsyncError,
     DeadlineExceeded,
-    NotOffered,
     OtherInstance,
     Unreachable,
     WaitTimeout,
@@ -58,9 +57,6 @@ class WatchState:
     def decode(self, response: bytes, instance: Instance) -> list[Change]:
         """Decode the changes of a response. Only the last one gets the new resume token. Raises BadFrame."""
         message = self._caller.read(pb.WatchResponse, response)
-        if self._records and any(change.place.path for change in message.changes):
-            error = NotOffered("The node sends fields instead of records.", hint="Upgrade it, or pass records=False.")
-            raise self._caller.counters.refused(error)
         self._failures = 0
         before, self.token = self.token, message.token or self.token
         if self._caller.session.mode == "reads":

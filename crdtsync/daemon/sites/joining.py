@@ -16,11 +16,11 @@ from crdtsync.daemon.sites.directory import Membership
 from crdtsync.daemon.sites.messages import ADOPTION_SECONDS, Offer, Refusal, Request
 from crdtsync.errors import ConfigError, InvitationRefused
 from crdtsync.hub.schema.setup.site_admission import STILL_VALID
-from crdtsync.hub.schema.setup.site_contents import Contents
 from crdtsync.hub.schema.setup.site_database import SiteDatabase, check_database, describe_database, server_has_series
 from crdtsync.security.invitations import Token, new_key, signing_request
 from crdtsync.storage.directory import TABLE, check_marker
 from crdtsync.transport.enrolment import call_office
+from crdtsync.version import OLDEST_PEER
 
 NEW_DIRECTORY = "A site joins with a new directory. To start this one as it is, leave the invitation out."
 
@@ -61,7 +61,7 @@ def join(
         request.contents = describe_database(files.hub_config(site, url), offer.shared, offer.renames)
         offer = _ask(token, request, config)
         site = replace(site, system=offer.system, needs_review=offer.arrival == "with rows")
-        _check_database(site, url, request.contents, offer)
+        _check_database(site, url, offer)
 
     files.write(directory, {} if has_key else {files.KEY: key}, replaces=False)
     offer = _ask(token, replace(request, accepts=True), config)
@@ -70,10 +70,10 @@ def join(
     return site, offer
 
 
-def _check_database(site: Membership, url: str, contents: Contents, offer: Offer) -> None:
-    if offer.arrival is None and contents.has_own_rows:
+def _check_database(site: Membership, url: str, offer: Offer) -> None:
+    if offer.arrival is None:  # it has ignored the contents, and would take the site's rows without a review
         raise InvitationRefused(
-            "This database has rows, and the office's release takes only a site with an empty one.",
+            f"The office runs a release before {OLDEST_PEER}, which is too old for this site.",
             hint=f"Upgrade the office, and repeat this command. {STILL_VALID}",
         )
     if offer.arrival != "returning":  # such a one may have migrations to catch up on

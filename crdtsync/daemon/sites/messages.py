@@ -36,6 +36,6 @@ class Offer(Struct, tag=True):
     is_known: bool  # the site has accepted with this key before
     authorities: bytes  # the office's tls_ca
     certificate: str = ""  # once it accepts
-    arrival: Arrival | None = None  # if the request has had contents.  Release 0.6.0 ignores those
+    arrival: Arrival | None = None  # if the request has had contents
     renames: list[Naming] = []  # in the office's database whose tables the site gets
     notes: list[str] = []  # for the person who starts the site

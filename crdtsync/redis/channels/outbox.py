@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from crdtsync.config import MIB
-from crdtsync.errors import CrdtsyncError, NotOffered, UnsupportedByMember
+from crdtsync.errors import CrdtsyncError, NotOffered
 from crdtsync.redis.limits import RELAYED_BYTES_MAX
 
 log = logging.getLogger("crdtsync.redis")
@@ -99,7 +99,7 @@ class Outbox:
         with self._changed:
             items += self._items
             self._items.clear()
-            self._size, self._is_failing = 0, not isinstance(error, NotOffered | UnsupportedByMember)
+            self._size, self._is_failing = 0, not isinstance(error, NotOffered)
         if self._is_failing:  # otherwise the member has no listener, and so no subscriber
             self._note_dropped(sum(item.message is not None for item in items), error.message)
         for item in items:

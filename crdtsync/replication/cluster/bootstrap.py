@@ -19,16 +19,11 @@ import msgspec
 
 from crdtsync.errors import BadRecord
 from crdtsync.membership.placement import (
-    FEATURE,
-    PARTITIONS_FEATURE,
     RESERVED,
     Placement,
     by_priority,
-    partitions_unsupported,
-    uses_partitions,
 )
 from crdtsync.membership.records import (
-    EVERYTHING,
     EVICTED,
     EXPIRED,
     JOINING,
@@ -186,16 +181,10 @@ class Bootstrap:
         self._last_resort(bool(eligible))
 
     def _ask(self, link: Link, peer: Peer) -> None:
-        ctx, wanted = self.ctx, self.wanted()
-        if wanted is not None and wanted.wanted != EVERYTHING and FEATURE in peer.lacks:
-            text = f"{ctx.store.node!r} must hold every bucket, because the version of {peer.node!r} requires that"
-            self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
-        elif wanted is not None and PARTITIONS_FEATURE in peer.lacks and uses_partitions(ctx.store.node, wanted.wanted):
-            text = partitions_unsupported(ctx.store.node, [peer.node])
-            self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
-        elif not self._keeps_rows() or self.compatibility.may_bring_rows(link, peer):
+        ctx = self.ctx
+        if not self._keeps_rows() or self.compatibility.may_bring_rows(link, peer):
             self.asked, self.asked_at = peer.node, ctx.now
-            ctx.send(link, JoinRequest(node=ctx.store.node, address=ctx.address, holding=wanted))
+            ctx.send(link, JoinRequest(node=ctx.store.node, address=ctx.address, holding=self.wanted()))
 
     def _keeps_rows(self) -> bool:
         """Return whether this node brings its rows into the cluster, instead of replacing them with the sponsor's."""

@@ -39,8 +39,8 @@ WITHHOLD = 30.0  # seconds before a bucket is offered again to a member that cou
 class Search:
     """An incremental search of all buckets for a row that needs one of the given features."""
 
-    def __init__(self, store: ReplicaStore, features: frozenset[str], value_max: int, now: float) -> None:
-        self._store, self._features, self._value_max, self._began = store, features, value_max, now
+    def __init__(self, store: ReplicaStore, features: frozenset[str], now: float) -> None:
+        self._store, self._features, self._began = store, features, now
         self._buckets, self._after = store.buckets.names(), b""
         self.need: FeatureNeed | None = None
         self.expires = NEVER
@@ -55,7 +55,7 @@ class Search:
         left = STEP_BYTES
         while self._buckets and self.need is None and left > 0:
             rows, self._after = self._store.deltas.scan(self._buckets[-1], self._after, left)
-            self.need = first_packed_need(rows, self._features, self._value_max)
+            self.need = first_packed_need(rows, self._features)
             if self._after:
                 break
             self._buckets.pop()
@@ -96,7 +96,6 @@ class Compatibility:
         """
         store = self.ctx.store
         listed = sponsor.last_announce.members if sponsor.last_announce is not None else ()
-        # The sponsor comes first: if it is an older version, it lists no features for the others either.
         gaps = FeatureGaps(
             {sponsor.node: sponsor.lacks} | missing_features(listed, store.identity.features, store.node)
         )
@@ -113,7 +112,7 @@ class Compatibility:
         ctx = self.ctx
         if link.withheld.get(bucket, ctx.now) > ctx.now:
             return True
-        need = first_packed_need(rows, peer.lacks, ctx.settings.cluster.value_bytes_max)
+        need = first_packed_need(rows, peer.lacks)
         if need is None:
             return False
         if peer.state != states.MEMBER and not ctx.is_member(peer.node):
@@ -126,7 +125,6 @@ class Compatibility:
         return True
 
     def _refuse_joiner(self, link: Link, peer: Peer, need: FeatureNeed) -> None:
-        # The advice is in the text: the first release shows no hint in its JoinError.
         text = f"the cluster holds {need.describe()}, which {peer.node!r} cannot read: upgrade crdtsync on it"
         self.handshake.refuse(link, CODE, text)
         record = self.ctx.record(peer.node)
@@ -137,8 +135,7 @@ class Compatibility:
         """Return the finished search for these features, or None while it is running or waiting for a slot."""
         self.searches = {key: search for key, search in self.searches.items() if search.expires > self.ctx.now}
         if features not in self.searches and len(self.searches) < SEARCHES_MAX:
-            value_max = self.ctx.settings.cluster.value_bytes_max
-            self.searches[features] = Search(self.ctx.store, features, value_max, self.ctx.now)
+            self.searches[features] = Search(self.ctx.store, features, self.ctx.now)
             self._step(features)
         search = self.searches.get(features)
         return search if search is not None and search.done else None

@@ -20,14 +20,11 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.errors import LastHolder, MembershipMisuse, Misuse, UnsupportedByMember
+from crdtsync.errors import LastHolder, MembershipMisuse, Misuse
 from crdtsync.membership.placement import (
     ABSENT,
-    FEATURE,
     FULL,
     LOADING,
-    PARTITION,
-    PARTITIONS_FEATURE,
     RESERVED,
     TOO_MANY,
     access_of,
@@ -38,10 +35,9 @@ from crdtsync.membership.placement import (
     matches,
     normalized,
     partition_patterns,
-    partitions_unsupported,
     subsumes,
 )
-from crdtsync.membership.records import EVERYTHING, Holding, Patterns, missing_features
+from crdtsync.membership.records import EVERYTHING, Holding, Patterns
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.loading import Loader
 from crdtsync.replication.cluster.membership import Membership
@@ -88,8 +84,6 @@ class Holdings:
         if self.ctx.state == states.MEMBER and self.ctx.me() is not None:
             ctx, wanted = self.ctx, self._holding().wanted
             added = [*(self._setting or ()), *self._unnamed_partitions()]
-            if self._lacking_partitions():
-                added = [pattern for pattern in added if not pattern.startswith(PARTITION)]
             wider = normalized([*wanted, *added])  # narrowing waits for a current member list
             if wider != wanted and ctx.replica.placement().fits(ctx.store.node, wider, ctx.settings.message_bytes_max):
                 self._publish(wanted=wider)
@@ -121,11 +115,6 @@ class Holdings:
         """Return a new setting with the partitions in `wanted`. RULE: it removes only those that the last one added."""
         before = self._saved.get("setting", ())
         return normalized([*setting, *(pattern for pattern in partition_patterns(wanted) if pattern not in before)])
-
-    def _lacking_partitions(self) -> list[str]:
-        """Return the members whose version would take `*` to match partitions."""
-        store = self.ctx.store
-        return list(missing_features(store.identity.members().values(), (PARTITIONS_FEATURE,), store.node))
 
     def _others(self) -> dict[str, Holding]:
         return self.ctx.replica.placement().others(self.ctx.store.node)
@@ -161,7 +150,7 @@ class Holdings:
         ctx, wanted = self.ctx, check_patterns(patterns)
         if ctx.state != states.MEMBER:
             raise MembershipMisuse(f"{ctx.store.node} is {ctx.state} and cannot change its buckets.")
-        self._check_supported(wanted)
+        self._check_fits(wanted)
         if ctx.me() is not None:
             self._change(wanted, force)
             return
@@ -185,14 +174,7 @@ class Holdings:
             self.ctx.store.holdings.save_patterns(saved)
         self._saved, self._setting, self.problem = saved, None, ""
 
-    def _check_supported(self, wanted: Patterns) -> None:
-        old = missing_features(self.ctx.store.identity.members().values(), (FEATURE,), self.ctx.store.node)
-        if old and wanted != EVERYTHING:
-            text = f"{self.ctx.store.node} must hold every bucket, because the version of {listing(old)} requires that."
-            raise UnsupportedByMember(text, hint="Upgrade crdtsync on every member first.")
-        if partition_patterns(wanted) and (older := self._lacking_partitions()):
-            text = f"{partitions_unsupported(self.ctx.store.node, older)}."
-            raise UnsupportedByMember(text, hint="Upgrade crdtsync on every member first.")
+    def _check_fits(self, wanted: Patterns) -> None:
         if not self.ctx.replica.placement().fits(self.ctx.store.node, wanted, self.ctx.settings.message_bytes_max):
             raise MembershipMisuse(f"The buckets cannot be changed: {TOO_MANY}.", hint='Use "prefix*" patterns.')
 
@@ -309,11 +291,11 @@ class Holdings:
             return
         setting = self._with_partitions(setting, self._holding().wanted)
         try:
-            self._check_supported(setting)
+            self._check_fits(setting)
             with ctx.store.lock:
                 kept = self._last_held(setting)
                 self._change(normalized([*setting, *kept]), force=False)
-        except (Misuse, UnsupportedByMember) as error:
+        except Misuse as error:
             if self.problem != error.message:
                 log.error("%s: the buckets setting is not applied yet: %s", ctx.store.node, error.message)
             self.problem = error.message

@@ -17,18 +17,14 @@ import msgspec
 from crdtsync.clocks.vector import covers
 from crdtsync.errors import BadRecord, MembershipMisuse
 from crdtsync.membership.placement import (
-    FEATURE,
     FULL,
     HELD,
-    PARTITIONS_FEATURE,
     RESERVED,
     TOO_MANY,
     access_of,
     intersection,
     is_full,
     listing,
-    partitions_unsupported,
-    uses_partitions,
 )
 from crdtsync.membership.records import (
     EVICTED,
@@ -39,7 +35,6 @@ from crdtsync.membership.records import (
     Holding,
     MemberRecord,
     counted,
-    missing_features,
 )
 from crdtsync.membership.votes import binding, with_ballot
 from crdtsync.membership.workers import workers_of
@@ -316,22 +311,7 @@ class Membership:
         ctx.send(link, accept)
 
     def _placement_admits(self, link: Link, peer: Peer, request: JoinRequest) -> bool:
-        """Refuse a joiner whose patterns do not fit, or if it or a member needs every node to hold everything."""
-        store = self.ctx.store
-        if refusal := self.handshake.placement_refusal(peer.node, peer.features):
-            self.handshake.refuse(link, *refusal)
-            return False
-        old = missing_features(store.identity.members().values(), (FEATURE,), peer.node).keys() - {store.node}
-        if old and request.holding is not None and request.holding.wanted != FULL.wanted:
-            text = f"{peer.node!r} must hold every bucket, because the version of {listing(sorted(old))} requires that"
-            self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
-            return False
-        records = store.identity.members().values()
-        older = missing_features(records, (PARTITIONS_FEATURE,), peer.node).keys() - {store.node}
-        if older and uses_partitions(peer.node, (request.holding or FULL).wanted):
-            text = partitions_unsupported(peer.node, sorted(older))
-            self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
-            return False
+        """Refuse a joiner whose patterns do not fit."""
         placement, frame_bytes = self.ctx.replica.placement(), self.ctx.settings.message_bytes_max
         if request.holding is not None and not placement.fits(peer.node, request.holding.wanted, frame_bytes):
             self.handshake.refuse(link, "busy", TOO_MANY, 'Use "prefix*" patterns.')

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
-from crdtsync.membership.placement import ABSENT, FEATURE, FULL, HELD, LOADING, access_of
+from crdtsync.membership.placement import ABSENT, FULL, HELD, LOADING, access_of
 from crdtsync.membership.records import MEMBER, Holding, MemberRecord
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.membership import Membership
@@ -60,7 +60,7 @@ class Queries:
         self.round = self.round or ctx.next_transfer()
         for node in nodes:
             peer = ctx.peers.get(node)
-            if peer is None or peer.link is None or FEATURE in peer.lacks or peer.state != states.MEMBER:
+            if peer is None or peer.link is None or peer.state != states.MEMBER:
                 continue
             if ctx.now >= self._asked_at.get(node, float("-inf")) + ASK_AGAIN:
                 self._asked_at[node] = ctx.now

@@ -2,11 +2,11 @@
 
 A Refuse names the failed check by a stable code:
 
-    protocol, kinds, settings   the nodes are incompatible
+    protocol                    one of the nodes runs a release that is too old for the other
+    kinds, settings             the nodes are incompatible
     cluster                     they belong to different clusters
     identity                    the certificate belongs to another node
     role                        the server does not know the certificate's role, or the certificate acts as a member
-    edges                       the server, or another member, runs a version without edge nodes
     name_taken                  a member has this name, or a later incarnation of the device is linked
     busy                        the server cannot take the device now
 """
@@ -20,12 +20,11 @@ import msgspec
 from crdtsync.config import Config
 from crdtsync.membership.leases import LEASE_DEFAULT
 from crdtsync.membership.placement import normalized
-from crdtsync.membership.records import EVERYTHING, MEMBER, MemberRecord, Patterns, missing_features
+from crdtsync.membership.records import EVERYTHING, MEMBER, MemberRecord, Patterns
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import Context
-from crdtsync.replication.edge.rules import FEATURE
-from crdtsync.replication.links.handshake import KINDS, Refusal
-from crdtsync.replication.messages import PROTOCOL_MAX, PROTOCOL_MIN, Hello
+from crdtsync.replication.links.handshake import KINDS, Refusal, check_release
+from crdtsync.replication.messages import Hello
 from crdtsync.replication.peers import Link
 from crdtsync.replication.validate import BUCKET_BYTES_MAX
 
@@ -75,8 +74,8 @@ def check_peer(ctx: Context, link: Link, hello: Hello, follows: bool = False) ->
         text = f"the certificate is for node {link.node!r}, but the node calls itself {hello.node!r}"
         return Refusal("identity", text, "Give every node the certificate that was made for it.")
     me, them = ctx.store.node, hello.node
-    if hello.protocol_max < PROTOCOL_MIN or hello.protocol_min > PROTOCOL_MAX:
-        return Refusal("protocol", f"{me} speaks protocol {PROTOCOL_MIN} to {PROTOCOL_MAX}", "Upgrade the older one.")
+    if refusal := check_release(me, hello):
+        return refusal
     if set(hello.kinds) != set(KINDS):
         return Refusal("kinds", f"{me} holds rows of the kinds {KINDS}", "Run one version of crdtsync on both.")
     for name, value in sorted(msgspec.structs.asdict(ctx.settings.cluster).items()):
@@ -93,9 +92,8 @@ def check_peer(ctx: Context, link: Link, hello: Hello, follows: bool = False) ->
 def check_server(ctx: Context, link: Link, hello: Hello, follows: bool) -> Refusal | None:
     """Return why a device must not use the node that sent this Hello. For `follows`, see `succession`."""
     own = next((record for record in hello.members if record.node == hello.node), None)
-    if FEATURE not in hello.features or hello.edge is not None:
-        return Refusal("edges", f"{hello.node} does not support edge nodes", "Upgrade crdtsync on every member.")
-    if hello.state != states.MEMBER or (own is not None and ctx.is_out(hello.node, own.epoch) and not follows):
+    is_out = own is not None and ctx.is_out(hello.node, own.epoch) and not follows
+    if hello.state != states.MEMBER or hello.edge is not None or is_out:
         return Refusal("busy", f"{hello.node} is not a member of its cluster at the moment")
     return check_peer(ctx, link, hello, follows)
 
@@ -104,10 +102,6 @@ def check_serving(ctx: Context) -> Refusal | None:
     """Return why a server cannot have devices now."""
     if ctx.state != states.MEMBER or ctx.may_found():
         return Refusal("busy", f"{ctx.store.node} is {ctx.state}", "Try another server.")
-    old = missing_features(ctx.store.identity.members().values(), (FEATURE,), ctx.store.node)
-    if old:
-        text = f"the member {next(iter(old))!r} does not support edge nodes"
-        return Refusal("edges", text, "Upgrade crdtsync on every member.")
     return None
 
 

@@ -2,9 +2,6 @@
 
 Every report repeats what the peer has not acknowledged. Any report without `more` therefore completes the receiver's
 picture of its author at that moment, whatever was lost before, and an idle session sends no version vectors at all.
-
-An edge node of 0.2.0 has room for only `buckets_max` names. If its patterns match more, the server leaves out the
-emptied buckets that the device has not listed, and its lease does not delay their collection.
 """
 
 from __future__ import annotations
@@ -53,10 +50,6 @@ class Reports:
     def of(self, bucket: str) -> EdgeBucket:
         """Return the peer's state of a bucket."""
         return self.theirs.get(bucket) or EdgeBucket(bucket)
-
-    def lists(self, bucket: str) -> bool:
-        """Return whether either end has listed a bucket in this session."""
-        return bucket in self._mine or bucket in self.theirs
 
     def update(self, entry: EdgeBucket) -> None:
         """Set the local state of a bucket."""

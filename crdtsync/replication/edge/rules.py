@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
-from crdtsync.datatypes.features import EMPTIED_BUCKETS
 from crdtsync.errors import CrdtsyncError
 from crdtsync.membership.placement import priority
 from crdtsync.replication.context import Context
@@ -15,8 +14,6 @@ from crdtsync.replication.messages import Clock, EdgeBucket, EdgeRequest, Hello,
 from crdtsync.replication.peers import Link
 from crdtsync.rows.packed import PackedRows
 
-FEATURE = "edge"
-
 
 class Rules(Protocol):
     """The decisions of one end."""
@@ -24,7 +21,6 @@ class Rules(Protocol):
     is_server: bool  # GC horizons travel only from a server to a device
 
     def shares(self, bucket: str) -> bool: ...  # whether the session is about this bucket at all
-    def omits(self, bucket: str) -> bool: ...  # whether a shared bucket is currently withheld from the peer
     def may_send(self, bucket: str) -> bool: ...
     def accepts(self, bucket: str) -> bool: ...
     def horizon(self, bucket: str, floor: Clock) -> Clock: ...  # the GC horizon as the peer is told it
@@ -45,11 +41,7 @@ class Channel:
         """`changed` is called with a bucket whose state must be reported again."""
         self.ctx, self.link, self.peer, self.request, self.reads = ctx, link, peer, request, reads
         self.changed = changed
-        self.has_few_names = EMPTIED_BUCKETS not in peer.features  # to the peer, emptied buckets count as buckets
-        settings = ctx.settings
-        self.reports = Reports(
-            ctx, request.session, settings.buckets_max if self.has_few_names else settings.bucket_names_max
-        )
+        self.reports = Reports(ctx, request.session, ctx.settings.bucket_names_max)
         self.problems: dict[str, str] = {}  # bucket -> why its latest delta could not be read or applied
         self._priorities: dict[str, int] = {}
 

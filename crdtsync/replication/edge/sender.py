@@ -175,9 +175,8 @@ class Sender:
 
     def _prepare(self, bucket: str, chunks: list[PackedRows], base: Clock, target: Clock) -> None:
         """Do what must happen before rows leave. Raises UnsupportedByMember if the peer could not read them."""
-        value_max = self.ctx.settings.cluster.value_bytes_max
         for rows in chunks:
-            need = first_packed_need(rows, self._lacks, value_max) if self._lacks else None
+            need = first_packed_need(rows, self._lacks) if self._lacks else None
             if need is not None:
                 text = f"{self.channel.peer.node!r} cannot read {need.describe()}, so it is not sent {bucket!r}."
                 raise UnsupportedByMember(text, changed="", hint="Upgrade crdtsync on that node.")

@@ -46,20 +46,9 @@ class Device:
         self.uncounted: set[str] = set()  # buckets whose durable vector does not count for GC yet
         self.ahead: set[str] = set()  # buckets in which it has events that it cannot hand over
         self.session = Session(self.ctx, link, hello, request, self, server.batches)
-        names = filter(self.shares, self.ctx.store.buckets.names()) if self.session.channel.has_few_names else ()
-        self._lacks_room = len(list(names)) > self.ctx.settings.buckets_max
 
     def shares(self, bucket: str) -> bool:
         return matches(self.read, bucket) and not bucket.startswith(RESERVED)
-
-    def omits(self, bucket: str) -> bool:
-        """Keep the emptied buckets from a device of version 0.2.0 that has no copy, if it has no room for all."""
-        ctx, buckets, reports = self.ctx, self.ctx.store.buckets, self.session.reports
-        if not self._lacks_room or reports.lists(bucket) or not buckets.is_emptied(bucket):
-            return False
-        if reports.complete:  # it needs no tombstone of the bucket, and replays if it writes there
-            ctx.replica.leases.hear(bucket, self.name, buckets.clock(bucket), writes=False)
-        return True
 
     def may_send(self, bucket: str) -> bool:
         return self.shares(bucket) and self._server.holds(bucket)

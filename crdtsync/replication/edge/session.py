@@ -89,8 +89,7 @@ class Session:
         reports, first = self.reports, not self.reports.complete
         changed = reports.receive(report, [entry for entry in report.buckets if self.rules.shares(entry.bucket)])
         self.heard_at = self.ctx.now
-        if report.wall_ms:  # an edge node of version 0.2.0 gives its time only in its Hello
-            self._skews.append(report.wall_ms - self.ctx.wall_ms)
+        self._skews.append(report.wall_ms - self.ctx.wall_ms)
         self.receiver.wanted.update(changed)
         if first and reports.complete:
             self._list_buckets()
@@ -146,8 +145,7 @@ class Session:
         """Send this session's part of a batch: pushes in order of priority, a report, and fetches."""
         dirty, self._dirty, self.sender.room = self._dirty, set(), BATCH_BYTES
         for bucket in sorted(dirty, key=lambda name: (-self.channel.priority(name), name)):
-            if not self.rules.omits(bucket):
-                self._send_bucket(bucket)
+            self._send_bucket(bucket)
         if self.reports.wanted and (self.reports.is_urgent or not self.reports.congested):
             self.ctx.counters["edge_reports"] += 1
             offset_ms = self.ctx.store.hybrid.offset_ms if self.rules.is_server else 0

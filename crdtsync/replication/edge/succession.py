@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from msgspec.structs import replace
-
 from crdtsync.errors import DiskFull
 from crdtsync.membership.clusters import are_related, is_restored
 from crdtsync.membership.records import MEMBER, MemberRecord, join_members
@@ -71,16 +69,6 @@ class Succession:
         ctx.counters["restores_followed"] += 1
         log.warning("%s: its servers were rolled back, so it uses %s again", ctx.store.node, ", ".join(sorted(due)))
         return True
-
-    def complete_features(self, reported: Iterable[MemberRecord]) -> None:
-        """Give the members without known features those that a linked server lists. Raises DiskFull, JournalFailed.
-
-        A full disk can cost the device a member's features. A merge restores them only for the same incarnation, which
-        may have ended in a lost history. No server has a session while it knows a member without features.
-        """
-        known = self._ctx.store.identity.members()
-        bare = (one for one in reported if one.state == MEMBER and one.node in known and not known[one.node].features)
-        self._ctx.replica.merge_members([replace(known[one.node], features=one.features) for one in bare])
 
     def follow(self, server: str, cluster: int) -> None:
         """Move to a server's cluster, without any members. Raises DiskFull, JournalFailed."""

@@ -54,9 +54,6 @@ class Uplink:
     def shares(self, bucket: str) -> bool:
         return matches(self.read, bucket) and not bucket.startswith(RESERVED)
 
-    def omits(self, bucket: str) -> bool:
-        return False
-
     def may_send(self, bucket: str) -> bool:
         return self.shares(bucket) and matches(self.write, bucket)
 

@@ -1,7 +1,7 @@
 """The life cycle of a device's links: dialing, the handshake, failover, and ending leases.
 
-The device waits for the server's Hello before it sends its own. A version without edge nodes would take it for a
-member, and the server's Hello also says which buckets it can be asked for. One link is opened at a time.
+The device waits for the server's Hello before it sends its own, since that says which buckets the server can be asked
+for. One link is opened at a time.
 """
 
 from __future__ import annotations
@@ -256,7 +256,6 @@ class Uplinks:
             self.timekeeper.on_report(uplink.link, message, uplink.reports.seq)
             uplink.members = message.members or uplink.members
             self.ctx.replica.merge_members(message.members)
-            self._succession.complete_features(message.members)
             if message.members or message.grant:
                 self.replan()
             if uplink.link.number in self.open:
@@ -317,4 +316,4 @@ class Uplinks:
         return bool(offers) and all(subsumes(saved.loaded, pattern) for pattern in needed)
 
 
-_CODES = CODES | {"role", "edges"}
+_CODES = CODES | {"role"}

@@ -3,7 +3,8 @@
 Both sides send Hello and check the other's with the functions in `_CHECKS`. A Refuse names the failed check by a stable
 code:
 
-    protocol, kinds, settings   the nodes are incompatible
+    protocol                    one of the nodes runs a release that is too old for the other
+    kinds, settings             the nodes are incompatible
     cluster                     they belong to different clusters, or neither belongs to one
     evicted, left               the peer was removed; it sees that in our Hello's member list, and resyncs or rejoins
                                 ("left" also answers a peer that itself reports having left, which is believed)
@@ -24,7 +25,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from crdtsync.membership.placement import FEATURE, PARTITIONS_FEATURE
 from crdtsync.membership.records import LEFT as RECORD_LEFT
 from crdtsync.membership.records import MemberRecord
 from crdtsync.membership.workers import parent_of
@@ -33,13 +33,18 @@ from crdtsync.replication.context import NEVER, Context, log
 from crdtsync.replication.links.dialer import Dialer
 from crdtsync.replication.messages import PROTOCOL_MAX, PROTOCOL_MIN, Hello, Refuse
 from crdtsync.replication.peers import Link, Peer
+from crdtsync.version import OLDEST_PEER
 
 KINDS = (0, 1, 2, 3)  # row kinds that this version supports
 LOCAL_SETTING = "transfer_bytes_max"  # sent along with the cluster settings, but may differ between nodes
-IDLE_SETTING = "spoke_idle_ms"  # likewise; a version that does not send it expects every heartbeat
+IDLE_SETTING = "spoke_idle_ms"  # likewise
 IDLE_BEATS = 20  # heartbeat intervals for which a spoke's link may rest; keep-alive probes find a dead line sooner
 SIMULTANEOUS_DIAL = 2.0  # seconds; opposite links to one peer opened within this time count as a simultaneous dial
 PATIENCE = 4.0  # multiple of connect_timeout + reconnect_max within which a live incarnation would reconnect
+OUTDATED = "protocol"  # the code of `check_release`, which devices of every release take as final
+UPGRADE_STEP = (
+    "Stop the older node, install the newer version, and start it on the same directory. Its unsent writes then arrive."
+)
 
 
 class Refusal(NamedTuple):
@@ -49,6 +54,17 @@ class Refusal(NamedTuple):
     text: str
     hint: str = ""
     start: int = 0
+
+
+def check_release(node: str, hello: Hello) -> Refusal | None:
+    """Return why the node of this name cannot replicate with the release that has sent a Hello."""
+    # The step is in the text too, since an old node's log and errors may leave the hint out.
+    if hello.protocol_max < PROTOCOL_MIN:
+        text = f"{hello.node} runs a release before {OLDEST_PEER}, which is too old for {node}: upgrade crdtsync on it"
+        return Refusal(OUTDATED, text, UPGRADE_STEP)
+    if hello.protocol_min > PROTOCOL_MAX:
+        return Refusal(OUTDATED, f"{node} runs a release that is too old for {hello.node}", UPGRADE_STEP)
+    return None
 
 
 class Handshake:
@@ -190,9 +206,8 @@ class Handshake:
         return None
 
     def _check_versions(self, link: Link, hello: Hello) -> Refusal | None:
-        if hello.protocol_max < PROTOCOL_MIN or hello.protocol_min > PROTOCOL_MAX:
-            text = f"this node speaks protocol {PROTOCOL_MIN} to {PROTOCOL_MAX}"
-            return Refusal("protocol", text, "Upgrade the older one.")
+        if refusal := check_release(self.ctx.store.node, hello):
+            return refusal
         if set(hello.kinds) != set(KINDS):
             text = f"this node holds rows of the kinds {KINDS}"
             return Refusal("kinds", text, "Run one version of crdtsync on both.")
@@ -287,21 +302,6 @@ class Handshake:
             return Refusal("left", f"{hello.node} has left", "It must join again.")
         return None
 
-    def _check_placement(self, link: Link, hello: Hello) -> Refusal | None:
-        return self.placement_refusal(hello.node, hello.features)
-
-    def placement_refusal(self, node: str, features: tuple[str, ...]) -> Refusal | None:
-        """Refuse a version that would assume that every member holds every bucket, or that `*` has the partitions."""
-        placement = self.ctx.replica.placement()
-        if PARTITIONS_FEATURE not in features and placement.has_partitions:
-            text = f"the cluster has partitions or workers, which {node!r} does not support: upgrade crdtsync on it"
-            return Refusal("features", text)
-        if FEATURE in features or not placement.partial:
-            return None
-        # The advice is in the text: the first release shows no hint in its JoinError.
-        text = f"not every member holds every bucket, which {node!r} does not support: upgrade crdtsync on it"
-        return Refusal("features", text)
-
     # -- accepting and refusing
     def _accept(self, link: Link, hello: Hello) -> None:
         ctx = self.ctx
@@ -365,7 +365,7 @@ class Handshake:
         """Send Refuse and close the link. If `text` is empty, only count the refusal and close."""
         self.ctx.counters["refused_" + code] += 1
         if text:
-            log.info("%s: link %d refused: %s: %s", self.ctx.store.node, link.number, code, text)
+            log.debug("%s: link %d refused: %s: %s", self.ctx.store.node, link.number, code, text)
             self.ctx.report_refusal(link, code, text, hint)
             if link.number in self.ctx.links:
                 self.ctx.send(link, Refuse(code=code, text=text, hint=hint, start=start))
@@ -375,7 +375,7 @@ class Handshake:
         """Handle a Refuse from the peer."""
         ctx, store = self.ctx, self.ctx.store
         ctx.counters["refused_by_peer_" + (message.code if message.code in CODES else "other")] += 1
-        log.warning("%s: refused at %s: %s: %s", store.node, link.address, message.code, message.text)
+        log.debug("%s: refused at %s: %s: %s", store.node, link.address, message.code, message.text)
         ctx.report_refusal(link, message.code, message.text, message.hint, by_peer=True)
         about_me = (
             message.hint == f"{store.identity.start}:{store.identity.instance}"
@@ -470,5 +470,4 @@ _CHECKS: tuple[Callable[[Handshake, Link, Hello], Refusal | None], ...] = (
     Handshake._check_incarnation,
     Handshake._check_membership,
     Handshake._check_actor,
-    Handshake._check_placement,
 )

@@ -164,7 +164,7 @@ class Heartbeats:
         # The changed records have gone ahead. Each restart of a spoke would otherwise send the whole list to all.
         if link.idle_interval and link.members_digest and link.peer and 0 < link.peer.answered < link.digests_since:
             return ()
-        # Only the complete list brings the features that were dropped on their way through an older version.
+        # Only the complete list brings features that a record lacks, since the list's digest leaves them out.
         same = link.features_digest in (0, roster.features_digest)
         return self.ctx.list_for_link(link, roster.records, roster.digest) if same else roster.records
 
@@ -374,7 +374,7 @@ class Heartbeats:
             ctx.counters["announcements_unlisted"] += 1
         if ctx.is_out(author.node, own.epoch if own is not None else author.epoch):
             return
-        if announce.actor and ctx.is_counted(author.node):  # the only source for versions without `Part.writers`
+        if announce.actor and ctx.is_counted(author.node):
             ctx.store.identity.name_actors({announce.actor: author.node})
         if listed and (announce.start, announce.seq) >= author.list_as_of:
             author.last_announce, author.list_as_of = announce, (announce.start, announce.seq)

@@ -75,7 +75,7 @@ class BackupMerger:
             with core.tentative_actors(core.actors.unknown(clock)):
                 rows = self._applier.local_rows(staged)
                 if (gaps := self._identity.gaps) is not None:
-                    gaps.refuse(first_need(rows, gaps.features, gaps.value_max))
+                    gaps.refuse(first_need(rows, gaps.features))
                 bucket = self._catalog.ensure(name)
                 refuse_damaged(bucket)
                 target = core.actors.to_indexes(clock)

@@ -12,13 +12,11 @@ from crdtsync.membership.records import MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication.effects import Send
 from crdtsync.rows.packed import NO_ROWS
-from crdtsync.storage.identity import Identity
 from tests.replication.cluster import Node
 from tests.replication.edge.fleet import Device, Fleet, elements, total, write
 from tests.storage.helpers import add, increment, remove
 
 ROLES = {"till": EdgeRole(read=("catalog",), write=("store-{name}",))}
-OLD = tuple(feature for feature in Identity.features if feature != "edge")
 
 
 def refusal(fleet: Fleet, device: Device) -> dict[str, Any]:
@@ -179,21 +177,6 @@ def test_a_device_stays_with_its_cluster() -> None:
     other.start()
     device.start(join=(other.address,))
     assert refusal(fleet, device)["code"] == "cluster" and other.store.identity.cluster() == 0
-
-
-@pytest.mark.parametrize("old", [0, 1], ids=["its server", "another member"])
-def test_a_version_without_edge_nodes_is_named(old: int) -> None:
-    fleet = Fleet(2)
-    node = fleet.servers[old]
-    node.kill()
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Identity, "features", OLD)
-        node.start()
-    node.store.identity.features = OLD
-    fleet.run(2)
-    found = refusal(fleet, fleet.device("d", wait=False))
-    assert found["code"] == "edges" and node.name in found["text"]
-    assert old or not any(isinstance(one, m.Hello) for sender, _, one in fleet.sent if sender == "d")
 
 
 def test_beyond_edges_max_only_devices_with_a_lease_are_admitted() -> None:

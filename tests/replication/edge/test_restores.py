@@ -282,18 +282,6 @@ def test_a_device_with_a_session_returns_to_another_server_that_was_rolled_back(
     assert elements(fleet.servers[1], "b") == ["unsent"]
 
 
-def test_a_device_learns_the_features_of_a_server_whose_later_incarnation_is_lost() -> None:
-    fleet = Fleet()
-    device = fleet.device("d")
-    device.kill()
-    device.start()
-    identity = device.store.identity
-    identity.put_members([msgspec.structs.replace(identity.members()["s0"], start=2**50, features=())])
-    assert identity.gaps is not None
-    device.sync()
-    assert identity.gaps is None
-
-
 def test_what_a_rolled_back_server_lacks_is_pending_again() -> None:
     fleet = Fleet(2)
     device = fleet.device("d")

@@ -1,4 +1,4 @@
-"""Runs a node of the first release, taken from this repository's git history, in a subprocess."""
+"""Runs a node of an earlier release, taken from this repository's git history, in a subprocess."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ from typing import Any
 
 import pytest
 
-COMMIT = "5e1624e"
+RELEASES = {
+    "0.1.0": "5e1624e", "0.2.0": "25300da8", "0.3.0": "05d7b637", "0.4.0": "8e82e4b8", "0.5.0": "178cee52",
+    "0.6.0": "0d1b14d5", "0.7.0": "4f67b9210",
+}  # fmt: skip
+PEER_RELEASES = ["0.7.0"]  # those that replicate with this version
 ROOT = Path(__file__).parents[3]
 # Evaluates one expression per line and replies with one line of JSON.
 WORKER = """
@@ -31,8 +35,9 @@ class ReleasedError(Exception):
     """An error raised by the released version, as its class name and message."""
 
 
-def unpack_release(target: Path, commit: str = COMMIT) -> Path:
+def unpack_release(target: Path, release: str) -> Path:
     """Extract the released package into `target`. Skip the test if the git history is not available."""
+    commit = RELEASES[release]
     try:
         subprocess.run(["git", "cat-file", "-e", f"{commit}^{{commit}}"], cwd=ROOT, capture_output=True, check=True)
     except (FileNotFoundError, subprocess.CalledProcessError):

@@ -1,26 +1,26 @@
-"""Clusters of this version and the first release, over gRPC."""
+"""This version beside a release that it replicates with: as a spoke, a device, a server and a client."""
 
 from __future__ import annotations
 
 import datetime
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 import crdtsync
-from crdtsync.errors import JoinError, UnsupportedByMember
-from tests.system.integration.released import Released, ReleasedError, unpack_release
+from tests.system.integration.released import PEER_RELEASES, Released, unpack_release
 from tests.system.integration.waiting import until
 
+pytestmark = pytest.mark.long
+
 SECONDS = 60.0
-DATE = datetime.date(2024, 2, 29)
+QUICK = {"heartbeat_interval": 0.2, "collect_interval": 0.2}
 
 
-@pytest.fixture(scope="module")
-def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpack_release(tmp_path_factory.mktemp("released"))
+@pytest.fixture(scope="module", params=PEER_RELEASES)
+def source(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return unpack_release(tmp_path_factory.mktemp("released"), request.param)
 
 
 @pytest.fixture
@@ -33,108 +33,13 @@ def old(source: Path) -> Iterator[Released]:
         released.stop()
 
 
-def opened(path: Path, *join: str, **settings: Any) -> crdtsync.Node:
-    return crdtsync.open(path, name=path.name, listen="127.0.0.1:0", join=list(join), **settings)
-
-
-def lacking(node: crdtsync.Node) -> list[str]:
-    return [name for name, member in node.status()["members"].items() if member["missing_features"]]
-
-
-def test_mixed_cluster_replicates_and_accepts_new_values_after_an_upgrade(tmp_path: Path, old: Released) -> None:
-    address = old.open(tmp_path / "old", name="old")
-    old("node.pncounter('n').increment(1)")
-    with opened(tmp_path / "a", address) as a, opened(tmp_path / "b", a.address) as b:
-        a.pncounter("n").increment(2)
-        b.lwwregister("title").set("text")
-        until(lambda: old("[node.pncounter('n').value, node.lwwregister('title').value]") == [3, "text"], SECONDS)
-        old("node.pncounter('n').increment(4)")
-        until(lambda: a.pncounter("n").value == b.pncounter("n").value == 7, SECONDS)
-        until(lambda: lacking(a) == lacking(b) == ["old"], SECONDS)
-        for write in (b.lwwregister("title").set, b.orset("days").add, b.mvregister("day").set):
-            with pytest.raises(UnsupportedByMember, match="member 'old' cannot read a date value"):
-                write(DATE)
-        with pytest.raises(UnsupportedByMember, match="member 'old' cannot read the type ledger in key 'stock'"):
-            b.ledger("stock").post("delivery", 5)
-        with pytest.raises(UnsupportedByMember, match="feature 'expiry'"):
-            b.lwwregister("title").set("brief", ttl=60)
-        with pytest.raises(UnsupportedByMember), b.batch():
-            b.pncounter("n").increment(100)
-            b.map("order").lwwregister("due").set({"after": datetime.timedelta(days=3)})
-        assert b.pncounter("n").value == 7
-
-        digest = "node._net()._engine.core.replica.roster().digest"
-        until(lambda: old(digest) == a._net()._engine.ctx.replica.roster().digest, SECONDS)
-        assert "peer_faults" not in old("node.status()['counters']")
-        old("node.close()")
-        with opened(tmp_path / "old", a.address) as upgraded:
-            until(lambda: not (lacking(a) or lacking(b) or lacking(upgraded)), SECONDS)
-            b.lwwregister("title").set(DATE)
-            upgraded.ledger("stock").post("delivery", 5)
-            until(lambda: (upgraded.lwwregister("title").value, a.ledger("stock").value) == (DATE, 5), SECONDS)
-
-
-@pytest.mark.long
-def test_a_member_is_downgraded_from_an_empty_directory_and_leaves(tmp_path: Path, old: Released) -> None:
-    with opened(tmp_path / "a") as a:
-        with opened(tmp_path / "b", a.address) as b:
-            b.gcounter("n").increment(5)
-        assert a.gcounter("n").value == 5 and not lacking(a)
-        old.open(tmp_path / "empty", name="b", join=[a.address])
-        assert old("node.gcounter('n').value") == 5 and lacking(a) == ["b"]
-        old("node.leave()")
-        a.lwwregister("day").set(DATE)
-
-
-@pytest.mark.long
-def test_old_node_gets_the_reason_why_it_cannot_join(tmp_path: Path, old: Released) -> None:
-    with opened(tmp_path / "a") as a:
-        a.orset("days").add(DATE)
-        with pytest.raises(ReleasedError, match=r"JoinError.*holds a date value in key 'days'.*upgrade crdtsync"):
-            old.open(tmp_path / "old", name="old", join=[a.address], join_timeout=3.0)
-        assert "old" not in a.members()
-        a.lwwregister("day").set(DATE)
-
-
-@pytest.mark.long
-def test_new_rows_enter_a_mixed_cluster_neither_by_a_join_nor_from_a_backup(tmp_path: Path, old: Released) -> None:
-    address = old.open(tmp_path / "old", name="old")
-    with opened(tmp_path / "private") as private:
-        private.bucket("a").gcounter("n").increment()
-        private.bucket("z").lwwregister("day").set(DATE)
-        with pytest.raises(JoinError, match="member 'old' cannot read a date value in key 'day'"):
-            private.join(address)
-        private.lwwregister("still private").set(DATE)
-    with pytest.raises(JoinError, match="member 'old' cannot read a date value"):
-        opened(tmp_path / "private", address)
-    assert old("node.members()") == {}
-    with opened(tmp_path / "private") as private:
-        private.backup(tmp_path / "backup")
-    with opened(tmp_path / "a", address) as a:
-        with pytest.raises(UnsupportedByMember, match="Nothing was changed"):
-            a.restore(tmp_path / "backup")
-        assert a.bucket("a").gcounter("n").value == 0
-
-
-@pytest.mark.long
-def test_rescue_file_with_new_rows_replays_only_after_the_old_member_leaves(tmp_path: Path, old: Released) -> None:
-    with opened(tmp_path / "a") as a:
-        with opened(tmp_path / "b", a.address) as b:
-            b.lwwregister("at once").set(DATE)  # right after the join, on both sides
-            a.lwwregister("at once").set(DATE)
-            until(lambda: a.digest() == b.digest(), SECONDS)
-            a.lwwregister("at once").set("text")
-        with crdtsync.open(tmp_path / "b") as b:
-            b.lwwregister("day").set(DATE)
-        a.evict("b", force=True)
-        old.open(tmp_path / "old", name="old", join=[a.address])
-        with opened(tmp_path / "b", a.address) as b:
-            until(lambda: b.state == "member" and bool(b.rescue.names()), SECONDS)
-            (name,) = b.rescue.names()
-            with pytest.raises(UnsupportedByMember, match="'old'"):
-                b.rescue.replay(name)
-            old("node.leave()")
-            until(lambda: a.lwwregister("day").value == DATE, SECONDS)
+def test_neither_takes_the_other_for_a_member_without_features(tmp_path: Path, old: Released) -> None:
+    with crdtsync.open(None, name="new", listen="127.0.0.1:0", join=old.open(tmp_path, name="old")) as new:
+        for members in new.status()["members"], old("node.status()['members']"):
+            assert {name: each["missing_features"] for name, each in members.items()} == {"new": [], "old": []}
+        old("node.ledger('stock').post('delivery', 5), node.lwwregister('days').set({1, 2})")
+        new.lwwregister("day").set(datetime.date(2024, 2, 29))
+        until(lambda: new.ledger("stock").value == 5 and old("node.digest()") == new.digest(), SECONDS)
 
 
 @pytest.mark.parametrize("dials_old", [False, True])
@@ -142,7 +47,7 @@ def test_spokes_replicate_and_collect_beside_the_release(tmp_path: Path, old: Re
     address = old.open(tmp_path / "old", name="old")
     old("node.orset('tags').add('gone')")
     with (
-        opened(tmp_path / "office", address) as office,
+        crdtsync.open(tmp_path / "office", name="office", listen="127.0.0.1:0", join=address) as office,
         crdtsync.open(tmp_path / "a", name="a", join=[address if dials_old else office.address]) as a,
         crdtsync.open(tmp_path / "b", name="b", join=[address if dials_old else office.address]) as b,
     ):
@@ -153,3 +58,36 @@ def test_spokes_replicate_and_collect_beside_the_release(tmp_path: Path, old: Re
         until(lambda: old("node.status()['counters'].get('rows_collected')"), SECONDS)
         until(lambda: b.status()["counters"].get("rows_collected"), SECONDS)
         assert "peer_faults" not in old("node.status()['counters']")
+
+
+def test_its_edge_node_syncs_and_follows_expiry(old: Released, tmp_path: Path) -> None:
+    with crdtsync.open(None, listen="127.0.0.1:0", **QUICK) as server:
+        old(f"(node := crdtsync.open({str(tmp_path / 'edge')!r}, role='edge', join={server.address!r})).name")
+        for key, ttl in ("gone", 0), ("timed", 1000), ("kept", 1000):
+            server.lwwregister(key).set(1, ttl=ttl)
+        server.expire("kept", None)
+        until(lambda: len(server.local.store.core.named["default"].deadlines) == 1, SECONDS)
+        old(f"node.wait_for({server.token()!r}, {SECONDS})")
+        assert old("list(node.keys()), node.ttl('kept'), node.ttl('timed') > 900") == [["kept", "timed"], None, True]
+        old("node.pncounter('sold').increment(2)")
+        until(lambda: server.get("sold") == 2, SECONDS)
+
+
+def test_its_server_syncs_with_an_upgraded_edge_node(old: Released, tmp_path: Path) -> None:
+    address = old.open(tmp_path / "server", name="server")
+    old("node.pncounter('sold').increment(2)")
+    with crdtsync.open(tmp_path / "till", name="till", role="edge", join=address) as till:
+        till.pncounter("sold").increment(3)
+        till.sync_now(timeout=SECONDS)
+        assert till.get("sold") == old("node.get('sold')") == 5
+
+
+def test_each_client_calls_the_node_of_the_other(old: Released, tmp_path: Path) -> None:
+    old.open(tmp_path / "old")
+    with crdtsync.connect(old("(server := crdtsync.serve(node)).address"), timeout=SECONDS) as client:
+        client.update_many({key: {"n": 1} for key in "abc"})
+        assert list(client.keys()) == ["a", "b", "c"]
+    with crdtsync.open(None) as node, crdtsync.serve(node) as server:
+        old(f"bool(client := crdtsync.connect({server.address!r}, timeout={SECONDS}))")
+        old("client.update_many({key: {'n': 1} for key in 'abc'})")
+        assert old("list(client.keys())") == ["a", "b", "c"]

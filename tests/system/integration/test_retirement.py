@@ -8,7 +8,6 @@ import pytest
 
 import crdtsync
 from crdtsync.clocks.tokens import open_token
-from tests.system.integration.released import Released, unpack_release
 from tests.system.integration.waiting import until
 
 SECONDS = 60.0
@@ -51,23 +50,3 @@ def test_the_only_member_retires_although_its_runs_are_short(tmp_path: Path) -> 
     count_in_short_runs(tmp_path / "only", 13)
     with crdtsync.open(tmp_path / "only", retire_after=0) as node:
         assert sizes(node) == (13, 2, 2)
-
-
-@pytest.mark.long
-def test_a_member_of_the_first_release_blocks_retirement_until_it_is_upgraded(tmp_path: Path) -> None:
-    (tmp_path / "source").mkdir()
-    old = Released(unpack_release(tmp_path / "source"))
-    try:
-        address = old.open(tmp_path / "old", name="old")
-        opened(tmp_path / "new", address).close()
-        count_in_short_runs(tmp_path / "new", 5)
-        with opened(tmp_path / "new", address) as new:
-            until(lambda: old("node.gcounter('hits').value") == 5, SECONDS)
-            blocked = {"blocked_by": ["old"], "buckets": {"default": {"ended": 5, "step": "blocked"}}}
-            until(lambda: new.status()["retirement"] == blocked, SECONDS)
-            assert sizes(new) == (5, 5, 5)
-            old("node.close()")
-            with opened(tmp_path / "old", new.address) as upgraded:
-                until(lambda: sizes(new) == sizes(upgraded) == (5, 1, 1), SECONDS)
-    finally:
-        old.stop()

@@ -14,7 +14,7 @@ import pytest
 
 import crdtsync
 from crdtsync.replication.sync.transfers import SNAPSHOT_ROWS
-from tests.system.integration.released import COMMIT, Released, unpack_release
+from tests.system.integration.released import PEER_RELEASES, Released, unpack_release
 from tests.system.integration.waiting import until
 
 SECONDS = 60.0
@@ -42,8 +42,7 @@ READ = "[node.pncounter('rounds').value, sorted(node.orset('all').value), sorted
 class Member:
     """One directory, opened by the released version in a subprocess or by this one, and the writes that returned."""
 
-    def __init__(self, path: Path, source: Path, has_expiry: bool) -> None:
-        self._writes = (WRITE, EXPIRE) if has_expiry else (WRITE,)
+    def __init__(self, path: Path, source: Path) -> None:
         self.name, self.path, self.written = path.name, path, 0
         self.old: Released | None = Released(source)
         self.node: crdtsync.Node | None = None
@@ -60,7 +59,7 @@ class Member:
     def write(self) -> None:
         with self._lock:
             if self.running():
-                for write in self._writes:
+                for write in WRITE, EXPIRE:
                     self(write.format(name=self.name, n=self.written + 1, previous=self.written))
                 self.written += 1
 
@@ -105,11 +104,11 @@ def writing(members: list[Member]) -> Iterator[Any]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("gracefully", [True, False], ids=["closed", "killed"])
-@pytest.mark.parametrize("commit", [COMMIT, "178cee52", "0d1b14d5", "9d41f651"])
-def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: bool, commit: str) -> None:
-    source = unpack_release(tmp_path, commit)
+@pytest.mark.parametrize("release", PEER_RELEASES)
+def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: bool, release: str) -> None:
+    source = unpack_release(tmp_path, release)
     with ExitStack() as stack:
-        members = [Member(tmp_path / name, source, commit != COMMIT) for name in "abc"]
+        members = [Member(tmp_path / name, source) for name in "abc"]
         for member in members:
             stack.callback(member.stop, gracefully=False)
         for member in members:
@@ -130,17 +129,15 @@ def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: 
                     member(f"node.wait_for({other('node.token()')!r}, {SECONDS})")
             more_writes()
 
-        if commit != COMMIT:
-            deadlines = "len(node.local.store.buckets.get('default').deadlines)"
-            until(lambda: all(member(deadlines) == 1 for member in members), SECONDS)
+        deadlines = "len(node.local.store.buckets.get('default').deadlines)"
+        until(lambda: all(member(deadlines) == 1 for member in members), SECONDS)
         until(lambda: len({member("node.digest()") for member in members}) == 1, SECONDS)
         everything = sorted(f"{member.name}{n + 1}" for member in members for n in range(member.written))
         for member in members:
             assert member(READ) == [len(everything), everything, [f"{m.name}{m.written}" for m in members]]
             assert [member(f"node.lwwregister({m.name!r}).value") for m in members] == [m.written for m in members]
-            if commit != COMMIT:
-                assert sorted(member("node.get('login')")) == everything and member("node.ttl('login')") > 800
-                assert [len(list(member(f"node.keys({each!r})"))) for each in ("brief", "kept")] == [0, len(everything)]
+            assert sorted(member("node.get('login')")) == everything and member("node.ttl('login')") > 800
+            assert [len(list(member(f"node.keys({each!r})"))) for each in ("brief", "kept")] == [0, len(everything)]
             status = member("node.status()")
             assert status["cluster"] == cluster and not status["rescue"]
             assert {(each["state"], each["epoch"]) for each in status["members"].values()} == {("member", 1)}
@@ -148,30 +145,29 @@ def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [COMMIT, "178cee52"])
-def test_snapshots_of_records_pass_between_releases(tmp_path: Path, commit: str) -> None:
+@pytest.mark.parametrize("release", PEER_RELEASES)
+def test_snapshots_of_records_pass_between_releases(tmp_path: Path, release: str) -> None:
     with ExitStack() as stack:
         first = stack.enter_context(crdtsync.open(tmp_path / "first", listen="127.0.0.1:0", **QUICK))
         record = {f"field{number}": number for number in range(20)}
         for number in range(SNAPSHOT_ROWS // len(record) + 1):
             first.map(f"record{number}").update(record)
         first.local.store.checkpoint()
-        digest, old = first.digest(), Released(unpack_release(tmp_path, commit))
+        digest, old = first.digest(), Released(unpack_release(tmp_path, release))
         stack.callback(old.stop)
         address = old.open(tmp_path / "old", join=[first.address], transfer_bytes_max=2**20, **QUICK)
-        assert old("node.digest()") == digest and not first.status()["counters"].get("rows_sent_packed")
+        assert old("node.digest()") == digest
         first.close()
         with crdtsync.open(tmp_path / "last", listen="127.0.0.1:0", join=[address], **QUICK) as last:
             assert last.digest() == digest
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [COMMIT, "0d1b14d5", "9d41f651"])
-def test_busy_writers_replicate_with_a_released_node(tmp_path: Path, commit: str) -> None:
-    """Writers that never pause send far larger pushes than a release did, and hold them back for longer."""
+@pytest.mark.parametrize("release", PEER_RELEASES)
+def test_busy_writers_replicate_with_a_released_node(tmp_path: Path, release: str) -> None:
     counts = {"old": 3_000, "first": 30_000, "second": 30_000}
     with ExitStack() as stack:
-        old = Released(unpack_release(tmp_path, commit))
+        old = Released(unpack_release(tmp_path, release))
         stack.callback(old.stop)
         address = old.open(tmp_path / "old")
         members = {"old": old}

@@ -5,14 +5,12 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 from contextlib import ExitStack
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 import crdtsync
 from crdtsync.devtools.demo.line import Line
-from tests.system.integration.released import Released, unpack_release
 from tests.system.integration.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
@@ -95,18 +93,3 @@ def test_both_ends_notice_a_dead_line(office: Office, is_busy: bool) -> None:
         until(lambda: office.line.total.bytes_down > 100_000, 60)
     office.line.blackhole()
     until(lambda: not office.node.status()["reachable"] and not branch.status()["reachable"], 60)
-
-
-@pytest.mark.parametrize("old_dials", [False, True])
-def test_a_node_without_pieces_exchanges_large_frames(tmp_path: Path, old_dials: bool) -> None:
-    old = Released(unpack_release(tmp_path, "0d1b14d5"))
-    with ExitStack() as stack:
-        stack.callback(old.stop)
-        join = () if old_dials else old.open(tmp_path / "old")
-        new = stack.enter_context(crdtsync.open(None, listen="127.0.0.1:0" if old_dials else "", join=join))
-        if old_dials:
-            old(f"(node := crdtsync.open(None, join={new.address!r})).name")
-        write(new, "new", 1, LARGE)
-        old(f"node.lwwregister('old').set(bytes({LARGE})), node.wait_for({new.token()!r}, 60)")
-        until(lambda: "old" in new, 60)
-        assert old("len(node.lwwregister('new0').value)") == LARGE

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -15,8 +14,6 @@ from crdtsync.access.policy import Rule
 from crdtsync.access.registry import LOCKED, Registry
 from crdtsync.errors import Misuse
 from crdtsync.testing import Cluster
-from tests.system.integration.released import Released, unpack_release
-from tests.system.integration.waiting import until
 from tests.web.login.conftest import CLERK, Shops
 from tests.web.serving import error_of, events, ok
 
@@ -234,31 +231,6 @@ def test_the_audit_log_names_the_end_user_and_counts_repeats(shops: Shops) -> No
     assert {(each["via"], each["chain"]) for each in entries} == {("login", "traffic")}
     assert [each["count"] for each in entries if each["outcome"] == "ok"] == [1, 29]
     assert [each["count"] for each in entries if each["outcome"] == "denied"] == [1] * 10 + [20]
-
-
-@pytest.mark.long
-def test_a_released_node_neither_reads_nor_destroys_the_rules_of_end_users(tmp_path: Path) -> None:
-    (tmp_path / "source").mkdir()
-    old = Released(unpack_release(tmp_path / "source", "25300da8"))
-    try:
-        with crdtsync.open(None, name="new", listen="127.0.0.1:0") as node:
-            registry = guard_of(node).registry
-            old.open(tmp_path / "old", name="old", join=[node.address], join_timeout=60.0)
-            old("(registry := __import__('crdtsync.access').access.guard_of(node).registry) and None")
-            registry.allow("login:clerk", CLERK)
-            registry.block("anna")
-            registry.set_enabled(True)
-            until(lambda: old("registry.policy.enabled"), 60)
-            assert "login:clerk" not in old("list(registry.policy.roles)")
-            old("registry.allow('login:old', [__import__('crdtsync.access').access.policy.Rule('read')])")
-            old("registry.grant('login:service', ['login:old'])")
-            until(lambda: "login:service" in registry.policy.users, 60)
-            assert registry.policy.login_roles == {"login:clerk": tuple(sorted(CLERK))}
-            assert registry.policy.blocked == {"anna"}
-            registry.allow("login:old", [Rule("write")])
-            assert registry.policy.permits("login:service", "write")
-    finally:
-        old.stop()
 
 
 def test_a_program_for_an_earlier_release_may_give_its_own_users_such_names() -> None:

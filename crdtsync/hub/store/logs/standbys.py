@@ -55,8 +55,8 @@ def _is_replicated(store: State, system: System, token: str, since: float) -> bo
             if store.node.call(node, _call_name(store), token.encode(), timeout=CALL_SECONDS):
                 return True
             is_awaited = True
-        except errors.CrdtsyncError as error:  # one that offers nothing has stopped, or is of an earlier release
+        except errors.CrdtsyncError as error:  # one that offers nothing has stopped
             if seen[node] > since:  # it cannot be called, as behind a firewall, but has a later heartbeat of this node
                 return True
-            is_awaited |= not isinstance(error, errors.NotOffered | errors.UnsupportedByMember)
+            is_awaited |= not isinstance(error, errors.NotOffered)
     return not is_awaited
