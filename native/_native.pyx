@@ -14,14 +14,13 @@ from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc, PyMem_Realloc
 from cpython.memoryview cimport PyMemoryView_GET_BUFFER
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF, Py_INCREF, Py_XDECREF
+from cpython.time cimport PyTime_PerfCounterRaw, PyTime_TimeRaw
 from cpython.tuple cimport PyTuple_GET_ITEM, PyTuple_GetItem
 from cpython.unicode cimport PyUnicode_DATA, PyUnicode_DecodeUTF8, PyUnicode_GET_LENGTH
 from libc.errno cimport errno
 from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc, qsort, strtoll
 from libc.string cimport memchr, memcmp, memcpy, memmove, memset, strcmp, strlen
-from posix.time cimport CLOCK_REALTIME, clock_gettime, timespec
-from posix.unistd cimport pwrite
 
 from buffer cimport (
     Buffer, PyMem_RawFree, PyMem_RawMalloc, PyMem_RawRealloc, VARINT_MAX, close_buffer, open_buffer, out_of_memory, put,
@@ -29,6 +28,7 @@ from buffer cimport (
 )
 from cursor cimport Cursor, fail, skim, take
 from dicts cimport DICT_PROBES, bytes_hash, dict_entry, dict_probe, hint, hint_object
+from portable cimport read_at, sync_data, write_at, yield_processor
 from xxh3 cimport HASHED_LEAST, Hash, read64, xxh3_128
 
 cdef extern from "Python.h":
@@ -53,20 +53,12 @@ cdef extern from "Python.h":
     int PyErr_CheckSignals() except -1
 
 cdef extern from *:
-    """
-    #ifdef __APPLE__
-    #include <fcntl.h>
-    #define sync_data(file) fcntl(file, F_FULLFSYNC)
-    #else
-    #define sync_data fdatasync
-    #endif
-    """
-    int sync_data(int file) nogil
     ctypedef long long int128 "__int128"
     int trailing_zeros "__builtin_ctzll"(uint64_t value) nogil
 
+import os as _os
 from functools import update_wrapper as _update_wrapper
-from os import register_at_fork as _register_at_fork, strerror as _strerror
+from os import strerror as _strerror
 from queue import Empty as _Empty, SimpleQueue as _SimpleQueue
 from time import monotonic as _monotonic
 

@@ -11,7 +11,7 @@ cdef void make_crc() noexcept:
     for byte in range(256):
         value = byte
         for bit in range(8):
-            value = (value >> 1) ^ (<uint32_t>0xEDB88320 if value & 1 else 0)
+            value = (value >> 1) ^ (<uint32_t>0xEDB88320 if value & 1 else <uint32_t>0)
         CRC[0][byte] = value
     for byte in range(256):
         for slice in range(1, 16):

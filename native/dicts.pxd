@@ -30,7 +30,7 @@ cdef extern from *:
 
     #if PY_VERSION_HEX >= 0x030B0000 && PY_VERSION_HEX < 0x030E0000 && !defined(Py_GIL_DISABLED) \\
         && !defined(PYPY_VERSION)
-    extern Py_hash_t _Py_HashBytes(const void *, Py_ssize_t);
+    PyAPI_FUNC(Py_hash_t) _Py_HashBytes(const void *, Py_ssize_t);
     #define bytes_hash(data, size) _Py_HashBytes(data, size)
 
     typedef struct {  /* struct _dictkeysobject */

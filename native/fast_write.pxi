@@ -28,18 +28,16 @@ def _forked():
     FORKS += 1
 
 
-_register_at_fork(after_in_child=_forked)
+if hasattr(_os, "register_at_fork"):  # Windows has no fork
+    _os.register_at_fork(after_in_child=_forked)
 
 
 def wall_ms():
     return wall()
 
 
-cdef long long wall() except? -1:
-    cdef timespec now
-    if clock_gettime(CLOCK_REALTIME, &now):
-        raise OSError("the system has no clock")
-    return <long long>now.tv_sec * 1000 + now.tv_nsec // 1_000_000
+cdef long long wall() noexcept:
+    return PyTime_TimeRaw() // 1_000_000
 
 
 cdef class Signal:

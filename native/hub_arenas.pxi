@@ -3,18 +3,9 @@
 # A hub walks through some 100 MB of small objects again and again. In pages of 4 KiB, it pays for a fault on each page
 # of every new arena, and for a miss in the TLB on most objects, which is dearest in a virtual machine.
 
-from posix.mman cimport MADV_DONTNEED, MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, PROT_READ, PROT_WRITE, madvise, mmap
+from portable cimport release_pages, reserve_huge_pages
 
 cdef extern from "Python.h":
-    """
-    #include <sys/mman.h>
-    #if defined(MADV_HUGEPAGE) && !defined(Py_GIL_DISABLED)
-    #define HUGE_PAGE_ADVICE MADV_HUGEPAGE
-    #else
-    #define HUGE_PAGE_ADVICE 0
-    #endif
-    """
-    int HUGE_PAGE_ADVICE
     ctypedef struct PyObjectArenaAllocator:
         void* ctx
         void* (*alloc)(void* context, size_t size) noexcept
@@ -62,7 +53,7 @@ cdef void free_arena(void* context, void* arena, size_t size) noexcept:
     else:
         spare_arenas -= arena_states[index ^ 1] == SPARE
         arena_states[index] = arena_states[index ^ 1] = UNTOUCHED
-        madvise(first_arena + index // 2 * HUGE_PAGE_BYTES, HUGE_PAGE_BYTES, MADV_DONTNEED)
+        release_pages(first_arena + index // 2 * HUGE_PAGE_BYTES, HUGE_PAGE_BYTES)
 
 
 def use_huge_pages():
@@ -70,12 +61,11 @@ def use_huge_pages():
     global first_arena
     cdef size_t size = ARENAS_MAX * ARENA_BYTES + HUGE_PAGE_BYTES
     cdef PyObjectArenaAllocator allocator
-    if first_arena != NULL or not HUGE_PAGE_ADVICE:
+    if first_arena != NULL:
         return
-    cdef void* region = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
-    if region == MAP_FAILED:
+    cdef void* region = reserve_huge_pages(size)
+    if region == NULL:
         return
-    madvise(region, size, HUGE_PAGE_ADVICE)  # if that fails, the spare arenas still help
     first_arena = <char*>region + HUGE_PAGE_BYTES - <size_t>region % HUGE_PAGE_BYTES
     PyObject_GetArenaAllocator(&ordinary_arenas)
     allocator.ctx, allocator.alloc, allocator.free = NULL, take_arena, free_arena

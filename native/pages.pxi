@@ -1,7 +1,5 @@
 # Walks one B-tree of an LMDB file. Contract: crdtsync/kernels/pure/pages.py.
 
-from posix.unistd cimport pread
-
 cdef enum:
     PAGE_HEAD = 16
     NODE_HEAD = 8
@@ -46,7 +44,7 @@ cdef class TreeWalk:
     cdef bint read(self, uint64_t page, unsigned char *into, size_t size, uint64_t kind) except -1:
         cdef Py_ssize_t got
         with nogil:
-            got = pread(self.file, into, size, page * self.size)
+            got = read_at(self.file, into, size, page * self.size)
         return got == <Py_ssize_t>size and little(into, 8) == page and little(into + 10, 2) == kind
 
     cdef bint page(self, uint64_t number, int height) except -1:

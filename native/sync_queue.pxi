@@ -1,10 +1,5 @@
 # The queue of threads that wait for the disk. Contract: crdtsync/kernels/pure/sync_queue.py.
 
-from posix.time cimport CLOCK_MONOTONIC
-
-cdef extern from "<sched.h>":
-    int sched_yield() nogil
-
 cdef enum:
     LONG_QUEUE = 8  # waiters; with fewer, a thread that has had its turn is unlikely to be back soon
     SPIN_US = 100  # the longest that a thread spins
@@ -14,9 +9,7 @@ cdef enum:
 
 
 cdef inline int64_t monotonic_us() noexcept nogil:
-    cdef timespec now
-    clock_gettime(CLOCK_MONOTONIC, &now)
-    return <int64_t>now.tv_sec * 1_000_000 + now.tv_nsec // 1000
+    return PyTime_PerfCounterRaw() // 1000  # on Windows, Python's monotonic clock moves in steps of 16 ms
 
 
 @cython.final
@@ -105,7 +98,7 @@ cdef class SyncQueue:
             if not interrupted and waiter.spins:
                 began = monotonic_us()
                 while self.admitted != me and monotonic_us() - began <= SPIN_US:
-                    sched_yield()
+                    yield_processor()
         if self.holder != me:
             if waiter in self.waiters:
                 self.waiters.remove(waiter)

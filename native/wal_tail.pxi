@@ -53,7 +53,7 @@ def write_zeros(int file, Py_ssize_t size):
     cdef int failure = 0
     with nogil:
         while offset < size and not failure:
-            done = pwrite(file, start, min(size - offset, <Py_ssize_t>ZEROS_SIZE), offset)
+            done = write_at(file, start, min(size - offset, <Py_ssize_t>ZEROS_SIZE), offset)
             if done >= 0:
                 offset += done
             elif errno != EINTR:
@@ -151,8 +151,8 @@ cdef class WalTail:
         with nogil:
             encode_head(head, <uint32_t>size | flags, &crc, number, synced, payload, size)
             if (
-                file < 0 or pwrite(file, head, RECORD_SIZE, offset) != RECORD_SIZE
-                or pwrite(file, payload, size, offset + RECORD_SIZE) != size
+                file < 0 or write_at(file, head, RECORD_SIZE, offset) != RECORD_SIZE
+                or write_at(file, payload, size, offset + RECORD_SIZE) != size
             ):
                 memcpy(at, head, RECORD_SIZE)
                 memcpy(at + RECORD_SIZE, payload, size)
@@ -201,10 +201,10 @@ cdef class WalTail:
         cdef Py_ssize_t size = PyBytes_GET_SIZE(data), done = -1
         if self.base != NULL:  # keep the GIL, as a page fault would: a thread that releases it may wait long for it
             self.check_room(size)
-            done = pwrite(self.file, start, size, at)
+            done = write_at(self.file, start, size, at)
         elif self.file >= 0:
             with nogil:
-                done = pwrite(self.file, start, size, at)
+                done = write_at(self.file, start, size, at)
         if done != size:
             self.segment.write(at, data)
         return 0

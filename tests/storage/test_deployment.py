@@ -149,8 +149,8 @@ def test_a_system_like_macos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     for name in ("posix_fallocate", "fdatasync", "fsync"):
         monkeypatch.delattr(os, name)
     monkeypatch.setattr(host, "PROC", tmp_path / "missing")
-    for module in portable, syncs:
-        monkeypatch.setattr(module, "FDATASYNC_IS_DURABLE", False)
+    monkeypatch.setattr(portable, "KERNELS_CAN_SYNC", False)
+    monkeypatch.setattr(syncs, "FDATASYNC_IS_DURABLE", False)
     monkeypatch.setattr(syncs, "FULL_SYNC", 51)
     monkeypatch.setattr("fcntl.fcntl", lambda fd, command: full_syncs.append(command))
     with crdtsync.open(tmp_path / "data", durability="each") as node:

@@ -35,8 +35,8 @@ class FileSegment:
 
     def __init__(self, name: str, size: int, fd: int) -> None:
         self.name, self.size, self._fd = name, size, fd
-        # The compiled kernels call pwrite and fdatasync on this descriptor. With -1 they use the methods instead.
-        self.file = fd if portable.FDATASYNC_IS_DURABLE else -1
+        # The kernels write and sync through this descriptor. With -1 they use the methods instead.
+        self.file = fd if portable.KERNELS_CAN_SYNC else -1
 
     def write(self, offset: int, data: bytes) -> None:
         with full_disk(self.name):

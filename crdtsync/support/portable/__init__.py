@@ -21,7 +21,7 @@ The package itself exports the calls that many layers use.
 
 from crdtsync.support.portable.host import boot_id, command_line, file_system, patched_by_gevent
 from crdtsync.support.portable.syncs import (
-    FDATASYNC_IS_DURABLE,
+    KERNELS_CAN_SYNC,
     start_writeback,
     sync_data,
     sync_directory,
@@ -31,7 +31,7 @@ from crdtsync.support.portable.syncs import (
 )
 
 __all__ = [
-    "FDATASYNC_IS_DURABLE",
+    "KERNELS_CAN_SYNC",
     "boot_id",
     "command_line",
     "file_system",

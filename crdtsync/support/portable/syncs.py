@@ -26,6 +26,7 @@ except ImportError:
 
 UNSUPPORTED = frozenset((errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY))
 FDATASYNC_IS_DURABLE = hasattr(os, "fdatasync") and not FULL_SYNC
+KERNELS_CAN_SYNC = not FULL_SYNC  # only `sync_file` copes with a file system that refuses that command
 SYNC_FILE_RANGE_WRITE = 2
 _sync_file_range = c_function("sync_file_range")  # only Linux has it
 
