@@ -1,9 +1,9 @@
-"""Builds an sdist, a pure wheel for any system, and a manylinux wheel for the Python that runs this script.
+"""Builds an sdist, a manylinux wheel for the Python that runs this script, and a wheel for Windows.
 
-    python deploy/build_wheels.py FOLDER
+    python deploy/build_wheels.py FOLDER [--windows-python FOLDER]
 
-It needs Linux and the packages of the extra `dev`. Both wheels are built from the sdist, so they prove that it is
-complete, and nothing that an earlier build left in the checkout gets into them.
+It needs Linux and the packages of the extra `dev`, and for Windows the package ziglang. Both wheels are built from the
+sdist, so they prove that it is complete, and nothing that an earlier build left in the checkout gets into them.
 """
 
 import argparse
@@ -30,13 +30,14 @@ def build_wheel(sdist: Path, folder: Path, **variables: str) -> None:
     run("pip", "wheel", *options, "--wheel-dir", folder, sdist, **variables)
 
 
-def build_all(scratch: Path) -> list[Path]:
-    """Build the three files in an empty folder, and return them."""
+def build_all(scratch: Path, windows_python: Path | None) -> list[Path]:
+    """Build the files in an empty folder, and return them."""
     finished, unrepaired = scratch / "finished", scratch / "unrepaired"
     run("build", "--quiet", "--sdist", "--no-isolation", "--outdir", finished, ROOT)
     (sdist,) = finished.iterdir()
-    build_wheel(sdist, finished, CRDTSYNC_PURE="1")
-    print("Compiling the kernels, which takes a few minutes.", flush=True)
+    print("Compiling the kernels, which takes a few minutes for each wheel.", flush=True)
+    if windows_python:
+        build_wheel(sdist, finished, CRDTSYNC_WINDOWS_PYTHON=str(windows_python.resolve()))
     # The link command of pyenv's and conda's Python would make the modules search this machine's folders for libraries.
     compiler = os.environ.get("CC") or sysconfig.get_config_var("CC")
     build_wheel(sdist, unrepaired, LDSHARED=f"{compiler} -shared")
@@ -48,13 +49,14 @@ def build_all(scratch: Path) -> list[Path]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path, help="where the files go; those of other versions of Python stay")
-    folder = parser.parse_args().folder
+    parser.add_argument("--windows-python", type=Path, help="the Python for Windows for which to build a wheel too")
+    options = parser.parse_args()
     if sys.platform != "linux":
         sys.exit("A manylinux wheel can only be built on Linux. Use cibuildwheel, which pyproject.toml configures.")
-    folder.mkdir(parents=True, exist_ok=True)
+    options.folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as scratch:
-        for built in build_all(Path(scratch)):
-            print(shutil.copy(built, folder))
+        for built in build_all(Path(scratch), options.windows_python):
+            print(shutil.copy(built, options.folder))
 
 
 if __name__ == "__main__":

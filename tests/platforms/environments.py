@@ -37,7 +37,7 @@ class Environment:
         venv.create(self.prefix, symlinks=True)
         (self.packages,) = self.prefix.glob("lib/*/site-packages")
         self.variables = environment(
-            PATH=f"{self.prefix / 'bin'}{os.pathsep}{os.environ['PATH']}", PYTHONPATH="", CRDTSYNC_KERNELS="",
+            PATH=f"{self.prefix / 'bin'}{os.pathsep}{os.environ['PATH']}", PYTHONPATH="",
             CRDTSYNC_LISTEN="127.0.0.1:0", CRDTSYNC_SERVE="127.0.0.1:0",
         )  # fmt: skip
 

@@ -1,4 +1,4 @@
-"""A build that cannot compile the kernels says so at once."""
+"""A build that cannot compile the kernels says so at once, and says what to install."""
 
 import os
 import subprocess
@@ -8,15 +8,25 @@ import pytest
 
 from tests.parts.areas import ROOT
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
-def test_a_build_without_a_compiler_says_how_to_go_on():
-    def build(**variables):
-        variables = os.environ | {"CC": "no-such-compiler", "CRDTSYNC_PURE": ""} | variables
-        command = [sys.executable, "setup.py", "--name"]
-        return subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True)
 
-    refused = build()
-    assert refused.returncode == 1 and "no-such-compiler was not found" in refused.stderr
-    assert "CRDTSYNC_PURE=1" in refused.stderr
-    assert build(CRDTSYNC_PURE="1").stdout.split() == ["crdtsync"]
+def refusal(before="", **variables):
+    command = [sys.executable, "-c", f"import setup, sys\n{before}\nsetup.main()", "--name"]
+    done = subprocess.run(command, cwd=ROOT, env=os.environ | variables, capture_output=True, text=True)
+    assert done.returncode == 1 and "Traceback" not in done.stderr, done.stderr
+    return done.stderr
+
+
+def test_a_build_without_a_compiler():
+    said = refusal(CC="no-such-compiler")
+    assert "no-such-compiler was not found" in said and "install build-essential and python3-dev" in said
+
+
+def test_a_build_for_windows_without_zig(tmp_path):
+    assert "pip install ziglang" in refusal("sys.modules['ziglang'] = None", CRDTSYNC_WINDOWS_PYTHON=str(tmp_path))
+
+
+def test_a_build_for_a_python_without_its_libraries(tmp_path):
+    (tmp_path / "ziglang.py").touch()
+    assert f"{tmp_path} lacks them" in refusal(CRDTSYNC_WINDOWS_PYTHON=str(tmp_path), PYTHONPATH=str(tmp_path))

@@ -1,4 +1,4 @@
-"""The quick tests of storage, the node and the client pass under Wine, except for those that `marks.needs` skips."""
+"""The quick tests of the kernels, storage, the node and the client pass under Wine, unless `marks.needs` skips them."""
 
 import shutil
 import tempfile
@@ -30,10 +30,16 @@ def shard(name, files, group):
     return pytest.param(files, id=name, marks=pytest.mark.xdist_group(group))
 
 
+OF_COMPILED_MODULES = [
+    "tests/kernels",
+    "tests/platforms/test_system_calls.py",
+    *(f"tests/hub/test_{name}.py" for name in ("codec", "compiled_stages")),
+]
 SHARDS = [
     *shards("node", 4, "wine-node"),
     *shards("storage", 2, "wine"),
     *shards("client", 1, "wine"),
+    shard("kernels", OF_COMPILED_MODULES, "wine"),
     shard("memory", [ALONE], "wine"),
     shard("interrupts", ["tests/platforms/test_interrupts.py"], "wine"),
 ]

@@ -13,13 +13,15 @@ from tests.cli.running import PATIENCE, READY, environment
 from tests.hub.servers import absent, program
 from tests.parts.areas import ROOT
 from tests.platforms.environments import Environment
+from tests.platforms.zig import windows_python, with_zig
 from tests.system.integration.waiting import until
 
 # One worker runs all these tests, so that the kernels are compiled once.
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wheels"), pytest.mark.timeout(1800)]
 
 README = (ROOT / "README.md").read_text()
-WHEELS = {"compiled": "*-cp3*manylinux*.whl", "pure": "*-py3-none-any.whl"}
+FOR_LINUX, FOR_WINDOWS = "*-cp3*manylinux*.whl", "*-cp311-cp311-win_amd64.whl"
+COMPILED = (".so", ".pyd")
 
 
 @pytest.fixture(scope="module")
@@ -27,13 +29,14 @@ def dist(tmp_path_factory):
     if not find_spec("auditwheel"):
         absent("auditwheel is not installed (make env)")
     folder = tmp_path_factory.mktemp("dist")
-    subprocess.run([sys.executable, ROOT / "deploy/build_wheels.py", folder], check=True)
+    command = [sys.executable, ROOT / "deploy/build_wheels.py", folder, "--windows-python", windows_python()]
+    subprocess.run(command, env=with_zig(tmp_path_factory.mktemp("zig")), check=True)
     return folder
 
 
-@pytest.fixture(params=WHEELS)
-def wheel(request, dist):
-    (found,) = dist.glob(WHEELS[request.param])
+@pytest.fixture
+def wheel(dist):
+    (found,) = dist.glob(FOR_LINUX)
     return found
 
 
@@ -42,29 +45,51 @@ def fresh(tmp_path):
     return Environment(tmp_path)
 
 
-def test_a_wheel_has_all_files_of_the_package_and_no_others(wheel):
-    sources = {path for path in (ROOT / "crdtsync").rglob("*.*") if path.is_file() and path.suffix != ".pyc"}
+def store_example():
+    """Return the README's program, and what it prints."""
+    (code,) = re.findall(r"^```python\n(.*?)^```$", README, re.MULTILINE | re.DOTALL)
+    return code, code.rpartition("# ")[2]
+
+
+@pytest.mark.parametrize(("pattern", "suffix"), [(FOR_LINUX, ".so"), (FOR_WINDOWS, ".pyd")], ids=["linux", "windows"])
+def test_a_wheel_has_all_files_of_the_package_and_no_others(dist, pattern, suffix):
+    (wheel,) = dist.glob(pattern)
+    files = (path for path in (ROOT / "crdtsync").rglob("*.*") if path.is_file())
+    sources = {path for path in files if path.suffix not in (".pyc", *COMPILED)}
     with zipfile.ZipFile(wheel) as archive:
         packed = {ROOT / name for name in archive.namelist() if ".dist-info/" not in name and not name.endswith("/")}
-        compiled = [archive.read(name) for name in archive.namelist() if name.endswith(".so")]
-    assert {path for path in sources ^ packed if path.suffix != ".so"} == set()
-    assert len(compiled) == (3 if wheel.match(WHEELS["compiled"]) else 0)
+        compiled = [archive.read(name) for name in archive.namelist() if name.endswith(COMPILED)]
+    assert [path.suffix for path in sources ^ packed] == [suffix] * 3
     assert not any(f"{sys.base_prefix}/lib".encode() in module for module in compiled)
 
 
-def test_doctor_says_which_kernels_a_wheel_has(wheel, fresh):
+def test_the_wheel_for_linux_is_what_runs(wheel, fresh):
     fresh.install(wheel)
-    assert fresh.shell("python -c 'import crdtsync; print(crdtsync.__file__)'").startswith(str(fresh.prefix))
-    said = "with compiled kernels" if wheel.match(WHEELS["compiled"]) else "uses the pure Python kernels"
-    assert said in " ".join(fresh.shell("crdtsync doctor").split())
+    found = fresh.shell("python -c 'from crdtsync import _native; print(_native.__file__)'")
+    assert found.startswith(str(fresh.prefix))
+
+
+def test_the_readmes_store_on_the_wheel_for_windows(dist, wine, tmp_path):
+    (wheel,) = dist.glob(FOR_WINDOWS)
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(tmp_path / "packages")
+    code, printed = store_example()
+    prelude = """
+import os, sys
+os.chdir(sys.argv[1])
+sys.path.insert(0, os.path.abspath("packages"))
+import crdtsync._native, crdtsync.hub._native, crdtsync.redis._native
+assert crdtsync._native.__file__.startswith(sys.argv[1])
+"""
+    assert wine.run("-c", prelude + code, tmp_path) == printed.splitlines()
 
 
 def test_the_readmes_store_and_redis_client(wheel, fresh):
     program("redis-cli", advice="run .ci/servers")
     page = README.replace("6379", str(free_port()))
-    (code,) = re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
+    code, printed = store_example()
     fresh.install(wheel)
-    assert fresh.shell(f"python -W error 2>&1 <<'END'\n{code}END") == code.rpartition("# ")[2]
+    assert fresh.shell(f"python -W error 2>&1 <<'END'\n{code}END") == printed
 
     (start,) = re.findall(r"`(crdtsync start .* --redis .*?)`", page)
     ((command, expected),) = re.findall(r"^redis-cli (.*?) +# (.*\n)", page, re.MULTILINE)
@@ -94,12 +119,10 @@ def test_the_readmes_hub(wheel, fresh):
         until(lambda: stock("east") == stock("west") == after, PATIENCE)
 
 
-def test_an_install_from_the_sdist_without_a_compiler_says_how_to_go_on(dist, fresh):
+def test_an_install_from_the_sdist_without_a_compiler_says_what_to_install(dist, fresh):
     (sdist,) = dist.glob("*.tar.gz")
     command = [sys.executable, "-m", "pip", "install", "--no-index", "--no-deps", "--no-build-isolation"]
     command += ["--no-cache-dir", "--no-compile", "--target", fresh.packages, sdist]
     refused = subprocess.run(command, env=environment(CC="no-such-compiler"), capture_output=True, text=True)
     assert refused.returncode and "no-such-compiler was not found" in refused.stderr
-    assert "CRDTSYNC_PURE=1" in refused.stderr
-    subprocess.run(command, env=environment(CC="no-such-compiler", CRDTSYNC_PURE="1"), check=True)
-    assert (fresh.packages / "crdtsync/kernels/pure").is_dir() and not list(fresh.packages.rglob("*.so"))
+    assert "install build-essential" in refused.stderr

@@ -6,14 +6,16 @@ import sqlite3
 from contextlib import closing
 
 import pytest
+import redis
 
 import crdtsync
+from crdtsync.devtools.ports import free_port
 from tests.hub.helpers import until
 from tests.hub.invitations.office import Office, succeed
 from tests.platforms.wine import PATIENCE, on_windows
 from tests.security.test_other_users import OtherUser
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wine")]
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wine"), pytest.mark.timeout(1800)]  # one compiles
 
 CRDTSYNC = ("-m", "crdtsync")
 ON_SHARE = "is on a network share, where a database can be corrupted. Use a local disk."
@@ -139,6 +141,18 @@ def test_the_command_line_starts_backs_up_and_stops_a_node(wine, tmp_path):
     succeed("backup", "restore", "--new-cluster", backup, tmp_path / "restored")
     with crdtsync.open(tmp_path / "restored") as restored:
         assert restored.get("note") == AWKWARD
+
+
+def test_a_redis_client_uses_numbers_beyond_32_bits(wine, tmp_path):
+    port = free_port()
+    with wine.start(*CRDTSYNC, "start", tmp_path / "data", "--redis", f"127.0.0.1:{port}") as node:
+        node.wait_for(" is ready: ")
+        with redis.Redis("127.0.0.1", port) as client:
+            assert [client.incrby("visits", 1 << 40) for _ in range(3)] == [1 << 40, 2 << 40, 3 << 40]
+            for number in range(20):  # a deadline holds its value's checksum, and about half of those exceed 31 bits
+                client.set(f"note:{number}", f"{AWKWARD}{number}", px=1 << 33)
+                assert client.get(f"note:{number}").decode() == f"{AWKWARD}{number}"
+                assert 1 << 32 < client.pttl(f"note:{number}") <= 1 << 33
 
 
 def test_workers_are_refused_with_a_reason(wine, tmp_path):

@@ -1,4 +1,4 @@
-"""Runs Python for Windows under Wine, on this checkout and with the pure kernels."""
+"""Runs Python for Windows under Wine, on this checkout."""
 
 import os
 import queue
@@ -7,8 +7,9 @@ import subprocess
 import threading
 from contextlib import ExitStack, contextmanager
 
-from tests.hub.servers import absent, installed
+from tests.hub.servers import absent
 from tests.parts.areas import ROOT
+from tests.platforms.zig import windows_python
 
 PATIENCE = 180  # seconds
 LINES_SHOWN = 50
@@ -66,9 +67,9 @@ class Wine(ExitStack):
 
     def __init__(self, prefix):
         super().__init__()
-        self._python = installed("windows")
-        if not (shutil.which("wine") and (self._python / "python.exe").exists()):
-            absent("Wine or Python for Windows is not installed (.ci/servers platforms)")
+        self._python = windows_python()
+        if not shutil.which("wine"):
+            absent("Wine is not installed (.ci/servers platforms)")
         self._variables = {name: value for name, value in os.environ.items() if not name.startswith(OF_OUTER_RUN)} | {
             "WINEARCH": "win64",
             "WINEPREFIX": str(prefix),
@@ -77,8 +78,6 @@ class Wine(ExitStack):
             "WINEPATH": f"{on_windows(self._python)};{on_windows(self._python / 'Library/bin')}",
             "PYTHONPATH": on_windows(ROOT),
             "PYTHONPYCACHEPREFIX": r"C:\bytecode",  # else Linux would load pytest's bytecode with the paths of Windows
-            "CRDTSYNC_KERNELS": "pure",
-            "CRDTSYNC_PURE": "1",  # tells the tests that no compiled kernels are built
             "PYTHONUNBUFFERED": "1",
             "PYTHONFAULTHANDLER": "1",
         }
