@@ -2,25 +2,26 @@
 
 from __future__ import annotations
 
-import http.client
 import logging
 import threading
 import time
-import urllib.error
-import urllib.request
 from concurrent.futures import Future
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
+from urllib.request import getproxies, proxy_bypass
 
 import jwt
 import msgspec
+import urllib3
 
 from crdtsync.config import is_loopback
 from crdtsync.errors import ProviderUnavailable
 from crdtsync.support import utf8
+from crdtsync.support.request_logs import hide_queries
 from crdtsync.version import __version__
 
 log = logging.getLogger("crdtsync.login")
+hide_queries()
 
 REFRESH_SECONDS = 300.0  # between fetches; a key that the provider has removed works for this long
 RETRY_SECONDS = 30.0  # likewise, after a failure
@@ -29,6 +30,7 @@ FETCH_SECONDS = 5.0
 KEPT_SECONDS = 86_400.0  # for which the last keys are used while the provider is unreachable
 BYTES_MAX = 1024 * 1024
 RSA_BITS_MIN = 2048
+HEADERS = {"Accept": "application/json", "User-Agent": f"crdtsync/{__version__}"}
 # By the curve of a key, or its type. None uses a shared secret, with which anyone who can verify could also sign.
 ALGORITHMS = {
     "RSA": ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
@@ -128,13 +130,8 @@ def read_keys(source: str) -> list[Key]:
     """Return the usable keys at a URL or in a file. Raises ProviderUnavailable."""
     try:
         content = _download(source) if "://" in source else _read_file(source)
-    except urllib.error.HTTPError as error:
-        error.close()
-        redirect = ", and redirects are not followed" if 300 <= error.code < 400 else ""
-        raise _unreadable(f"the server answered with status {error.code}{redirect}") from None
-    except (OSError, ValueError, http.client.HTTPException) as error:
-        cause = error.reason if isinstance(error, urllib.error.URLError) else error
-        raise _unreadable(getattr(cause, "strerror", None) or type(cause).__name__) from None
+    except (OSError, ValueError, urllib3.exceptions.HTTPError) as error:
+        raise _unreadable(_cause_of(error)) from None
     if len(content) > BYTES_MAX:
         raise _unreadable(f"they exceed {BYTES_MAX:,} bytes")
     try:
@@ -153,20 +150,39 @@ def _read_file(path: str) -> bytes:
         return file.read(BYTES_MAX + 1)
 
 
-class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """A redirect could lead to plain HTTP, or to a host that the operator did not name."""
+def _cause_of(error: BaseException) -> str:
+    """Return the system's words for a failure. Those of urllib3 may quote a URL, which can hold a secret."""
+    while inner := error.__cause__ or next((each for each in error.args if isinstance(each, Exception)), None):
+        error = inner
+    if type(error) is OSError:  # as when a proxy refuses
+        return error.strerror or str(error)
+    return getattr(error, "strerror", None) or type(error).__name__
 
-    def redirect_request(self, *_: Any, **__: Any) -> None:
-        return None
+
+def _pool_for(url: str) -> urllib3.PoolManager:
+    """Return a pool that follows HTTPS_PROXY and NO_PROXY, which urllib3 does not read."""
+    parts = urlsplit(url)
+    proxy = getproxies().get(parts.scheme)
+    if not proxy or is_loopback(parts.hostname or "") or proxy_bypass(parts.netloc):
+        return urllib3.PoolManager()
+    proxy = proxy if "://" in proxy else f"http://{proxy}"
+    login = unquote(urlsplit(proxy).netloc.rpartition("@")[0], "latin-1")  # urllib3 encodes it as that again
+    return urllib3.ProxyManager(proxy, proxy_headers=urllib3.make_headers(proxy_basic_auth=login))
 
 
 def _download(url: str) -> bytes:
-    proxies: dict[str, str] | None = {} if is_loopback(urlsplit(url).hostname or "") else None  # None: HTTPS_PROXY
-    opener = urllib.request.build_opener(_NoRedirects, urllib.request.ProxyHandler(proxies))
-    opener.addheaders = [("Accept", "application/json"), ("User-Agent", f"crdtsync/{__version__}")]
+    """No redirect is followed, since it could lead to plain HTTP, or to a host that the operator did not name."""
     content, deadline = b"", time.monotonic() + FETCH_SECONDS
-    with opener.open(url, timeout=FETCH_SECONDS) as response:
-        while len(content) <= BYTES_MAX and (part := response.read1(64 * 1024)):
+    with (
+        _pool_for(url) as pool,
+        pool.request(
+            "GET", url, headers=HEADERS, timeout=FETCH_SECONDS, retries=False, redirect=False, preload_content=False
+        ) as response,
+    ):
+        if response.status >= 300:
+            redirect = ", and redirects are not followed" if response.status < 400 else ""
+            raise _unreadable(f"the server answered with status {response.status}{redirect}")
+        while len(content) <= BYTES_MAX and (part := response.read1(64 * 1024, decode_content=False)):
             if time.monotonic() > deadline:
                 raise TimeoutError
             content += part

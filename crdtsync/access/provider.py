@@ -15,13 +15,12 @@ from crdtsync.errors import ConfigError, ProviderUnavailable, Unauthenticated
 from crdtsync.support.extras import install_advice
 
 try:
-    import cryptography  # noqa: F401  # without it, PyJWT imports but knows no asymmetric algorithm
     import jwt
 
     from crdtsync.access import key_set
 except ImportError as missing:
     raise ConfigError(
-        "login_keys needs the packages PyJWT and cryptography.",
+        "login_keys needs the packages PyJWT and urllib3.",
         hint=install_advice("login"),
     ) from missing
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import heapq
-import http.client
 import itertools
 import json
 import random
@@ -11,11 +10,13 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 from urllib.parse import parse_qsl, urlsplit
+
+import urllib3
 
 DELIVERY_SECONDS = 5  # both shops wait about this long for a response
 REORDER_SECONDS = 0.3  # the longest that a reordered webhook is held back
@@ -155,15 +156,10 @@ class WebhookSender:
 
 def post(url: str, headers: Mapping[str, str], body: bytes) -> int:
     """Post once, without following redirects.  Returns the status, or 0 if there was no response."""
-    parts = urlsplit(url)
-    kind = http.client.HTTPSConnection if parts.scheme == "https" else http.client.HTTPConnection
     try:
-        with closing(kind(parts.netloc, timeout=DELIVERY_SECONDS)) as connection:
-            connection.request("POST", parts._replace(scheme="", netloc="").geturl() or "/", body, dict(headers))
-            with connection.getresponse() as response:
-                response.read()
-                return response.status
-    except (OSError, http.client.HTTPException):
+        with urllib3.PoolManager(timeout=DELIVERY_SECONDS, retries=False) as pool:
+            return pool.request("POST", url, body=body, headers=headers, redirect=False).status
+    except urllib3.exceptions.HTTPError:
         return 0
 
 

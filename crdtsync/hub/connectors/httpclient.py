@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import logging
 import math
 import socket
 import ssl
@@ -18,6 +17,7 @@ from urllib.parse import urlsplit
 from crdtsync.config import is_loopback
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.trace_context import batch_headers
+from crdtsync.support.request_logs import hide_queries
 
 RESPONSE_BYTES_MAX = 64 << 20
 RETRY_AFTER_MAX = 3600
@@ -65,17 +65,6 @@ class Response:
     def next_look(self) -> float:
         """Like `retry_after`, for a shop.  Its estimate of an outage is no limit: WordPress always says ten minutes."""
         return min(self.retry_after, OUTAGE_LOOK_SECONDS) if self.status >= 500 else self.retry_after
-
-
-def _hide_queries(record: logging.LogRecord) -> bool:
-    """urllib3 logs the target of each request, whose query may have a key."""
-    if isinstance(record.args, tuple):
-        record.args = tuple(each.partition("?")[0] if isinstance(each, str) else each for each in record.args)
-    return True
-
-
-for _logger in ("urllib3.connectionpool", "urllib3.connection"):
-    logging.getLogger(_logger).addFilter(_hide_queries)
 
 
 def _for_own_authority() -> ssl.SSLContext:
@@ -135,6 +124,7 @@ class HttpClient:
         """Pass `advises=False` if the hub file has no `timeout` for this client, so that no error names it."""
         import urllib3  # not with the module, which a hub between databases loads too
 
+        hide_queries()
         self._failure = urllib3.exceptions.HTTPError
         self._no_connection = urllib3.exceptions.ConnectTimeoutError  # a refusal and an unknown name are among these
         self._too_slow, self._advice = urllib3.exceptions.ReadTimeoutError, TIMEOUT_ADVICE * advises

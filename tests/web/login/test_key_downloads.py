@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import logging
 import ssl
 import threading
+import time
 from collections.abc import Iterator
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
 
+from crdtsync.access import key_set
 from crdtsync.access.key_set import read_keys
 from crdtsync.errors import ProviderUnavailable
 from crdtsync.security.identity import NODE, Identity
@@ -20,7 +25,7 @@ from tests.security.support import authority, write
 
 
 class KeyServer(HTTPServer):
-    """Its certificate has the name localhost. It serves /keys and /page, and redirects /moved to plain HTTP."""
+    """Its certificate has the name localhost. It serves /keys, /page and /slow, and redirects /moved to HTTP."""
 
     def __init__(self, folder: Path, provider: IdentityProvider) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
@@ -35,6 +40,9 @@ class Handler(BaseHTTPRequestHandler):
     server: KeyServer
 
     def do_GET(self) -> None:
+        if self.path == "/slow":
+            self._trickle()
+            return
         provider = self.server.provider
         body = json.dumps({"keys": provider.keys}).encode() if self.path == "/keys" else b"<html>Log in</html>"
         self.send_response(302 if self.path == "/moved" else 200)
@@ -42,6 +50,14 @@ class Handler(BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
+
+    def _trickle(self) -> None:
+        self.send_response(200)
+        self.end_headers()
+        with suppress(OSError):
+            while True:
+                self.wfile.write(b" ")
+                time.sleep(0.02)
 
 
 @pytest.fixture
@@ -73,3 +89,43 @@ def test_a_redirect_is_not_followed(server: KeyServer) -> None:
 def test_a_web_page_is_no_key_set(server: KeyServer) -> None:
     with pytest.raises(ProviderUnavailable, match="not a JSON Web Key Set"):
         read_keys(f"{server.url}/page")
+
+
+def test_a_download_is_limited_in_size_and_time(server: KeyServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_set, "BYTES_MAX", 100)
+    with pytest.raises(ProviderUnavailable, match="exceed 100 bytes"):
+        read_keys(f"{server.url}/keys")
+    monkeypatch.setattr(key_set, "FETCH_SECONDS", 0.5)
+    with pytest.raises(ProviderUnavailable, match="TimeoutError"):
+        read_keys(f"{server.url}/slow")
+
+
+def test_a_key_in_the_query_is_not_logged(server: KeyServer, caplog: pytest.LogCaptureFixture) -> None:
+    with caplog.at_level(logging.DEBUG), pytest.raises(ProviderUnavailable) as raised:
+        read_keys(f"{server.url}/page?apikey=secret")
+    assert "GET /page" in caplog.text and "secret" not in caplog.text + str(raised.value)
+
+
+class RefusingProxy(BaseHTTPRequestHandler):
+    def do_CONNECT(self) -> None:
+        self.server.asked.append((self.path, self.headers["Proxy-Authorization"]))
+        self.send_error(407)
+
+
+def test_the_proxy_of_the_environment_is_used_beyond_loopback(
+    server: KeyServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with HTTPServer(("127.0.0.1", 0), RefusingProxy) as proxy:
+        proxy.asked = []
+        monkeypatch.setenv("https_proxy", f"http://ann:s%40cr%C3%A9t@127.0.0.1:{proxy.server_port}")
+        monkeypatch.setenv("no_proxy", "")
+        assert read_keys(f"{server.url}/keys")
+        monkeypatch.setattr(key_set, "is_loopback", lambda host: False)
+        threading.Thread(target=proxy.handle_request, daemon=True).start()
+        with pytest.raises(ProviderUnavailable, match="407") as raised:
+            read_keys(f"{server.url}/keys")
+        login = base64.b64encode("ann:s@crét".encode()).decode()
+        assert proxy.asked == [(f"localhost:{server.server_port}", f"Basic {login}")]
+        assert "s%40" not in str(raised.value) and "s@" not in str(raised.value)
+        monkeypatch.setenv("no_proxy", "localhost")
+        assert read_keys(f"{server.url}/keys")
