@@ -6,13 +6,13 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 
+import psutil
+
 MEMORY_POLL_SECONDS = 0.05
 
 
 def cpu_seconds(pids: Iterable[int]) -> float:
     """Return the CPU time of processes and of all their descendants, running or ended."""
-    import psutil  # not at the top: without it, the runner says what to install
-
     total = 0.0
     for parent in map(psutil.Process, pids):
         for process in (parent, *parent.children(recursive=True)):
@@ -25,8 +25,6 @@ def cpu_seconds(pids: Iterable[int]) -> float:
 @contextmanager
 def suspended(pid: int) -> Iterator[None]:
     """Keep a process and its descendants from running."""
-    import psutil
-
     processes = [psutil.Process(pid), *psutil.Process(pid).children(recursive=True)]
     for process in processes:
         process.suspend()
@@ -54,8 +52,6 @@ class PeakMemory:
             self._look()
 
     def _look(self) -> None:
-        import psutil
-
         if pid := self._pid():
             with suppress(psutil.NoSuchProcess):
                 memory = psutil.Process(pid).memory_info()

@@ -8,7 +8,6 @@ answered by ``{"reply": id, ...}`` or ``{"reply": id, "error"}``. The worker als
 from __future__ import annotations
 
 import os
-import resource
 import signal
 import sys
 import threading
@@ -17,6 +16,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 import msgspec
+import psutil
 
 import crdtsync
 from crdtsync.devtools.demo.flights import flights_of
@@ -141,11 +141,8 @@ def clock_of(node: Node) -> dict[str, int]:
 
 
 def memory() -> int:
-    """Return the process's resident memory in bytes, or its peak on systems without /proc."""
-    try:
-        return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
-    except OSError:
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    """Return the process's resident memory in bytes."""
+    return int(psutil.Process().memory_info().rss)
 
 
 def main() -> None:

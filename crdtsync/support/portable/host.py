@@ -1,13 +1,15 @@
-"""Tells what the system says about the machine, this process and its user.  Only Linux has /proc."""
+"""Tells what the system says about the machine, this process and its user.
+
+psutil is imported where it is used, since the start of most commands needs none of it.  What it does not tell is read
+from /proc, which only Linux has.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import ctypes
 import getpass
-import mmap
 import os
-import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -25,14 +27,15 @@ def c_function(name: str) -> Any:
 
 def file_system(path: str | os.PathLike[str]) -> str:
     """Return the type of the file system that holds `path`, such as "ext4", or "" if it is unknown."""
-    real, best, kind = os.fsencode(os.path.realpath(path)), b"", b""
-    for line in _read_proc("self/mounts").splitlines():
-        escaped, what = line.split(b" ", 3)[1:3]
-        point = re.sub(rb"\\([0-3][0-7]{2})", lambda octal: bytes([int(octal[1], 8)]), escaped)
-        inside = real == point or real.startswith(point.rstrip(b"/") + b"/")
-        if inside and len(point) >= len(best):
-            best, kind = point, what
-    return os.fsdecode(kind)
+    import psutil
+
+    try:
+        mounts = psutil.disk_partitions(all=not IS_WINDOWS)  # there, a network drive that is away would block
+    except OSError:  # a sandbox without /proc
+        return ""
+    real = Path(os.path.realpath(path))
+    kinds: dict[str, str] = {each.mountpoint: each.fstype for each in mounts}  # a later mount hides an earlier one
+    return next((kinds[str(each)] for each in (real, *real.parents) if str(each) in kinds), "")
 
 
 def boot_id() -> str:
@@ -41,7 +44,7 @@ def boot_id() -> str:
 
 
 def command_line() -> list[bytes]:
-    """Return the interpreter's arguments. /proc is preferred, because `sys.orig_argv` can lose undecodable bytes."""
+    """Return the interpreter's arguments.  psutil and `sys.orig_argv` decode them, which in Big5 changes some bytes."""
     return _read_proc("self/cmdline").split(b"\0")[1:-1] or [os.fsencode(each) for each in sys.orig_argv[1:]]
 
 
@@ -61,15 +64,24 @@ def user() -> str:
 
 
 def own_memory() -> int | None:
-    """Return the bytes that this process has in memory without its mapped files, or None if that is unknown."""
-    if not (counts := _read_proc("self/statm").split()):
-        return None
-    return (int(counts[1]) - int(counts[2])) * mmap.PAGESIZE
+    """Return the bytes that this process has in memory without its mapped files.  Only Linux tells."""
+    import psutil
+
+    with contextlib.suppress(psutil.Error, OSError):
+        if psutil.LINUX:
+            memory = psutil.Process().memory_info()
+            return int(memory.rss - memory.shared)
+    return None
 
 
 def is_paused(pid: int) -> bool:
     """Return whether a process is known to be stopped by a signal or a debugger."""
-    return _read_proc(f"{pid}/stat").rpartition(b") ")[2][:1] in (b"T", b"t")
+    import psutil
+
+    try:
+        return psutil.Process(pid).status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
+    except (psutil.Error, OSError, ValueError):
+        return False
 
 
 def locked_bytes(inode: int) -> list[int]:

@@ -8,6 +8,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+import psutil
+
 from crdtsync.devtools.bench.adapters import postgres_server, shop
 from crdtsync.devtools.bench.adapters.hubs import WAIT_SECONDS
 from crdtsync.devtools.bench.adapters.servers import program, version_of, wait_until
@@ -93,8 +95,6 @@ class Bucardo(Dump):
 
     def _kill(self) -> None:
         """Bucardo runs in a session of its own, so its processes do not end with the sample's."""
-        import psutil
-
         for pid in self._pids():
             with suppress(psutil.NoSuchProcess):
                 if (process := psutil.Process(pid)).cwd() == str(self._home):

@@ -9,6 +9,7 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 
 import msgspec
+import psutil
 
 import crdtsync
 from crdtsync.devtools.bench.adapters import open_adapter
@@ -80,12 +81,10 @@ def settled_memory(system: Adapter, polls: int) -> int:
     return least
 
 
-def anonymous(process: int | str = "self") -> int:
-    """Return a process's resident anonymous memory in bytes. It excludes LMDB's page cache."""
-    for line in Path(f"/proc/{process}/status").read_text().splitlines():
-        if line.startswith("RssAnon:"):
-            return int(line.split()[1]) * 1024
-    raise OSError("This platform does not report anonymous memory (RssAnon).")
+def anonymous(process: int | None = None) -> int:
+    """Return the resident anonymous memory of a process, or of this one, in bytes. It excludes LMDB's page cache."""
+    memory = psutil.Process(process).memory_info()
+    return int(memory.rss - memory.shared)
 
 
 def on_disk(place: Path) -> int:

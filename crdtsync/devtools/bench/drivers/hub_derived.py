@@ -11,6 +11,7 @@ import time
 from contextlib import closing
 
 import msgspec
+import psutil
 
 from crdtsync.devtools.bench.adapters import open_adapter
 from crdtsync.devtools.bench.adapters.catalogue import Documents, PlainCatalogue
@@ -35,8 +36,6 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 def measure(task: Task, params: Params) -> Sample:
     """Take one sample."""
-    import psutil  # not at the top: without it, the runner says what to install
-
     seconds, cpu_seconds, altered = 0.0, 0.0, 0
     with closing(open_adapter(task.system, task.place)) as system:
         system.fill(params.records, random.Random(task.seed))

@@ -10,6 +10,8 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
+import psutil
+
 from crdtsync.devtools.bench import usage
 from crdtsync.devtools.bench.adapters import bank, open_adapter
 from crdtsync.devtools.bench.adapters.orders import NEW, PAID
@@ -30,8 +32,6 @@ class Backlogs:
     """Writes backlogs to the source and times their way to the target. It notices other writes to the source."""
 
     def __init__(self, system: TableCopy, at_once: int) -> None:
-        import psutil  # not at the top: without it, the runner says what to install
-
         self._system, self._at_once = system, at_once
         self._reader = psutil.Process(system.reader_pid)
         self._versions = system.written.versions()

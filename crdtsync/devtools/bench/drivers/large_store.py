@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+import psutil
 
 from crdtsync.devtools.bench.adapters import adapter
 from crdtsync.devtools.bench.drivers.footprint import anonymous, on_disk
@@ -96,8 +97,8 @@ def watched(child: ChildProcess, request: str) -> tuple[float, int]:
     child.send(request)
     while not child.pipe.poll(POLL_SECONDS):
         try:
-            peak = max(peak, anonymous(child.process.pid or 0))
-        except OSError:  # the child has died, which `result` reports
+            peak = max(peak, anonymous(child.process.pid))
+        except psutil.NoSuchProcess:  # the child has died, which `result` reports
             break
     child.result()
     return time.perf_counter() - begin, max(peak, child.call("memory"))
