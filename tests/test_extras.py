@@ -25,9 +25,9 @@ def test_the_command_names_the_packages_of_nested_extras_and_pip_accepts_it():
 
 def test_a_source_tree_without_metadata_is_named_by_its_path(monkeypatch):
     monkeypatch.setattr(extras, "_requirements", list)
-    assert command("tls")[-1] == f"{ROOT}[tls]"
+    assert command("age")[-1] == f"{ROOT}[age]"
 
 
 def test_an_environment_without_pip_gets_uv(monkeypatch):
     monkeypatch.setattr(extras, "find_spec", lambda name: None)
-    assert command("tls")[:5] == ["uv", "pip", "install", "--python", sys.executable]
+    assert command("age")[:5] == ["uv", "pip", "install", "--python", sys.executable]

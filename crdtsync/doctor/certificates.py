@@ -5,15 +5,15 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from crdtsync.config import Config
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
-from crdtsync.errors import CertificateError
-from crdtsync.security.algorithms import PEM
+from crdtsync.errors import BadIdentity, CertificateError
 from crdtsync.security.expiry import DAY, WARN_DAYS
 from crdtsync.security.identity import EDGE, NODE
 from crdtsync.security.keypair import Material, Paths, load
-from crdtsync.security.validity import not_after
+from crdtsync.security.validity import MALFORMED, validity_of
 from crdtsync.support.portable.files import is_world_readable
 
 CHECK = "certificate"
@@ -45,14 +45,13 @@ def check_https(cert: str, key: str) -> Iterator[Finding]:
     """Yield findings about the HTTP server's own certificate, which any CA may have issued."""
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(cert, key, password="")
-        with open(cert, encoding="ascii", errors="ignore") as file:
-            leaf = PEM.search(file.read())
+        days = (validity_of(Path(cert).read_bytes()).end - time.time()) / DAY
     except OSError as error:
         message = f"http_cert {cert!r} and http_key {key!r} cannot be loaded: {error.strerror or error}."
         yield Finding(ERROR, CHECK, message, "Give a PEM certificate and its unencrypted private key.")
-        return
-    if leaf is not None:
-        days = (not_after(leaf[0].encode()) - time.time()) / DAY
+    except BadIdentity as error:
+        yield Finding(WARNING, CHECK, f"http_cert {cert!r} {MALFORMED}, so its expiry is unknown.", error.hint)
+    else:
         yield check_expiry(f"The HTTPS certificate {cert}", days, "Renew it, and restart the node.")
 
 

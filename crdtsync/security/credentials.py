@@ -13,7 +13,7 @@ from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import EDGE, INVITATION, NODE, SITE, Identity, identity_of, only_for_replication
 from crdtsync.security.keypair import Material
 from crdtsync.security.revocations import NodeCertificate
-from crdtsync.security.validity import not_after
+from crdtsync.security.validity import validity_of
 
 
 class ServerCredentials:
@@ -75,11 +75,15 @@ def caller(context: Any, *, edges: bool = False) -> Identity:
     """
     auth = context.auth_context()
     identity = identity_of(uri.decode("utf-8", "replace") for uri in auth.get("peer_uri", ()))
-    if b"true" in auth.get("ssl_session_reused", ()) and time.time() >= not_after(auth["x509_pem_cert"][0]):
+    if b"true" in auth.get("ssl_session_reused", ()) and _has_expired(auth):
         raise BadIdentity(f"The certificate of {identity} has expired.", hint="Replace it and reconnect.")
     if not edges and (identity.role == EDGE or SITE.encode() in auth["peer_uri"]):
         raise only_for_replication(identity)
     return identity
+
+
+def _has_expired(auth: Any) -> bool:
+    return time.time() >= validity_of(auth["x509_pem_cert"][0]).end
 
 
 def peer_address(context: Any) -> tuple[str, int]:
@@ -100,6 +104,6 @@ def invitation_of(context: Any) -> str:
     """Return "SITE/ID" if an RPC's caller has the certificate of an invitation that has not expired, or else ""."""
     auth = context.auth_context()
     uris: list[str] = [uri.decode("utf-8", "replace") for uri in auth.get("peer_uri", ())]
-    if len(uris) != 1 or not uris[0].startswith(INVITATION) or time.time() >= not_after(auth["x509_pem_cert"][0]):
+    if len(uris) != 1 or not uris[0].startswith(INVITATION) or _has_expired(auth):
         return ""
     return uris[0].removeprefix(INVITATION)

@@ -18,10 +18,9 @@ from crdtsync.config import split_address
 from crdtsync.errors import BadIdentity
 from crdtsync.security.hello import host_name
 from crdtsync.security.identity import identity_of
-from crdtsync.security.keypair import Material, describe_distrust, format_name, hosts_of
+from crdtsync.security.keypair import Material, describe_distrust, hosts_of
 from crdtsync.security.selftest import (
     EXPIRED,
-    NO_CHECK_TIME,
     NOT_YET_VALID,
     UNKNOWN_AUTHORITY,
     WRONG_PURPOSE,
@@ -228,7 +227,7 @@ class Probe:
             details = self.verified_certificate(material)
         except ssl.SSLCertVerificationError as error:
             code = _VERIFY_CODES.get(error.verify_code, "odd")
-            certificate, problem = self._describe_untrusted(peer_der), describe_distrust(error, "our tls_ca")
+            certificate, problem = _describe(peer_der), describe_distrust(error, "our tls_ca")
             return Diagnosis(code, f"{self.address} presented {certificate}, which {problem}.", _HINTS.get(code, ""))
         except ssl.SSLError:
             return None  # the peer rejects our certificate, which the first handshake reports
@@ -237,19 +236,9 @@ class Probe:
         self.has_hello = any(name.lower() in (self.hello, wildcard) for name in names)
         if self.name.lower() in (name.lower() for name in names):
             return None
-        text = f"{self.address} presented the certificate of {_owner(details)}, which lacks the name {self.name!r}."
+        text = f"{self.address} presented {_describe(peer_der)}, which lacks the name {self.name!r}."
         hint = f"Check the address and the peer's tls_cert, which is valid for {', '.join(names[:8]) or 'no name'}."
         return Diagnosis("wrong_name", text, hint)
-
-    def _describe_untrusted(self, peer_der: bytes) -> str:
-        """Describe the owner of an untrusted certificate. `ssl` decodes it only if it is used as its own CA."""
-        try:
-            itself = ssl.DER_cert_to_PEM_cert(peer_der)
-            context = client_context(itself, True, NO_CHECK_TIME | ssl.VERIFY_X509_PARTIAL_CHAIN)
-            with self._connect() as connection:
-                return f"the certificate of {_owner(TlsConnection(context, connection, self.hello).details)}"
-        except (OSError, ValueError):
-            return "a certificate"
 
     # -- messages
     def _from_ssl_error(self, error: ssl.SSLError) -> Diagnosis:
@@ -316,9 +305,16 @@ def _is_http2(answer: bytes) -> bool:
     return len(answer) >= 9 and answer[3] == SETTINGS_FRAME
 
 
-def _owner(details: dict[str, Any]) -> str:
-    """Describe the owner of a decoded certificate."""
+def _describe(der: bytes) -> str:
+    """Name a certificate by its owner, whether or not it is trusted."""
+    from cryptography import x509  # which a node without TLS need not load
+
+    from crdtsync.security.issue import names_in, read_certificates
+
+    if not (found := read_certificates(ssl.DER_cert_to_PEM_cert(der).encode())):
+        return "a certificate"
     try:
-        return str(identity_of(name for kind, name in details.get("subjectAltName", ()) if kind == "URI"))
+        owner = str(identity_of(names_in(found[0]).get_values_for_type(x509.UniformResourceIdentifier)))
     except BadIdentity:
-        return format_name(details.get("subject", ())) or "an unknown subject"
+        owner = found[0].subject.rfc4514_string() or "an unknown subject"
+    return f"the certificate of {owner}"

@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from crdtsync.errors import BadIdentity, CertificateError
 from crdtsync.security import algorithms
@@ -25,7 +27,6 @@ from crdtsync.security.issue import (
     read_key,
 )
 from crdtsync.security.keypair import Paths, load
-from crdtsync.security.x509 import ExtendedKeyUsageOID, serialization, x509
 from crdtsync.support.portable.files import is_world_readable
 
 DAY = dt.timedelta(days=1)
@@ -101,8 +102,7 @@ def _certificate(
     _check_issuer(finding, cert, certificates, now)
     if finding.kind != AUTHORITY:
         _check_leaf(finding, cert, owner)
-        authorities = "".join(_pem(ca) for _, ca in certificates if is_authority(ca))
-        if problem := algorithms.problem(_pem(cert), authorities):
+        if problem := algorithms.problem(cert, [ca for _, ca in certificates if is_authority(ca)]):
             finding.problems.append(problem)
         if keys and not finding.key_file:
             finding.problems.append("matches none of the private keys")
@@ -196,10 +196,6 @@ def _owner(cert: x509.Certificate) -> Identity:
 
 def _key_file(cert: x509.Certificate, keys: list[tuple[Path, Any]]) -> str:
     return next((str(path) for path, key in keys if key.public_key() == cert.public_key()), "")
-
-
-def _pem(cert: x509.Certificate) -> str:
-    return cert.public_bytes(serialization.Encoding.PEM).decode()
 
 
 def _date(when: dt.datetime) -> str:

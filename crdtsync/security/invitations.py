@@ -13,12 +13,14 @@ import ssl
 from pathlib import Path
 
 import msgspec
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from crdtsync.errors import CertificateError, InvitationRefused
 from crdtsync.security.expiry import AUTHORITY_KEY, DAY, SITE_DAYS, authority_key
 from crdtsync.security.identity import CLIENT, INVITATION, NODE, SITE, Identity
 from crdtsync.security.issue import Pair, alt_names, key_text, read_certificates, read_key, sign
-from crdtsync.security.x509 import ec, hashes, serialization, x509
 
 PREFIX = "crdtsync1."
 CHECKSUM_BYTES, KEY_BYTES = 8, 32

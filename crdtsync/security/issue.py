@@ -1,7 +1,4 @@
-"""Issues certificates: a CA, and the certificates of nodes and clients that it signs. Keys are ECDSA P-256.
-
-Only this module, `invitations`, `renewal` and `inspection` need `cryptography`. A node reads certificates with `ssl`.
-"""
+"""Issues certificates: a CA, and the certificates of nodes and clients that it signs. Keys are ECDSA P-256."""
 
 from __future__ import annotations
 
@@ -11,6 +8,12 @@ from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
 import msgspec
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519
+from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from crdtsync.config import check_edge_role
 from crdtsync.errors import CertificateError
@@ -18,19 +21,6 @@ from crdtsync.membership.workers import is_worker
 from crdtsync.security.expiry import is_too_long
 from crdtsync.security.identity import ANY_NODE, EDGE, NAME_BYTES, NODE, Identity, parse_uri, server_name
 from crdtsync.security.validity import BACKDATED
-from crdtsync.security.x509 import (
-    CertificateIssuerPrivateKeyTypes,
-    ExtendedKeyUsageOID,
-    InvalidSignature,
-    NameOID,
-    UnsupportedAlgorithm,
-    ec,
-    ed448,
-    ed25519,
-    hashes,
-    serialization,
-    x509,
-)
 
 COMMON_NAME_MAX = 64  # characters, per X.520
 Extension = TypeVar("Extension", bound=x509.ExtensionType)

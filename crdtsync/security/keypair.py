@@ -13,7 +13,6 @@ import msgspec
 
 from crdtsync.config import TLS_FILES
 from crdtsync.errors import BadIdentity, CertificateError
-from crdtsync.security import algorithms
 from crdtsync.security.identity import ANY_NODE, NODE, Identity, identity_of, server_name
 from crdtsync.security.selftest import (
     EXPIRED,
@@ -25,6 +24,7 @@ from crdtsync.security.selftest import (
     handshake,
     server_context,
 )
+from crdtsync.security.validity import MALFORMED, validity_of
 
 FILE_BYTES_MAX = 1 << 20  # per certificate or key file; a typical chain takes a few KiB
 
@@ -109,12 +109,23 @@ def _contexts(paths: Paths, texts: dict[str, bytes]) -> tuple[ssl.SSLContext, ss
     but ignores validity dates.
     """
     ca = _authorities(paths, texts)
-    if problem := algorithms.problem(_certificates("tls_cert", paths.tls_cert, texts["tls_cert"]), ca):
-        raise CertificateError(f"tls_cert: {paths.tls_cert!r} {problem}.", hint=algorithms.HINT)
+    _certificates("tls_cert", paths.tls_cert, texts["tls_cert"])
+    _check_algorithms(paths, texts)
     contexts = (client_context(None, False), client_context(ca, True), server_context(ca, True, NO_CHECK_TIME))
     for context in contexts:
         _load_key_pair(context, paths, texts)
     return contexts
+
+
+def _check_algorithms(paths: Paths, texts: dict[str, bytes]) -> None:
+    from crdtsync.security import algorithms  # with `cryptography`, which a node without TLS need not load
+
+    try:
+        validity_of(texts["tls_cert"])  # as its peers will
+    except BadIdentity as error:
+        raise CertificateError(f"tls_cert: {paths.tls_cert!r} {MALFORMED}.", hint=error.hint) from error
+    if problem := algorithms.problem_in_files(texts["tls_cert"], texts["tls_ca"]):
+        raise CertificateError(f"tls_cert: {paths.tls_cert!r} {problem}.", hint=algorithms.HINT)
 
 
 def _authorities(paths: Paths, texts: dict[str, bytes]) -> str:

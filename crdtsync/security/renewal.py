@@ -17,6 +17,9 @@ import shlex
 import tempfile
 from pathlib import Path
 
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+
 from crdtsync.errors import CertificateError
 from crdtsync.security.expiry import AUTHORITY_DAYS, LEAF_DAYS, SERVER_SPAN_MAX, SITE_DAYS
 from crdtsync.security.identity import SITE, parse_uri
@@ -33,7 +36,6 @@ from crdtsync.security.issue import (
     signed_by,
 )
 from crdtsync.security.validity import BACKDATED, FIRST_START
-from crdtsync.security.x509 import serialization, x509
 from crdtsync.support.portable import sync_directory, sync_file
 from crdtsync.support.portable.files import copy_owner_and_mode
 

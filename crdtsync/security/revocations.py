@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.errors import BadIdentity, Revoked
 from crdtsync.security.identity import NODE, identity_in
-from crdtsync.security.validity import BACKDATED, first_start, start_and_subject
+from crdtsync.security.validity import BACKDATED, first_start, validity_of
 
 ORGANIZATION = f"crdtsync {NODE}"  # in the subject of the node certificates that `issue` makes, which are backdated
 REVOKED = "The certificate was revoked"  # begins the refusal, by which the refused node recognises it
@@ -28,9 +28,9 @@ class NodeCertificate(NamedTuple):
 
     @classmethod
     def of_pem(cls, node: str, pem: bytes) -> NodeCertificate:
-        """Read a certificate of `node` that a handshake has validated."""
-        start, subject = start_and_subject(pem)
-        return cls(node, _issued(start, ORGANIZATION.encode() in subject))
+        """Read a certificate of `node` that a handshake has validated. Raises BadIdentity."""
+        start, _, subject = validity_of(pem)
+        return cls(node, _issued(start, ORGANIZATION in subject))
 
     @classmethod
     def of_details(cls, details: Mapping[str, Any]) -> NodeCertificate | None:

@@ -1,4 +1,4 @@
-"""In-memory TLS handshakes, used to validate certificates with only the standard library.
+"""In-memory TLS handshakes, used to validate certificates as a peer would.
 
 One handshake shows whether a key matches its certificate, whether a CA trusts it as a client or as a server, and which
 names and dates it has.

@@ -7,8 +7,6 @@ import fcntl
 import json
 import os
 import stat
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -203,11 +201,3 @@ def test_inspect_prints_a_table(pki: Path, capsys: pytest.CaptureFixture[str]) -
     assert "VERDICT" in shown and "good" in shown and "every user of this machine can read it" in shown
 
 
-def test_missing_cryptography_error_names_the_extra(tmp_path: Path) -> None:
-    code = (
-        "import sys; sys.modules['cryptography'] = None; from crdtsync.cli.main import main;"
-        f"sys.exit(main(['tls', 'ca', {str(tmp_path / 'pki')!r}]))"
-    )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
-    assert done.returncode == 1
-    assert "crdtsync[tls]" in done.stderr and "Traceback" not in done.stderr

@@ -32,3 +32,15 @@ def test_the_asyncio_client_is_loaded_on_demand() -> None:
         "assert (crdtsync.aio.AsyncBucket, crdtsync.aio.AsyncClient) == (AsyncBucket, AsyncClient)"
     )
     subprocess.run([sys.executable, "-W", "error", "-c", code], check=True)
+
+
+def test_a_node_and_a_client_without_tls_load_no_library_for_it() -> None:
+    code = """
+import sys, crdtsync
+assert "psutil" not in sys.modules
+with crdtsync.open(None, listen="127.0.0.1:0") as node, crdtsync.serve(node) as server:
+    with crdtsync.connect(server.address) as client:
+        client.flag("f").enable()
+assert not {"cryptography", "urllib3"} & set(sys.modules)
+"""
+    subprocess.run([sys.executable, "-c", code], check=True, timeout=60)

@@ -113,6 +113,12 @@ def _with_damaged_ca(setting: str, pattern: bytes, damaged: bytes) -> Callable[[
     return append
 
 
+def _with_a_default_spelled_out(paths: Paths) -> None:
+    """OpenSSL reads "not critical" in an extension, which DER requires to be left out."""
+    der = ssl.PEM_cert_to_DER_cert(Path(paths.tls_cert).read_text())
+    Path(paths.tls_cert).write_text(ssl.DER_cert_to_PEM_cert(der.replace(b"\x01\x01\xff\x04", b"\x01\x01\x00\x04")))
+
+
 NAME_NOT_TEXT = (b"\x0c\x05other", b"\x30\x05other")  # a SEQUENCE instead of a UTF8String
 EXPIRY_NOT_A_DATE = (b"Z\x17\x0d[0-9]", b"Z\x17\x0dx")  # a letter in the second of two UTCTimes
 URI = x509.UniformResourceIdentifier
@@ -126,6 +132,7 @@ MISTAKES = {
     "ca with a damaged name": (_with_damaged_ca("tls_ca", *NAME_NOT_TEXT), "tls_ca: .* holds a damaged CA"),
     "ca with a damaged date": (_with_damaged_ca("tls_ca", *EXPIRY_NOT_A_DATE), "tls_ca: .* holds a damaged CA"),
     "chain with a damaged name": (_with_damaged_ca("tls_cert", *NAME_NOT_TEXT), "tls_cert: .* holds a damaged CA"),
+    "cert is not DER": (_with_a_default_spelled_out, "tls_cert: .* is not encoded as RFC 5280 requires"),
     "cert is a key": (_with_content("tls_cert", node_pair("n1").key), "tls_cert: .* holds no certificate in PEM form"),
     "key is a cert": (_with_content("tls_key", node_pair("n1").cert), "tls_key: .* holds no private key"),
     "key of another": (

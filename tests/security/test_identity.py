@@ -19,8 +19,8 @@ from crdtsync.security.identity import (
     parse_uri,
     server_name,
 )
-from crdtsync.security.issue import issue, make_authority, read_certificates
-from crdtsync.security.validity import not_after
+from crdtsync.security.issue import issue, make_authority
+from crdtsync.security.validity import validity_of
 from tests.security.support import authority
 
 NAMES = st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"]), min_size=1, max_size=64).filter(
@@ -100,5 +100,6 @@ def test_extra_hosts_must_be_valid_and_not_node_names(host: str) -> None:
 @pytest.mark.parametrize("days", [1, 364 * 20, 364 * 40])  # from 2050 on the year has four digits
 def test_expiry_is_parsed_from_a_certificate(days: float) -> None:
     pair = issue(make_authority("lasting", days), Identity(CLIENT, "shop"), [], days)
-    for pem in (pair.cert, make_authority("lasting", days).cert):
-        assert not_after(pem) == read_certificates(pem)[0].not_valid_after_utc.timestamp()
+    start, end, subject = validity_of(pair.key + pair.cert)
+    assert "CN=shop" in subject
+    assert end - start == pytest.approx(days * 86_400 + 3600, abs=60)

@@ -54,10 +54,7 @@ def days_option(default: int) -> Decorator:
 
 @click.group("tls")
 def command() -> None:
-    """Create, renew and inspect TLS certificates.
-
-    Creating certificates requires the cryptography package: pip install '.[tls]'.
-    """
+    """Create, renew and inspect TLS certificates."""
 
 
 @command.command("ca")
