@@ -171,7 +171,7 @@ def test_the_whole_page(reader):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("source", ["clone", "url"])
 def test_install(tmp_path, source):
-    """Of the last commit. It needs no network and no compiler: the dependencies are those that the tests run with."""
+    """Of the last commit. It needs no network: the dependencies are those that the tests run with."""
     if not (ROOT / ".git").exists():
         pytest.skip("this is no clone")
     # A new repository, since pip's partial clone of a shallow one, as CI makes them, may start git without end.
@@ -183,12 +183,12 @@ def test_install(tmp_path, source):
     create, install = FROM_CLONE.splitlines()
     lend = f"echo {sysconfig.get_path('purelib')} > $(echo ~/crdtsync-env/lib/*/site-packages)/lent.pth"
     older_tools = "pip uninstall --quiet --yes setuptools"  # Python 3.11 brings its own, which would hide the lent one
-    lines = [create, older_tools, lend, install if source == "clone" else FROM_URL, IN_EACH_TERMINAL]
+    unoptimised = "CRDTSYNC_DEBUG=1 " + (install if source == "clone" else FROM_URL)  # which compiles much sooner
+    lines = [create, older_tools, lend, unoptimised, IN_EACH_TERMINAL]
     lines += ["command -v crdtsync", "crdtsync hub init", "python -c 'import crdtsync; print(crdtsync.__file__)'"]
     variables = environment(
-        HOME=str(tmp_path), URL=f"file://localhost{tmp_path}/clone", CRDTSYNC_PURE="1", PYTHONPATH="", PIP_NO_INDEX="1",
+        HOME=str(tmp_path), URL=f"file://localhost{tmp_path}/clone", PYTHONPATH="", PIP_NO_INDEX="1",
         PIP_NO_BUILD_ISOLATION="0", PATH=f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-        CRDTSYNC_KERNELS="",
     )  # fmt: skip
     done = subprocess.run(
         ["bash", "-ec", "\n".join(lines)], cwd=tmp_path / "clone", env=variables, capture_output=True, text=True
