@@ -12,7 +12,7 @@ import pytest
 
 from crdtsync.storage.table.kv import MemoryMap
 from tests.storage.helpers import add, open_store, open_store_on
-from tests.storage.test_wal_sync import SlowDisk
+from tests.storage.test_wal_sync import SlowDisk, make_syncs_fail
 
 MAX_FAILURES = 100  # the handler stops raising after this many records, so that a failing test terminates
 
@@ -59,10 +59,7 @@ def test_failed_fast_path_sync_finishes_even_if_logging_raises(failing_handler: 
     for number in range(2):
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
     store.transact("default", lambda txn: add(txn, "s", "last"), wait=False)
-    reading, writing = os.pipe()
-    os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # a pipe cannot be synced
-    os.close(reading)
-    os.close(writing)
+    make_syncs_fail(store)
     with pytest.raises(BaseException):  # noqa: B017
         store.core.writer.sync()
     assert failing_handler.refused < 5

@@ -58,7 +58,7 @@ from tests.storage.interrupting import (
     raising_signal,
 )
 from tests.storage.test_runs import Backend, counter, value
-from tests.storage.test_wal_sync import SMALL, SlowDisk, write_and_wait
+from tests.storage.test_wal_sync import SMALL, SlowDisk, make_syncs_fail, write_and_wait
 
 pytestmark = pytest.mark.slow
 
@@ -578,10 +578,7 @@ def test_interrupt_does_not_hide_a_failed_fast_path_sync(tmp_path: Path) -> None
         store = open_store(tmp_path / str(point), durability="each")
         write_and_wait(store, 2)
         store.transact("default", lambda txn: add(txn, "s", "last"), wait=False)
-        reading, writing = os.pipe()
-        os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # a pipe cannot be synced
-        os.close(reading)
-        os.close(writing)
+        make_syncs_fail(store)
         try:
             ended = not interrupted(point, store.core.writer.sync, returns=False)
         except JournalFailed:

@@ -138,6 +138,12 @@ def synced_in_header(store: Store) -> int:
     return header.synced
 
 
+def make_syncs_fail(store: Store) -> None:
+    """Put a file behind the WAL's descriptor that no system can sync."""
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), store.wal.journal._segment.file)  # type: ignore[attr-defined]
+
+
 def write_and_wait(store: Store, count: int) -> None:
     for number in range(count):
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
@@ -212,15 +218,12 @@ def test_failed_fast_path_sync_fails_the_wal(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
     store.transact("default", lambda txn: add(txn, "s", "last"), wait=False)
-    reading, writing = os.pipe()
-    os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # a pipe cannot be synced
+    make_syncs_fail(store)
     for _ in range(2):
         with pytest.raises(JournalFailed):
             store.wal.wait_durable(store.wal.last_record)
     assert not store.core.writer.syncing and store.wal.synced_record < store.wal.last_record
     assert store.counters["journal_failed"] == 2
-    os.close(reading)
-    os.close(writing)
     store.close()
 
 
