@@ -16,7 +16,7 @@ def test_nothing_comes_or_goes_until_the_outermost_hold_ends() -> None:
             b.pncounter("n").increment(2)
             time.sleep(0.5)
             assert (a.get("n"), b.get("n")) == (1, 2)
-        time.sleep(0.1)
+        time.run_until(lambda: a.get("n") == b.get("n"), 0.1)
         assert a.get("n") == b.get("n") == 3
 
 

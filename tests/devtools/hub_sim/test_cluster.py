@@ -58,7 +58,7 @@ def test_a_key_expires_on_the_virtual_clock(time):
         assert node.lwwregister("k").value is None
         assert node.local.store.stats()["rows"] == 0
         assert node.status()["up_seconds"] == pytest.approx(129, abs=0.1)
-    time.sleep(1)
+    time.run_until(lambda: not time.tasks, 1)
     assert not time.tasks
 
 
@@ -157,7 +157,7 @@ def test_a_node_that_stops_pushes_its_last_write(time, cluster):
     time.sleep(5)
     cluster.node("a").lwwregister("k").set(1)
     cluster.stop("a")
-    time.sleep(1)
+    time.run_until(lambda: value(cluster, "b"), 1)
     assert value(cluster, "b") == 1
     assert cluster.start("a").lwwregister("k").value == 1
 

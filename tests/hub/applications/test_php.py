@@ -120,14 +120,11 @@ def run_jobs(sites):
 
     def is_queue_empty():
         answer_questions(sites)
-        if sites.branch.database.run("SELECT 1 FROM job"):
-            time.sleep(1)
-            return False
-        return True
+        return not sites.branch.database.run("SELECT 1 FROM job")
 
     sites.await_equal()
     assert sites.main.call("run_jobs")
-    until(is_queue_empty, PATIENCE)
+    until(is_queue_empty, PATIENCE, every=1)
     sites.await_equal()
 
 

@@ -1,7 +1,6 @@
 """Wagtail is upgraded over six major releases at the first site, while the hub runs."""
 
 import re
-import time
 
 import pytest
 
@@ -12,6 +11,7 @@ from tests.hub.exact_schemas.dumps import dump
 from tests.hub.helpers import rows
 from tests.hub.whole_databases import comparison
 from tests.hub.whole_databases.databases import init, status_of
+from tests.system.integration.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.threads, pytest.mark.timeout(1800)]
 PATIENCE = 240
@@ -29,16 +29,15 @@ def objects_of(database):
 
 def settle(running, main, branch):
     """Discard what is saved, until both have the same schema and rows.  A question fails the test."""
-    store, deadline = running.pipeline.state, time.monotonic() + PATIENCE
-    while True:
+    store = running.pipeline.state
+
+    def left():
         assert not rows(running, state.OPEN_CONFLICTS)
         old_data.discard(store, [row for row in old_data.chosen(store) if "_saved_" in row["table"]], wait=0)
         status = status_of(running)
-        left = status["problems"] or warnings_of(status) or objects_of(main) ^ objects_of(branch)
-        if not left:
-            break
-        assert time.monotonic() < deadline, left
-        time.sleep(3)
+        return status["problems"] or warnings_of(status) or objects_of(main) ^ objects_of(branch)
+
+    until(lambda: not left(), PATIENCE, every=3, what=left)
     comparison.await_equal(main, branch, PATIENCE)
 
 

@@ -2,7 +2,6 @@
 
 import json
 import signal
-import time
 from contextlib import ExitStack
 
 from tests.cli.running import READY, Process, call
@@ -57,15 +56,16 @@ class TwoSites(ExitStack):
 
     def await_status(self, condition):
         """Returns the first status that meets the condition."""
-        deadline = time.monotonic() + PATIENCE
-        while True:
+
+        def read():
             done = call("hub", "status", *self.node, "-o", "json")
-            status = json.loads(done.out or "{}")
-            if status and condition(status):
-                return status
             print(done.err, end="")
-            assert time.monotonic() < deadline, [status.get(key) for key in ("problems", "warnings", "dead_letters")]
-            time.sleep(1)
+            return json.loads(done.out or "{}")
+
+        def trouble():
+            return list(map(read().get, ("problems", "warnings", "dead_letters")))
+
+        return until(lambda: (status := read()) and condition(status) and status, PATIENCE, every=1, what=trouble)
 
     def await_health(self):
         return self.await_status(lambda status: status["state"] == "healthy")
@@ -74,10 +74,7 @@ class TwoSites(ExitStack):
         """Start the hub, and kill it as soon as it has written to the branch."""
         before = row_count(self.branch.database)
         self.start_hub()
-        deadline = time.monotonic() + PATIENCE
-        while row_count(self.branch.database) == before:
-            assert time.monotonic() < deadline, "The hub has written nothing to the branch."
-            time.sleep(0.5)
+        until(lambda: row_count(self.branch.database) != before, PATIENCE, every=0.5)
         self.kill_hub()
 
     def work(self, days):

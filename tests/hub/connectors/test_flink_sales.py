@@ -1,7 +1,6 @@
 """The example of docs/guide/hub-changes.md: what Flink sends back equals the derived entity."""
 
 import random
-import time
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 
@@ -10,6 +9,7 @@ import pytest
 from tests.hub.connectors.test_files_examples import EXAMPLES, started
 from tests.hub.servers import installed
 from tests.hub.servers.kafka import Tansu
+from tests.system.integration.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -71,15 +71,17 @@ def sales_in(node, entity):
 
 
 def await_agreement(shop, flink):
-    expected, deadline = sorted(shop.sales().values()), time.monotonic() + 300
-    assert expected
-    while True:
-        returned, derived = sales_in(shop.node, "hourly_sales"), sales_in(shop.node, "derived_sales")
-        if returned == derived and sorted(derived.values()) == expected:
-            return
+    def read():
+        return sales_in(shop.node, "hourly_sales"), sales_in(shop.node, "derived_sales")
+
+    def agree():
         assert flink.poll() is None, "Flink has stopped"
-        assert time.monotonic() < deadline, (returned, derived, expected)
-        time.sleep(0.25)
+        returned, derived = read()
+        return returned == derived and sorted(derived.values()) == expected
+
+    expected = sorted(shop.sales().values())
+    assert expected
+    until(agree, 300, every=0.25, what=lambda: (*read(), expected))
 
 
 def test_flinks_result_equals_the_derived_entity(hub, tmp_path):

@@ -90,10 +90,7 @@ class Database:
         return self.opened[-1]
 
     def wait(self, query):
-        deadline = time.monotonic() + 30
-        while not self.run(query):
-            assert time.monotonic() < deadline, query
-            time.sleep(0.02)
+        until(lambda: self.run(query), what=query)
 
     def connector(self, dsn=None, **flow):
         self.opened.append(config_checks.new_connector(config.parse(hub_file(dsn or self.dsn, **flow)), "erp"))

@@ -18,6 +18,7 @@ from crdtsync.hub.kit.alias_scopes import ITSELF
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from crdtsync.testing.woocommerce import shop as shop_module
 from tests.hub.servers import sample
+from tests.system.integration.waiting import until
 
 ENTITIES = """
 [hub]
@@ -379,8 +380,7 @@ def test_disabled_webhooks_are_reported_and_reactivated(shop, connect):
     for _ in range(7):
         assert not shop.disabled_webhooks
         shop.edit("TEA", price="5")
-        while shop.pending_webhooks:
-            time.sleep(0.002)
+        until(lambda: not shop.pending_webhooks)
     start_of(woo := connect(reactivate_webhooks=False))
     assert woo.stored_notes.get(DISABLED_AT)
     assert "product.updated is disabled" in connect().check()[0].message
@@ -389,8 +389,7 @@ def test_disabled_webhooks_are_reported_and_reactivated(shop, connect):
     assert not woo.stored_notes.get(DISABLED_AT)  # they may have failed only while the hub was stopped
     for _ in range(7):
         shop.edit("TEA", price="5")
-        while shop.pending_webhooks:
-            time.sleep(0.002)
+        until(lambda: not shop.pending_webhooks)
     start_of(woo)
     assert woo.stored_notes.get(DISABLED_AT)
 

@@ -13,6 +13,7 @@ from crdtsync.hub.connectors.woocommerce.api import Refused
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import published
 from tests.hub.connectors.woocommerce_support import Receiver, client, recording
+from tests.system.integration.waiting import until
 
 
 @pytest.fixture
@@ -34,8 +35,7 @@ def received(shop):
     """Waits for the webhooks, and returns all so far."""
 
     def received():
-        while shop.pending_webhooks:
-            time.sleep(0.002)
+        until(lambda: not shop.pending_webhooks)
         return receiver.requests
 
     with Receiver() as receiver:

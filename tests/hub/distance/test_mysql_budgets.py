@@ -1,7 +1,5 @@
 """The round trips of `hub init`, a restart and a first copy, with MariaDB or MySQL at the far site."""
 
-import time
-
 import pytest
 
 from tests.hub.helpers import until
@@ -19,7 +17,7 @@ COLUMNS = "id serial PRIMARY KEY, ok bool, up bigint unsigned, FOREIGN KEY (up) 
 
 def wait_for_copy(sites, table):
     rows = f"SELECT count(*) FROM {table}"
-    until(lambda: time.sleep(0.5) or (sites.agree_on(FOREIGN_KEYS) and sites.agree_on(rows)), 240)
+    until(lambda: sites.agree_on(FOREIGN_KEYS) and sites.agree_on(rows), 240, every=0.5)
 
 
 def test_init_and_a_restart_with_100_tables_keep_to_their_budgets(two_sites, kind, from_far):

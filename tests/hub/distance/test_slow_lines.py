@@ -1,7 +1,6 @@
 """Rows cross a line on which a full page, or even one row, takes longer than the system's `timeout`."""
 
 import os
-import time
 from contextlib import closing
 
 import pytest
@@ -72,7 +71,7 @@ def start_with_short_timeout(sites, *, from_far):
 
 
 def wait_for_notes(sites):
-    until(lambda: time.sleep(0.3) or sites.agree_on("SELECT id, md5(body) FROM notes ORDER BY id"), 90)
+    until(lambda: sites.agree_on("SELECT id, md5(body) FROM notes ORDER BY id"), 90, every=0.3)
 
 
 def test_a_first_copy_and_its_deletion_reach_a_target_behind_a_slow_line(two_sites, kind, notes):

@@ -146,8 +146,7 @@ class Business:
         clock.sleep(1)
 
     def remove_site(self):
-        while not any(each["state"] in AWAY for each in status_of(self.office)["sites"]):
-            clock.sleep(1)
+        until(lambda: any(each["state"] in AWAY for each in status_of(self.office)["sites"]), 120, every=1)
         SiteRemoval(crdtsync.hub.load(self._file), self.store, "leeds", force=True).carry_out(self.store.node.revoke)
 
     def conflicts(self):

@@ -35,11 +35,7 @@ def business(stack, hub, tmp_path):
 
 def await_pruning(business):
     """Let the node delete the changes that it has read from the database's log."""
-    for _ in range(120):
-        if business.till.run(LOGGED) == [(0,)]:
-            return
-        clock.sleep(1)
-    pytest.fail("The log was not pruned.")
+    until(lambda: business.till.run(LOGGED) == [(0,)], 120, every=1)
 
 
 def nothing(business):

@@ -52,8 +52,8 @@ class Sites:
 
     def reach(self, value, column="quantity"):
         """Wait until all rows have the value, and see that they keep it."""
-        wanted, deadline = [value] * 2 * self.rows, clock.monotonic() + 20
-        until(lambda: self.values(column) == wanted or clock.monotonic() > deadline, 30)
+        wanted = [value] * 2 * self.rows
+        until(lambda: self.values(column) == wanted, what=lambda: self.values(column))
         clock.sleep(1)
         assert self.values(column) == wanted
 

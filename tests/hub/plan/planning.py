@@ -1,7 +1,6 @@
 """Plans a hub file, proves that this has changed nothing, and compares the plan with a real start."""
 
 import json
-import time
 from collections import Counter
 from contextlib import contextmanager, suppress
 
@@ -135,13 +134,12 @@ class Site:
         assert self._done(before) == expected
 
     def _done(self, before):
-        done, began = Counter(), time.thread_time()
+        done = Counter()
         for name, database in self.databases.items():
             old, new = before[name], rows_of(database)
             for key in old.keys() | new.keys():
                 if old.get(key) != new.get(key):
                     done[name, key[0], "create" if key not in old else "change" if key in new else "delete"] += 1
-        time.sleep(5 * (time.thread_time() - began))  # the hub runs in this process, and needs the interpreter too
         return done
 
 

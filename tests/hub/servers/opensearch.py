@@ -2,13 +2,13 @@
 
 import os
 import shutil
-import time
 
 import pytest
 import urllib3
 
 from crdtsync.devtools.ports import free_port
 from tests.hub.servers import Server, absent, installed
+from tests.system.integration.waiting import until
 
 # The quick compiler alone and the simplest collector shorten the start.
 JVM_OPTIONS = "-Xms384m -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xshare:auto"
@@ -75,13 +75,13 @@ class OpenSearchServer(Server):
 
     def documents(self, index):
         """What a search of an index finds now, by id."""
-        for _ in range(200):
+
+        def search():
             self.request("POST", f"{index}/_refresh")
             found = self.request("GET", f"{index}/_search?size=10000&ignore_unavailable=true")
-            if found.get("status") != 503:  # the shard of a new index has not started yet
-                break
-            time.sleep(0.05)
-        return {hit["_id"]: hit["_source"] for hit in found["hits"]["hits"]}
+            return found.get("status") != 503 and found  # the shard of a new index has not started yet
+
+        return {hit["_id"]: hit["_source"] for hit in until(search, every=0.05)["hits"]["hits"]}
 
     def kill(self):
         self.http.clear()

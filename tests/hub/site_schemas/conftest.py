@@ -4,7 +4,7 @@ import crdtsync
 from crdtsync.hub.operations import letters, views
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
-from tests.hub.helpers import rows
+from tests.hub.helpers import rows, until
 from tests.hub.whole_databases.databases import SQLite, init
 
 
@@ -66,17 +66,14 @@ class Sites:
         return sorted((each["payload"] for each in reports), key=str)
 
     def have(self, databases, query, wanted):
-        deadline = clock.monotonic() + 60
-        while (found := [each.rows(query) for each in databases]) != [wanted] * len(databases):
-            assert clock.monotonic() < deadline, f"{found} {self.troubles()}"
-            clock.sleep(0.5)
+        def read():
+            return [each.rows(query) for each in databases]
+
+        until(lambda: read() == [wanted] * len(databases), 60, every=0.5, what=lambda: (read(), self.troubles()))
 
     def come_to_rest(self):
-        deadline = clock.monotonic() + 30
-        clock.sleep(3)
-        while found := self.troubles():
-            assert clock.monotonic() < deadline, str(found)
-            clock.sleep(1)
+        clock.sleep(3)  # in which trouble would show
+        until(lambda: not self.troubles(), 27, every=1, what=self.troubles)
 
 
 @pytest.fixture

@@ -4,7 +4,6 @@ from contextlib import suppress
 
 from crdtsync.hub.operations import views
 from crdtsync.hub.stages.outbound.ordered.transaction import Transaction
-from tests.hub.clock import clock
 from tests.hub.counter_starts.sites import Sites
 from tests.hub.helpers import until
 from tests.hub.whole_databases.copying import is_in_step
@@ -97,11 +96,12 @@ class Chain(Sites):
 
     def await_status(self, condition):
         """It looks rarely, since a status costs more than the hub's work."""
-        for _ in range(90):
-            if condition(found := status_of(self.running)):
-                return
-            clock.sleep(1)
-        raise AssertionError(found["problems"] + found["warnings"] + self.letters())
+
+        def trouble():
+            found = status_of(self.running)
+            return found["problems"] + found["warnings"] + self.letters()
+
+        until(lambda: condition(status_of(self.running)), 90, every=1, what=trouble)
 
     def letters(self):
         return [each["reason"] for each in views.dead_letters(self.store)]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.hub.clock import clock
+from tests.hub.helpers import until
 from tests.hub.kinds.test_samples import PAID, load_pagila, trade
 from tests.hub.whole_databases.databases import init
 
@@ -30,11 +30,13 @@ KEYS = {
 
 
 def await_rows(database, query, expected):
-    for _ in range(100):
-        if (found := set(database.rows(query) or ())) == set(expected):
-            return
-        clock.sleep(3)
-    pytest.fail(f"{query}: {len(set(expected) - found)} rows are missing, and {len(found - set(expected))} are extra")
+    def read():
+        return set(database.rows(query) or ())
+
+    def difference():
+        return f"{query}: {len(set(expected) - read())} rows are missing, and {len(read() - set(expected))} are extra"
+
+    until(lambda: read() == set(expected), 300, every=3, what=difference)
 
 
 def await_selected(office, branch):

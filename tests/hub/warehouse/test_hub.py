@@ -2,6 +2,7 @@
 
 import shutil
 from decimal import Decimal
+from functools import partial
 
 import polars
 import pyarrow as pa
@@ -20,11 +21,8 @@ from tests.hub.whole_databases.databases import SQLite, init, status_of
 
 
 def has(lake, name, columns, expected):
-    for _ in range(40):
-        clock.sleep(1)
-        if lake.rows(name, *columns.split()) == expected:
-            return
-    assert lake.rows(name, *columns.split()) == expected
+    read = partial(lake.rows, name, *columns.split())
+    until(lambda: read() == expected, 40, every=1, what=read)
 
 
 @pytest.mark.long

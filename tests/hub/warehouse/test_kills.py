@@ -103,6 +103,11 @@ def differing(database, lake):
     return found
 
 
+def await_commits(lake, count, process):
+    until(lambda: commits(lake) >= count or process.process.poll() is not None, 300, every=0.3)
+    assert process.process.poll() is None, process.stderr
+
+
 @pytest.mark.long
 @pytest.mark.timeout(3000)
 def test_polars_reads_the_rows_and_sums_of_the_source_after_kills(tmp_path, written, postgres_dsn, lake_on_s3):
@@ -118,9 +123,7 @@ def test_polars_reads_the_rows_and_sums_of_the_source_after_kills(tmp_path, writ
                 database.run("ALTER TABLE invoice ADD COLUMN tip numeric(6, 3)", "UPDATE invoice SET tip = total / 8")
             wanted = commits(lake) + chance.randint(1, 12)
             with started(tmp_path / "data", "--hub", str(file)) as process:
-                while commits(lake) < wanted:
-                    assert process.process.poll() is None, process.stderr
-                    time.sleep(0.3)
+                await_commits(lake, wanted, process)
                 time.sleep(chance.uniform(0, 0.5))  # only varies the moment of the kill
                 assert process.end(signal.SIGKILL) == -signal.SIGKILL, process.stderr
             assert "Traceback" not in process.stderr, process.stderr

@@ -89,11 +89,10 @@ class Till:
 
 def await_rows(databases, sizes, lines, process):
     def is_complete(database):
-        time.sleep(0.2)
         return sizes_of(database, sizes) == sizes and lines_of(database) == lines
 
     with suppress(AssertionError):  # those below say more
-        until(lambda: all(map(is_complete, databases.values())), PATIENCE)
+        until(lambda: all(map(is_complete, databases.values())), PATIENCE, every=0.2)
     for name, database in databases.items():
         assert sizes_of(database, sizes) == sizes, f"{name}\n{process.stderr[-5000:]}"
         found = lines_of(database)
