@@ -124,7 +124,7 @@ def test_every_site_soon_knows_which_are_out_of_reach(star):
 def test_a_resting_hub_reports_its_reading_to_whoever_waits_for_it(star):
     drain = Drain(star("leeds").store("office"), ["products"])
     assert drain.look()
-    clock.until(lambda: clock.sleep(1) or not drain.look(), 15)
+    clock.until(lambda: not drain.look(), 15, every=1)
 
 
 def test_a_hub_does_not_rest_beside_one_of_an_earlier_release(star):

@@ -22,6 +22,7 @@ from crdtsync.hub.operations.check import check
 from crdtsync.hub.store import state
 from tests.hub.servers.postgres import execute
 from tests.lengths import KILLS
+from tests.system.integration.waiting import until
 
 FIELDS = ("code", "name", "note")
 LINES_MAX = 40
@@ -78,11 +79,16 @@ class HubProcess:
 
     def wait(self, find_missing, pause):
         """Until the function returns nothing."""
-        deadline = time.monotonic() + PATIENCE
-        while missing := find_missing():
-            is_waiting = self.process.poll() is None and time.monotonic() < deadline
-            assert is_waiting, f"{missing}\n{self.log.read_text()[-6000:]}"
-            time.sleep(pause)
+
+        def details():
+            return f"{find_missing()}\n{self.log.read_text()[-6000:]}"
+
+        def is_complete():
+            missing = find_missing()
+            assert not missing or self.process.poll() is None, details()
+            return not missing
+
+        until(is_complete, PATIENCE, every=pause, what=details)
 
 
 class Traffic:
