@@ -129,7 +129,7 @@ HEAVY = {
     "grpc": {"transport", "security", "service", "client", "devtools.bench"},
     "grpc_health": {"service"},
     "grpc_reflection": {"service"},
-    "cryptography": {"security", "hub.store.pii", "access.provider", "testing.identity_provider"},
+    "cryptography": {"security", "hub.store.pii", "testing.identity_provider"},
     "jwt": {"access.provider", "access.key_set", "testing.identity_provider"},
     "lupa": {"redis.scripts.interpreter"},
     "django": {"django"},
@@ -138,7 +138,7 @@ HEAVY = {
     "opentelemetry": {"hub.stages.tracing.tracer", "hub.stages.tracing.inbound", "hub.stages.tracing.outbound"},
     "prometheus_client": {"web"},
     "pytest": {"testing.plugin", "testing.connectors"},
-    "psutil": {"devtools.bench", "support.portable.socket_owners"},
+    "psutil": {"devtools.bench", "devtools.demo.worker", "support.portable.host", "support.portable.socket_owners"},
     "hdrh": {"devtools.bench"},
 }
 

@@ -13,10 +13,7 @@ from crdtsync.version import __version__
 
 OTHER_EXTENSIONS = ("crdtsync.hub._native", "crdtsync.redis._native")  # that setup.py builds with the kernels
 HTTP_MODULES = ("prometheus_client", "starlette", "uvicorn")
-EXTRAS = {  # extra: (its modules, what it adds)
-    "server": ((*HTTP_MODULES, "grpc_health", "grpc_reflection"), "HTTP, metrics and gRPC health checks"),
-    "tls": (("cryptography",), "`crdtsync tls`"),
-}
+SERVER_MODULES = (*HTTP_MODULES, "grpc_health", "grpc_reflection")
 
 
 def check_installation(service: ServiceSettings | None) -> Iterator[Finding]:
@@ -26,10 +23,11 @@ def check_installation(service: ServiceSettings | None) -> Iterator[Finding]:
     if needs_http and (missing := _missing(HTTP_MODULES)):
         message = f"The setting {needs_http[0]} needs {', '.join(missing)}, which cannot be imported."
         yield Finding(ERROR, "extras", message, install_advice("server"))
-    elif absent := [f"crdtsync[{extra}] for {adds}" for extra, (modules, adds) in EXTRAS.items() if _missing(modules)]:
-        yield Finding(OK, "extras", f"Optional, and not installed: {'; '.join(absent)}.")
+    elif _missing(SERVER_MODULES):
+        message = "Optional, and not installed: crdtsync[server] for HTTP, metrics and gRPC health checks."
+        yield Finding(OK, "extras", message)
     else:
-        yield Finding(OK, "extras", f"The extras {', '.join(EXTRAS)} are installed.")
+        yield Finding(OK, "extras", "The extra server is installed.")
 
 
 def _check_kernels() -> Finding:

@@ -8,9 +8,11 @@ import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import lmdb
+import psutil
 import pytest
 
 import crdtsync
@@ -151,6 +153,7 @@ def test_a_system_like_macos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(host, "PROC", tmp_path / "missing")
     monkeypatch.setattr(portable, "KERNELS_CAN_SYNC", False)
     monkeypatch.setattr(syncs, "FDATASYNC_IS_DURABLE", False)
+    monkeypatch.setattr(psutil, "disk_partitions", lambda all: [SimpleNamespace(mountpoint="/", fstype="apfs")])
     monkeypatch.setattr(syncs, "FULL_SYNC", 51)
     monkeypatch.setattr("fcntl.fcntl", lambda fd, command: full_syncs.append(command))
     with crdtsync.open(tmp_path / "data", durability="each") as node:
@@ -184,9 +187,9 @@ def test_a_full_sync_falls_back_only_where_it_is_unsupported(tmp_path: Path, mon
 def test_only_known_file_systems_are_mapped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, disk: type
 ) -> None:
-    (tmp_path / "self").mkdir()
-    (tmp_path / "self/mounts").write_text(f"a / ext4 rw 0 0\nb {tmp_path}/my\\040disk {kind} rw 0 0\n")
-    monkeypatch.setattr(host, "PROC", tmp_path)
+    mounts = [("/", "ext4"), (f"{tmp_path}/my disk", "hidden"), (f"{tmp_path}/my disk", kind), (f"{tmp_path}/my", "x")]
+    listed = [SimpleNamespace(mountpoint=point, fstype=name) for point, name in mounts]
+    monkeypatch.setattr(psutil, "disk_partitions", lambda all: listed)
     assert type(open_disk(tmp_path / "my disk", None)) is disk
 
 

@@ -9,26 +9,23 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
+import psutil
+
 import crdtsync
-from crdtsync.errors import ExtraMissing
-from crdtsync.support.extras import install_advice
+from crdtsync.support.portable.host import file_system
 
 PACKAGES = ("crdtsync", "grpcio", "lmdb", "msgspec", "protobuf", "sortedcontainers", "numpy", "hdrhistogram")
 ROOT = Path(crdtsync.__file__).parent.parent
 
 
 def describe(directory: Path) -> dict[str, Any]:
-    """Describe this machine and the file system of `directory`. Raises ExtraMissing."""
-    try:
-        import psutil
-    except ImportError as missing:
-        raise ExtraMissing("Benchmarks need psutil.", hint=install_advice("bench")) from missing
+    """Describe this machine and the file system of `directory`."""
     return {
         "processor": processor(),
         "cores": os.cpu_count(),
         "memory_bytes": psutil.virtual_memory().total,
         "system": platform.platform(),
-        "file_system": file_system(directory, psutil.disk_partitions(all=True)),
+        "file_system": file_system(directory) or "unknown",
         "load_before": os.getloadavg()[0],
     }
 
@@ -40,13 +37,6 @@ def processor() -> str:
     except OSError:
         lines = []
     return next((line.split(":", 1)[1].strip() for line in lines if line.startswith("model name")), platform.machine())
-
-
-def file_system(directory: Path, partitions: Any) -> str:
-    """Return the type of the file system that holds a directory."""
-    place = directory.resolve()
-    mounts = [part for part in partitions if place.is_relative_to(part.mountpoint)]
-    return max(mounts, key=lambda part: len(part.mountpoint)).fstype if mounts else "unknown"
 
 
 def versions() -> dict[str, str]:
