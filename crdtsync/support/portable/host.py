@@ -27,10 +27,12 @@ def c_function(name: str) -> Any:
 
 def file_system(path: str | os.PathLike[str]) -> str:
     """Return the type of the file system that holds `path`, such as "ext4", or "" if it is unknown."""
+    if IS_WINDOWS:  # where psutil asks every drive, which can take long, and no decision depends on the answer
+        return ""
     import psutil
 
     try:
-        mounts = psutil.disk_partitions(all=not IS_WINDOWS)  # there, a network drive that is away would block
+        mounts = psutil.disk_partitions(all=True)
     except OSError:  # a sandbox without /proc
         return ""
     real = Path(os.path.realpath(path))
