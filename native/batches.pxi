@@ -1,4 +1,6 @@
-# The fast paths of batches. Contract: crdtsync/kernels/pure/batches.py.
+# The fast paths of batches: opening one, adding an operation, and applying a small one.
+#
+# `BatchState` lets a handle add a single-row write to the batch without a Python frame.
 
 from cpython.weakref cimport PyWeakref_NewRef
 
@@ -11,6 +13,7 @@ cdef object running_loop = None  # asyncio._get_running_loop, once asyncio is lo
 
 
 cdef class BatchState:
+    """See crdtsync.handles.batches.Batch, which also has the method `running_task()`."""
     cdef public object writer
     cdef public object bucket
     cdef public list operations
@@ -44,6 +47,10 @@ cdef int note_operation(Writer writer, str name, verb, PlaceState place, argumen
 
 
 def batch_registers(backend, verb, keys, values):
+    """Add an operation that sets an lwwregister for each key to a node's open batch, as the handles would.
+
+    Takes two lists, of keys and of scalars. Returns False if nothing has changed and the slow path is needed.
+    """
     cdef Handles handles = handles_of(backend)
     cdef BatchState batch = batch_of(handles)
     cdef list operations = []
@@ -65,6 +72,10 @@ def batch_registers(backend, verb, keys, values):
 
 
 def batch_records(backend, records, FastRecords fast not None, bint nested):
+    """Like `batch_registers`, for a dict of records by key, each of which is flat or can be converted by `fast`.
+
+    `nested` is as in `update_many`.
+    """
     cdef Handles handles = handles_of(backend)
     cdef BatchState batch = batch_of(handles)
     cdef list operations = []
@@ -151,12 +162,18 @@ cdef uint64_t write_small(Writer writer, str name, list operations, uint64_t* do
 
 
 def write_batch(Writer writer not None, str name not None, list operations not None):
+    """Apply a small batch to the bucket `name`, like `Writer.write_all`.
+
+    Returns its WAL record number, its actor index and the seqs of its last and first event; or None if nothing has
+    changed and the slow path is needed.
+    """
     cdef uint64_t[3] dot
     cdef uint64_t record = write_small(writer, name, operations, dot)
     return (record, dot[0], dot[1], dot[2]) if record else None
 
 
 def fast_enter(type kind not None, current):
+    """Decorate `BatchScope.__enter__`. Outside any other batch, it creates a `kind` and makes it the `current` one."""
     if not issubclass(kind, BatchState):
         raise TypeError("kind must be a subclass of BatchState")
     from threading import get_ident  # as in Batch.of: under gevent, it identifies the greenlet
@@ -183,6 +200,10 @@ def fast_enter(type kind not None, current):
 
 
 def fast_exit(method):
+    """Decorate `BatchScope.__exit__`. It applies a node's small batch, and waits for the disk if it has to.
+
+    The batch's answer is `writer.outcome(actor, last seq, False, None, first seq)`.
+    """
     def __exit__(self, kind, error, trace):
         cdef uint64_t[3] dot
         cdef uint64_t record

@@ -1,8 +1,13 @@
-# Reading a database of blocks. Contract: `BlockCursor` in crdtsync/kernels/pure/blocks.py.
+# Reading a database of blocks. blocks.pxi describes them.
 
 
 @cython.final
 cdef class BlockCursor:
+    """Reads the entries of a database of blocks, with the method names of py-lmdb's cursor.
+
+    It keeps the last block that it read, so nearby keys cost no call to LMDB. It reads that block in LMDB's mapping,
+    without a copy.
+    """
     cdef object cursor, move, value, fault, correct
     cdef bytearray snapshot_closed, file_closed
     cdef object view  # owns the block's memory, or refers to LMDB's mapping
@@ -16,6 +21,10 @@ cdef class BlockCursor:
     cdef unsigned char[BLOCK_KEY_MAX] opened_key
 
     def __cinit__(self, cursor, tuple closed not None, fault, correct=bytes):
+        """`cursor` is py-lmdb's. One of the two `closed` bytes must be set before its transaction or file is closed.
+
+        `fault` returns the exception to raise for a problem. `correct` returns what to read instead of a corrupt block.
+        """
         self.snapshot_closed, self.file_closed = closed
         if len(self.snapshot_closed) != 1 or len(self.file_closed) != 1:
             raise ValueError("each flag must be one byte")
@@ -23,17 +32,27 @@ cdef class BlockCursor:
         self.correct, self.opened_at = correct, -1
 
     def get(self, bytes key not None):
+        """Return the value of a key, or None. It moves the cursor."""
         return self.value_bytes() if self.seek(key) else None
 
     def set_range(self, bytes start not None, bytes stop=None):
+        """Move to the first key with start <= key < stop, and return whether there is one."""
         self.seek(start)
         self.stop = stop
         return self.current()
 
     def key(self):
+        """Return the current key, or b"" at the end."""
         return self.full_key() if self.current() else b""
 
     def rows(self, Py_ssize_t most, Py_ssize_t size, Py_ssize_t key_max, bint packed=False, dict clock=None):
+        """Move over up to `most` entries, stopping once they total `size` bytes, and return them decoded as rows.
+
+        Like `table_read`, it stops at an entry that is corrupt, or whose key has `key_max` bytes or more. With
+        `packed`, it returns a listing (see record_chunks.pxi), with a packed record for each entry that allows it. With
+        `clock`, it passes over the rows that `rows_newer` would drop, which count for neither limit. It still returns
+        the last of every PASSED_MAX consecutive ones, which bounds the time of a call.
+        """
         cdef list found = []
         cdef unsigned char[BLOCK_KEY_MAX] room
         cdef BlockItem item
@@ -81,6 +100,7 @@ cdef class BlockCursor:
         return record
 
     def iternext(self):
+        """Return an iterator over the pairs from the current one on, which is the cursor itself."""
         return self
 
     def __iter__(self):

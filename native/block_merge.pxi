@@ -1,10 +1,16 @@
-# Merging changes into blocks. Contract: `blocks_merge` in crdtsync/kernels/pure/blocks.py.
+# Merging changes into blocks. blocks.pxi describes them.
 
 cdef enum:
     OVERLAP = -2
 
 
 def blocks_merge(list blocks not None, Entries puts not None, Entries deletes not None, tuple spans, Py_ssize_t size):
+    """Apply changes to consecutive blocks. Return (high, block) for the blocks that replace them, at least one.
+
+    `spans` gives the start and stop index in `puts` and then in `deletes`, which are both sorted. Deletes come first,
+    and the last put of a key wins. Without `blocks`, the result is a new database. Each block is filled up to `size`
+    bytes, which only a block with a single entry, or with none and long bounds, exceeds. Raises ValueError.
+    """
     if not BLOCK_SIZE_MIN <= size <= BLOCK_SIZE_MAX:
         raise ValueError("the size of a block is out of range")
     cdef _BlockMerge merge = _BlockMerge(puts, deletes)

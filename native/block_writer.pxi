@@ -1,13 +1,24 @@
-# Applying a commit's changes to a database of blocks. Contract: crdtsync/kernels/pure/block_writer.py.
+# Applies one commit's changes to an LMDB database of blocks. See blocks.pxi for the blocks themselves.
+#
+# A block's LMDB key is its upper bound, so the first LMDB key at or after a key leads to the block that holds it.
 
 cdef bytes BLOCK_LAST = b"\xff" * BLOCK_KEY_MAX  # the LMDB key of the block that has no upper bound
 
 cdef enum:
+    # Runs of adjacent blocks after which a commit counts as scattered. One with fewer may append, so blocks stay full.
     SCATTERED_RUNS = 64
-    EVEN_PERCENT = 54
+    EVEN_PERCENT = 54  # of two blocks' bytes, the limit for each when they are evened out; above half, so two suffice
 
 
 def blocks_write(cursor, Entries puts not None, Entries deletes not None, tuple limits not None, correct):
+    """Apply sorted changes through py-lmdb's cursor. Return the LMDB keys that were put, and those to be deleted.
+
+    Adjacent blocks are repacked together, so they stay full. Each LMDB key is put once: py-lmdb's verifier rejects a
+    value that shrank within a transaction.
+
+    `limits` has the size that blocks are filled to, and then the most puts, bytes of puts and adjacent blocks that are
+    merged at once. Raises ValueError for a corrupt block, and what the cursor raises.
+    """
     return _BlockWriter(cursor, puts, deletes, limits, correct).write()
 
 
@@ -162,7 +173,11 @@ cdef class _BlockWriter:
         return self.store(len(self.held))
 
     cdef int even_out(self) except -1:
-        """Repack the last two blocks, which the last merge has made, into about equal ones."""
+        """Repack the last two blocks, which the last merge has made, into about equal ones.
+
+        LMDB stores a block of under half a page in its leaf. Many such blocks multiply the leaves, and a scattered
+        commit then copies one for nearly every block that it changes.
+        """
         self.store(len(self.held) - 2)
         cdef Py_ssize_t both = len(<bytes>self.held[0]) + len(<bytes>self.held[1])
         cdef Py_ssize_t size = max(min(both * EVEN_PERCENT // 100, self.size), BLOCK_SIZE_MIN)

@@ -1,4 +1,17 @@
-# Adjacent entries of the row table, packed into one LMDB value. Contract: crdtsync/kernels/pure/blocks.py.
+# Blocks: adjacent entries of the row table, packed into one LMDB value.
+#
+#     u32 crc; u16 n; (3 + 2n) x u16 offset; shapes; low; high; prefix; n key suffixes; n values
+#
+# Each offset is where one of the strings starts. A string ends where the next one starts, and the last at the end of
+# the block. The crc covers everything between itself and the values, which have checksums of their own.
+#
+# `shapes` is empty unless the block has a packed entry (see packed_entries.pxi). It then has n x u16, the offset of
+# each entry's shape or 0, and each distinct shape once, after its length as u16. Only the kernels of blocks see packed
+# entries: a merge packs the entries that it adds, and unpacks those among which a change falls, and a cursor reads them
+# unpacked.
+#
+# A block holds all keys with low < key <= high. An empty `low` or `high` is no bound. Each block's `low` is the `high`
+# of the one before it, so a lookup that arrives at the wrong block notices that, and does not report a key as missing.
 
 cdef enum:
     BLOCK_HEAD = 6
@@ -113,6 +126,7 @@ cdef bint block_open(Block* block, const unsigned char* data, size_t size) noexc
 
 
 def block_head(bytes block not None):
+    """Verify a block. Return its bounds and its number of entries, of which a packed one is one. Raises ValueError."""
     cdef Block held
     if not block_open(&held, block_text(block).data, PyBytes_GET_SIZE(block)):
         raise ValueError(BLOCK_MALFORMED)

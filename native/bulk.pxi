@@ -1,4 +1,16 @@
-# Kernels of bulk calls. Contract: crdtsync/kernels/pure/bulk.py.
+# Kernels of bulk calls: they turn columns of keys and arguments into rows, and rows into columns of values.
+#
+# A column of texts has Arrow's layout: `offsets`, n + 1 native int64, and `data`, the UTF-8 of all texts. Text i is
+# data[offsets[i]:offsets[i + 1]]. A column of payloads or elements is the same with canonical encodings. Columns are
+# buffers that were either validated by `texts_check` or built here.
+#
+# `layers` are dicts from row key to encoded row (None: known to be absent), searched in order. A row that is in none of
+# them is requested from the callback `below`, or is absent if `below` is None. Reading kernels call `below(rowkey)` for
+# each row. Writing kernels call it once, with a list of row keys.
+#
+# Writing kernels record in BulkRows what a transaction's `get` and `put` would (crdtsync.storage.txn): one event for
+# each text in range(first, last), in order. They return the index of the text at which they stopped (-1 if none;
+# otherwise the transaction must be dropped), the number of events, and the bytes of row keys and rows written.
 
 
 cdef struct Texts:
@@ -70,6 +82,10 @@ cdef inline int text_at(const Texts* texts, Py_ssize_t number, const unsigned ch
 
 
 def texts_pack(list texts not None, Py_ssize_t most):
+    """Pack strings into a column. Returns (offsets, data, index of the first invalid entry or -1).
+
+    A valid entry is a str of 1 to `most` bytes of UTF-8 without NUL.
+    """
     cdef Buffer data
     cdef Py_ssize_t number, size, count = PyList_GET_SIZE(texts)
     cdef const char* text
@@ -100,6 +116,7 @@ def texts_pack(list texts not None, Py_ssize_t most):
 
 
 def texts_check(offsets, data, Py_ssize_t most):
+    """Return the index of the first text outside `data` or not 1 to `most` bytes of UTF-8 without NUL, or -1."""
     cdef _Column column = _Column(offsets, data)
     cdef const Texts* texts = &column.texts
     cdef Py_ssize_t number
@@ -134,6 +151,11 @@ cdef bint is_ascii(const unsigned char* data, Py_ssize_t size) noexcept nogil:
 
 
 def payloads_pack(list values not None, Py_ssize_t most):
+    """Encode None, bools, 64-bit ints, floats, strs and bytes into a column. Returns (ends, payloads, -1).
+
+    For any other value, NaN, a lone surrogate or more than `most` bytes, returns empty columns and the value's index.
+    The caller then falls back to crdtsync.rows.values, which encodes the value or raises the error.
+    """
     cdef Buffer data
     cdef Py_ssize_t number, start, count = PyList_GET_SIZE(values)
     cdef bytes offsets = PyBytes_FromStringAndSize(NULL, 8 * (count + 1))
@@ -234,10 +256,11 @@ cdef inline void put_text_head(Buffer* out, Py_ssize_t size) noexcept nogil:
 
 
 cdef class BulkRows:
+    """The rows that bulk calls have written, in columns. Each row appears once, in order of first use."""
     cdef readonly list keys
     cdef readonly list images
-    cdef readonly list before
-    cdef readonly dict records
+    cdef readonly list before  # previous versions of the rows that are not in the first layer
+    cdef readonly dict records  # packed records, by prefix; only a page has any
     cdef Packing packing  # of `records`
     cdef list repeated  # row keys of the events; None while each of `keys` has exactly one
     # Open-addressing index of `keys`. A slot holds the upper half of the key's hash and its index plus one.
@@ -253,9 +276,11 @@ cdef class BulkRows:
             PyObject_GC_UnTrack(<void*>held)
 
     def __init__(self, Py_ssize_t expected=0):
+        """Create an empty set of rows with capacity for `expected` of them."""
         self.prepare(expected)
 
     def records_size(self):
+        """Return the number of fields in `records`, and how many more bytes their rows would take in a WAL record."""
         return self.packing.rows, self.packing.saved_bytes
 
     def __dealloc__(self):
@@ -407,6 +432,7 @@ def cells_step(
     BulkRows rows not None, tuple layers not None, below, bytes code not None,
     actor, seq, offsets, data, Py_ssize_t first, Py_ssize_t last, steps,
 ):
+    """Add `steps` (int64) to this actor's cells like `cell_add`. 0 creates no event. Stops at an overflow."""
     cdef _Column names = _Column(offsets, data)
     cdef _Numbers amounts = _Numbers(steps, False)
     cdef _Events events
@@ -446,6 +472,7 @@ def presences_add(
     BulkRows rows not None, tuple layers not None, below, bytes code not None,
     actor, seq, offsets, data, Py_ssize_t first, Py_ssize_t last, ends, elements,
 ):
+    """Add the elements in the column (ends, elements) to sets like `presence_add`. Never stops early."""
     cdef _Column names = _Column(offsets, data), added = _Column(ends, elements)
     cdef _Events events
     cdef Py_ssize_t number, size = 0, length, more, at
@@ -472,6 +499,10 @@ def latests_set(
     BulkRows rows not None, tuple layers not None, below, bytes code not None,
     actor, seq, offsets, data, Py_ssize_t first, Py_ssize_t last, ends, payloads, now, floor, most,
 ):
+    """Set registers like `latest_set`. Each timestamp is at least `now`, and later than `floor` and the old value's.
+
+    Stops at a register whose timestamp would exceed `most`.
+    """
     cdef _Column names = _Column(offsets, data), wanted = _Column(ends, payloads)
     cdef _Events events
     cdef Py_ssize_t number, size = 0, length, at
@@ -511,6 +542,10 @@ def cells_sum(
     tuple layers not None, below, bytes code not None, list actors not None, offsets, data,
     Py_ssize_t first, Py_ssize_t last, out,
 ):
+    """Sum each counter's cells of `actors` into `out` (int64), at the index of the counter's key.
+
+    Returns the index of the first counter whose value does not fit, or -1.
+    """
     cdef _Column names = _Column(offsets, data)
     cdef _Numbers values = _Numbers(out, True)
     cdef Py_ssize_t number, more, length, each, place, count = PyList_GET_SIZE(actors)
@@ -557,6 +592,7 @@ def cells_sum(
 
 
 def images_of(tuple layers not None, below, bytes code not None, offsets, data, Py_ssize_t first, Py_ssize_t last):
+    """Return the encoded rows of single-row objects, with None for those that are absent."""
     cdef _Column names = _Column(offsets, data)
     cdef Py_ssize_t number, length
     cdef const unsigned char* text
@@ -626,6 +662,7 @@ cdef inline int starts_alike(bytes rowkey, bytes first, Py_ssize_t size) noexcep
 
 
 def listings_merge(list listings not None, bytes horizon):
+    """Merge sorted listings (newest last) up to the row key `horizon`, dropping rows whose newest version is None."""
     cdef list merged = [], listing
     for listing in listings:
         merged = merge_two(merged, listing) if merged else listing
@@ -664,6 +701,12 @@ cdef inline int compare_keys(bytes one, bytes other) noexcept:
 
 
 def cells_gather(list rows not None, bytes code not None, Py_ssize_t most, bint whole):
+    """Collect the keys and values (int64) of up to `most` counters of type `code` from sorted rows.
+
+    Unless `whole` says that no more rows follow, the counter of the last row may be incomplete: it is left out, and its
+    rows are not consumed. Rows of other types are always consumed. Returns (offsets, data, values, rows consumed, index
+    of a counter whose value does not fit or -1).
+    """
     cdef Gathered out
     cdef Buffer values
     cdef Image row
@@ -713,6 +756,10 @@ def cells_gather(list rows not None, bytes code not None, Py_ssize_t most, bint 
 
 
 def singles_gather(list rows not None, bytes code not None, Py_ssize_t most):
+    """Collect up to `most` live single-row objects of type `code` from sorted rows.
+
+    Returns (key offsets, key data, encoded rows, rows consumed).
+    """
     cdef Gathered out
     cdef Image row
     cdef bytes rowkey, image

@@ -1,10 +1,21 @@
-# Receiving a chunk. Contract: crdtsync/kernels/pure/chunks.py.
+# Receiving a chunk (`part`): validating it in one pass, remapping its actors, and merging it with local rows.
 
 
 def part_check(
     Py_ssize_t count, bytes keys not None, bytes images not None, actors, uint64_t stamp_last, Py_ssize_t depth_max,
     Py_ssize_t bytes_max,
 ):
+    """Validate every byte of a chunk like `rows_unpack`. Raises ValueError.
+
+    Returns:
+
+    - for each actor in the chunk's table, the highest seq in any row (0 if none);
+    - the indexes of the rows that need a full check, because the kernel cannot confirm that values and elements are
+      canonical, that a G-Counter only grows, or that timestamps (`stamp_last`), nesting (`depth_max`) and sizes
+      (`bytes_max`) are within their limits;
+    - the first and the last row key, without a cell's actor;
+    - whether the keys are strictly ascending, which rules out duplicates.
+    """
     cdef Cursor cursor = over(keys, 0), column = over(images, 0)
     cdef Buffer key
     cdef Place place
@@ -52,6 +63,11 @@ def part_check(
 
 
 def records_check(bytes column not None, Py_ssize_t actors, uint64_t stamp_last, Py_ssize_t bytes_max):
+    """Like `part_check`, for the `records` column. Raises ValueError.
+
+    Returns the highest seq of each actor, the values that need a full check, and the number and the unpacked size of
+    the rows that the records stand for.
+    """
     cdef _ColumnRecords each = _ColumnRecords(column)
     cdef Field fields[SENT_FIELDS_MAX]  # the next record usually has the same names, which then need no check
     cdef Fields walk
@@ -96,6 +112,7 @@ cdef bint has_valid_names(const Field* fields, Py_ssize_t count) noexcept:
 
 
 def part_distinct(Py_ssize_t count, bytes images not None, bytes records not None=b""):
+    """Return whether no dot belongs to more than one row, given these columns of a validated chunk."""
     cdef Cursor column = over(images, 0)
     cdef Cursor image
     cdef Buffer dots
@@ -301,6 +318,7 @@ cdef inline uint64_t big(const unsigned char* at, int width) noexcept nogil:
 
 
 def part_rows(Py_ssize_t count, bytes keys not None, bytes images not None, list mapping not None):
+    """Return the keys and rows of a validated chunk, with actor positions remapped to local indexes."""
     cdef Cursor cursor = over(keys, 0), column = over(images, 0)
     cdef Buffer moved
     cdef Image row
@@ -335,6 +353,16 @@ def part_rows(Py_ssize_t count, bytes keys not None, bytes images not None, list
 def rows_merge(
     list keys not None, list current not None, list incoming not None, dict clock not None, ids, uint64_t alarm
 ):
+    """Apply `row_join` to columns of rows.
+
+    Returns:
+
+    - the keys, new versions and previous versions of the rows that change, which may be the arguments themselves;
+    - how many of those are registers whose incoming timestamp exceeds `alarm`;
+    - the input indexes of changed registers with a conflict (`row_conflict`);
+    - the input indexes of changed rows that suggest equivocation: one dot with two contents, or an actor that
+      regresses.
+    """
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys), skewed = 0
     cdef list changed = [], images = [], before = [], conflicts = [], suspects = []
     cdef bytes old, image
@@ -421,6 +449,10 @@ cdef enum:
 
 
 def pairs_pack(list keys not None, list images not None, bytes head not None=b"", dict records=None):
+    """Append key, row, key, row, ... to `head` as MessagePack array items. None marks a row that was removed.
+
+    Packed `records` follow the rows, in the same form.
+    """
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys), size = PyBytes_GET_SIZE(head)
     cdef bytes key, image, out
     cdef Buffer window

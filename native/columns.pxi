@@ -1,4 +1,7 @@
-# Packing rows into the two columns of a chunk, and unpacking them. Contract: crdtsync/kernels/pure/columns.py.
+# Packing rows into the two columns of a chunk, and unpacking them.
+#
+# The `images` column holds a varint length and the encoded row for each row. Within a chunk, actors are positions in
+# the chunk's own actor table, so packing and remapping re-sort contexts and live dots.
 
 cdef enum:
     STACK_DOTS = 16  # contexts up to this length are sorted without touching the heap
@@ -150,6 +153,7 @@ def rows_beyond(list rows not None, dict clock not None):
 
 
 def rows_newer(list rows not None, dict clock not None):
+    """Return the rows with a maximal event (see `row_log_dots`) that `clock` does not cover."""
     cdef Known known
     cdef bytes image
     cdef list found = []

@@ -1,4 +1,12 @@
-# The digest of live rows. Contract: crdtsync/kernels/pure/digest.py.
+# The digest of live rows. It is a sum of hashes, so it is order-independent and can be updated incrementally.
+#
+# A row's hash covers (varint length, key without a cell's actor, content). The content omits actors and the context,
+# because converged replicas have different actor indexes and may know different events that changed nothing.
+#
+#     PRESENCE  varint n, seqs of the live dots, ascending
+#     VALUES    varint n, n x (seq, len, payload), ascending by (seq, payload)
+#     LATEST    stamp, seq, expiry, len, payload
+#     CELL      seq, p, n, base_p, base_n
 
 
 def rows_digest(list rows not None):

@@ -1,4 +1,9 @@
-# Several operations in one transaction. Contract: crdtsync/kernels/pure/drafts.py.
+# The fast path for several operations in one transaction.
+#
+# A draft runs single-row operations, in map fields too, `lwwregister.assign` and record operations (see records.pxi).
+# It checks the types of fields against the key's rows from the object cache, overlaid with the transaction's own rows.
+# It stops at any other operation, at a key that has a deadline or is too large for the cache, and at anything that
+# would raise an error. It may stop inside a record operation, whose completed assignments are safe to repeat.
 
 cdef enum:
     BY_ASSIGNMENT = 100  # special case for lwwregister.assign, which may write no row
@@ -10,6 +15,7 @@ cdef enum:
 
 @cython.final
 cdef class Draft:
+    """Runs operations on a transaction's containers, which Python code may also add to between calls."""
     cdef BucketState bucket
     cdef object hybrid
     cdef uint64_t actor
@@ -35,6 +41,7 @@ cdef class Draft:
         self, bucket, hybrid, uint64_t actor, uint64_t first, dict rows not None, dict before not None,
         list keys not None,
     ):
+        """The arguments are the attributes of crdtsync.storage.txn.Txn."""
         # A stand-in for a bucket has no fast path.
         self.begin(bucket if isinstance(bucket, BucketState) else None, hybrid, actor, first, rows, before, keys)
 
@@ -46,6 +53,7 @@ cdef class Draft:
         PyObject_GC_UnTrack(<void*>keys)  # bytes only, and the memtable keeps it
 
     def scan(self, bytes prefix not None, bytes after not None, Py_ssize_t limit):
+        """Scan a prefix within a small key like `Txn.scan`. Returns None if the slow path is needed."""
         cdef str name = name_of(prefix)
         cdef bytes packed = None if name is None or self.bucket is None else self.view(name, prefix)
         cdef list found
@@ -57,6 +65,12 @@ cdef class Draft:
         return found
 
     def run_page(self, list operations not None):
+        """Begin a transaction with a batch, for as long as it sets distinct top-level registers and flat records.
+
+        Returns the index at which `run` has to continue. If that is the end, it also returns the rows, which it has not
+        put into the dicts: nothing else may then run in the transaction. It reads the clock once for all rows. The
+        fields of a new key are then a packed record, whose prefix takes the place of their row keys in `keys`.
+        """
         cdef _Page page
         cdef Py_ssize_t done
         if self.bucket is None or self.keys or len(operations) < 2:
@@ -72,6 +86,10 @@ cdef class Draft:
         return done, None
 
     def run_encoded(self, backend, bytes registers not None, bytes records not None):
+        """Like `run_page` for a whole transaction, with the arguments of `write_encoded` and the limits of `backend`.
+
+        Returns None, and has changed nothing, unless all is certainly valid and belongs in a page.
+        """
         if self.bucket is None or self.keys:
             return None
         cdef _Page page = _Page(self)
@@ -85,6 +103,7 @@ cdef class Draft:
         return page.rows
 
     cpdef Py_ssize_t run(self, list operations, Py_ssize_t first) except -1:
+        """Run operations from index `first` on. Returns the index of the first one that needs the slow path."""
         cdef object last = None
         cdef int fast_path = SLOW_PATH
         cdef PlaceState place

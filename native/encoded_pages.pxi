@@ -1,4 +1,4 @@
-# A page of registers and flat records that a caller has encoded. Contract: `Draft.run_encoded` in kernels/pure/drafts.py.
+# A page of registers and flat records that a caller has encoded. See `Draft.run_encoded` in drafts.pxi.
 
 cdef enum:
     ENTRY_BYTES_MIN = 3  # of a key and its value

@@ -1,4 +1,4 @@
-# Sorted key-value pairs in two blocks of memory. Contract: crdtsync/kernels/pure/entries.py.
+# Sorted key-value pairs that a commit writes to, or deletes from, one database of the row table.
 
 cdef enum:
     BLOCK_LEAST = 64  # initial capacity: this many entries of this many bytes each
@@ -24,6 +24,11 @@ cdef struct Fresh:
 
 @cython.final
 cdef class Entries:
+    """A list of entries that is filled, sorted, and then read any number of times. The sort is stable.
+
+    It keeps all entries in two blocks of memory, without a Python object per entry. Some kernels use them without the
+    GIL, so only one thread may use an instance at a time.
+    """
     cdef Entry* entries
     cdef unsigned char* data
     cdef Py_ssize_t size
@@ -47,21 +52,25 @@ cdef class Entries:
         return self.size
 
     def __iter__(self):
+        """Yield all keys."""
         cdef Py_ssize_t number
         for number in range(self.size):
             yield PyBytes_FromStringAndSize(<const char*>self.data + self.entries[number].at, self.entries[number].key)
 
     def add(self, list pairs not None):
+        """Add keys with their values."""
         cdef bytes key, value
         for key, value in pairs:
             self.put(key, value)
 
     def add_keys(self, list keys not None):
+        """Add keys with empty values."""
         cdef bytes key
         for key in keys:
             self.put(key, b"")
 
     def sort(self):
+        """Sort by key. It releases the GIL."""
         if self.sorted_size == self.size:
             return
         with nogil:
@@ -78,6 +87,7 @@ cdef class Entries:
             hint(self.data + entry.at + entry.key + entry.value)
 
     def after(self, bytes key not None):
+        """Return the index of the first sorted entry whose key is greater than `key`."""
         cdef Py_ssize_t low = 0, high = self.size, middle
         cdef Entry* entry
         cdef int order
@@ -94,6 +104,7 @@ cdef class Entries:
         return low
 
     cpdef Py_ssize_t reach(self, Py_ssize_t start, Py_ssize_t stop, Py_ssize_t size) except -1:
+        """Return the index after the entries from `start` on that first have `size` bytes, but at most `stop`."""
         cdef Py_ssize_t number = max(start, 0)
         while number < min(stop, self.size) and size > 0:
             size -= <Py_ssize_t>self.entries[number].key + self.entries[number].value
@@ -101,11 +112,13 @@ cdef class Entries:
         return number
 
     def key(self, Py_ssize_t number):
+        """Return the key at an index, or None if there is no such entry."""
         if not 0 <= number < self.size:
             return None
         return PyBytes_FromStringAndSize(<const char*>self.data + self.entries[number].at, self.entries[number].key)
 
     def pairs(self, Py_ssize_t start, Py_ssize_t stop):
+        """Yield the (key, value) pairs at indexes range(start, stop)."""
         cdef Py_ssize_t number
         cdef Entry* entry
         cdef const char* at
@@ -115,6 +128,7 @@ cdef class Entries:
             yield PyBytes_FromStringAndSize(at, entry.key), PyBytes_FromStringAndSize(at + entry.key, entry.value)
 
     def select(self, list ranges not None):
+        """Return a copy of the entries at these indexes. It releases the GIL."""
         cdef Entries selected = Entries()
         cdef Py_ssize_t number, count = PyList_GET_SIZE(ranges)
         cdef Py_ssize_t* bounds = <Py_ssize_t*>PyMem_RawMalloc((2 * count + 1) * sizeof(Py_ssize_t))
@@ -186,6 +200,7 @@ cdef class Entries:
         return 0
 
     def expect(self, Py_ssize_t count, size_t size):
+        """Make room for `count` more entries of `size` bytes in all, so that they need not move."""
         if self.size + count > self.room:
             self.resize_entries(self.size + count)
         if self.used + size > self.space:

@@ -1,4 +1,4 @@
-# The loops that run once for each key with a deadline. Contract: crdtsync/kernels/pure/expiry.py.
+# The loops that run once for each key with a deadline. `datatypes/expiry.py` has the rules.
 
 from heapq import heappop as _heappop, heappush as _heappush
 
@@ -132,6 +132,11 @@ cdef class _DeadlineReader:
 
 
 def deadlines_note(index, list keys not None, list images not None, list positions not None, bint are_collected=False):
+    """Put the deadline rows at these positions into a `Deadlines` index. Return the positions of all other rows.
+
+    With `are_collected`, the rows were tombstones, which the index does not hold, and are skipped. For a key with one
+    deadline, it puts a smaller, read-only mapping into `by_name` instead of a dict.
+    """
     cdef dict by_name = index.by_name, listed = index.listed, unlisted = index.unlisted
     cdef list others = [], upcoming = index.upcoming, replaced = index.replaced
     cdef bytes rowkey, scope
@@ -183,6 +188,10 @@ cdef inline object due_of(deadline):
 
 
 def deadlines_pass(index, until, Py_ssize_t most):
+    """Take up to `most` entries that are due from an index's heap. Return their scopes, without the outdated ones.
+
+    Those that no notice lists are added to `unlisted`.
+    """
     cdef dict by_name = index.by_name, listed = index.listed, unlisted = index.unlisted
     cdef list passed = [], upcoming = index.upcoming
     cdef dict by_due = index.by_due
@@ -213,6 +222,11 @@ def deadlines_pass(index, until, Py_ssize_t most):
 
 
 def scopes_remove(txn, BucketState bucket not None, list scopes not None, Py_ssize_t first, Py_ssize_t room):
+    """Do what `expiry.reap` does for the scopes from index `first` on, until about `room` bytes are written.
+
+    Return the index of the first scope that is left, and the bytes. It takes only whole keys that are a single register
+    with a single deadline.
+    """
     cdef Draft draft = <Draft?>txn._draft
     if txn._order is not None or draft.bucket is not bucket or bucket.damaged or bucket.objects.loading:
         return first, 0

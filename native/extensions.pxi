@@ -1,4 +1,4 @@
-# Datetimes, dates, Decimals and UUIDs as MessagePack extensions. Contract: crdtsync/kernels/pure/values.py.
+# Datetimes, dates, Decimals and UUIDs as MessagePack extensions. See `value_pack` in values.pxi.
 
 from cpython.datetime cimport (
     PyDateTime_DATE_GET_HOUR, PyDateTime_DATE_GET_MICROSECOND, PyDateTime_DATE_GET_MINUTE, PyDateTime_DATE_GET_SECOND,
@@ -18,7 +18,7 @@ cdef enum:
     EXT_DECIMAL = 5
     EXT_UUID = 6
     EXT_DATE = 7
-    DECIMAL_DIGITS_MAX = 200  # must match kernels.pure.values
+    DECIMAL_DIGITS_MAX = 200
     DECIMAL_EXPONENT_MAX = 999_999
     FIRST_DAY = -719162  # 0001-01-01, in days since 1970
     LAST_DAY = 2932896  # 9999-12-31

@@ -1,4 +1,8 @@
-# The fast path for reads. Contract: crdtsync/kernels/pure/fast_read.py.
+# The fast path for reads.
+#
+# The decorators answer from the memtables, the row cache and the object cache without a Python frame. They call the
+# decorated function for everything else: remote handles, closed nodes, keys with a deadline, buckets with corrupt rows,
+# large objects, and fields that hold sets, mvregisters, extension types or several types.
 
 cdef enum:
     FIELD_NAMES = 512  # slots; a power of two
@@ -13,6 +17,7 @@ cdef list field_names = [""] * FIELD_NAMES  # recently decoded ASCII names, so t
 
 
 def fast_value(getter):
+    """Decorate the getter of `value` of an lwwregister, a flag, a counter or a map."""
     def value(HandleState self not None):
         cdef Writer writer = self._hot
         cdef uint64_t epoch
@@ -36,6 +41,7 @@ def fast_value(getter):
 
 
 def fast_key(method):
+    """Decorate `get(key, default=None)` of a bucket or a node."""
     def get(self, key, default=None):
         cdef Handles handles = handles_of(self)
         cdef bytes packed = None
@@ -50,6 +56,7 @@ def fast_key(method):
 
 
 def fast_field(method):
+    """Decorate `Map.get(field, default=None)`."""
     def get(HandleState self not None, field, default=None):
         found = read_field(self, field)
         if found is DECLINED:
@@ -60,6 +67,7 @@ def fast_field(method):
 
 
 def fast_item(method):
+    """Decorate `Map.__getitem__(field)`."""
     def __getitem__(HandleState self not None, field):
         found = read_field(self, field)
         return method(self, field) if found is DECLINED or found is INVISIBLE else found
@@ -68,6 +76,7 @@ def fast_item(method):
 
 
 def maps_read(Writer writer not None, str bucket not None, list keys not None):
+    """Return the value of the map under each key, or None for one that needs the slow path."""
     cdef list found = []
     cdef bytes packed
     cdef Py_ssize_t at
@@ -84,6 +93,12 @@ def items_read(
     Writer writer not None, BucketState bucket not None, bytes low not None, bytes high not None, list recent not None,
     type item not None, dict type_names not None,
 ):
+    """Return the first objects with row keys from `low` to before `high`, and the row key at which the rest begins.
+
+    Each is an `item` of its key, the name of its type byte, and its value. It stops at a key that needs the slow path,
+    and so may return `low`. `recent` has the range's row keys in the memtables, in order. Needs the store's lock, and
+    adds nothing to the object cache.
+    """
     cdef ObjectCache objects = bucket.objects
     cdef list found = []
     cdef Py_ssize_t count, at = 0, room = LISTED_BYTES_MAX

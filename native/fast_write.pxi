@@ -1,4 +1,18 @@
-# The fast path for single-row writes. Contract: crdtsync/kernels/pure/fast_write.py.
+# The fast path for single writes. The slow path is a transaction.
+#
+# Callers can observe none of the following:
+#
+# - A single-row operation runs in one call under the store's lock: find the row, allocate the dot, change the row,
+#   append it to the WAL, and install it in the memtable. Anything unusual takes the slow path, which also raises
+#   errors.
+# - Two consecutive writes to a counter's cell open a *run* in the WAL (see wal_tail.pxi). Further steps are written
+#   into the run without the lock until a thread takes the lock, which first installs them in the memtable. The GIL is
+#   enough for this: it is held from checking the lock to writing the step's last byte, so a step happens entirely
+#   before or after anything done under the lock.
+# - Such a step needs no notification. The write that opened the run woke the flusher and the engine, and neither has
+#   taken the lock since, or the run would be closed. Both will therefore find the steps.
+# - After a step that opened no run, steps of the bucket's other counters need no lock either, for the same reasons.
+#   Each appends an ordinary record. The cell must be in the active memtable, and no listener may want it.
 
 from dicts cimport hint_hash
 
@@ -33,6 +47,7 @@ if hasattr(_os, "register_at_fork"):  # Windows has no fork
 
 
 def wall_ms():
+    """Return the system time in milliseconds since 1970. The writer reads this clock directly."""
     return wall()
 
 
@@ -41,6 +56,13 @@ cdef long long wall() noexcept:
 
 
 cdef class Signal:
+    """An event for a single thread that waits, clears it, and then checks for all pending work.
+
+    `up` approximates whether it is set. It may be False while the event is set, which only causes a redundant `set`. It
+    is True on a cleared event only for work that arrived before `clear` returned, which the waiter checks for next.
+
+    threading.Event is unsuitable: ^C during its `set` can leave its internal lock held, and the next call then hangs.
+    """
     cdef public bint up
     cdef object raised
 
@@ -48,15 +70,18 @@ cdef class Signal:
         self.raised = _SimpleQueue()
 
     def set(self):
+        """Wake the waiting thread."""
         self.up = True
         self.raised.put(None)
 
     def clear(self):
+        """Reset the event."""
         while not self.raised.empty():
             self.raised.get()
         self.up = False
 
     def wait(self, timeout=None):
+        """Block until the event is set, or for `timeout` seconds."""
         try:
             self.raised.put(self.raised.get(True, timeout))
         except _Empty:
@@ -76,27 +101,30 @@ cdef class _OpenCell:
 
 @cython.final
 cdef class Writer:
+    """The write state of one open store, and its lock."""
     cdef public object core
-    cdef public object engine
-    cdef public object batches
-    cdef public object batch_owner
-    cdef public object after_write
-    cdef public object seek
-    cdef public object guard
-    cdef public object admits
-    cdef public object load
+    cdef public object engine  # its `state` decides, under the lock, whether a write may go ahead
+    cdef public object batches  # context variable: the open batch
+    cdef public object batch_owner  # the `writer` of the batches that belong to this store
+    cdef public object after_write  # optional callback that runs after a write
+    cdef public object seek  # looks up a value in the row table's current snapshot; None until first needed
+    cdef public object guard  # `guard(row keys, images)` raises to refuse a write; None: every write is allowed
+    cdef public object admits  # `admits(bucket, writes)`: whether the fast paths may use a bucket; None: all
+    cdef public object load  # decodes the payloads that the read fast path cannot
+    # The rows that the change feed wants, set while it listens. If it is the only listener, the fast path skips
+    # the notification of other rows.
     cdef public PrefixFilter interest
-    cdef public bint refuses_writes
+    cdef public bint refuses_writes  # the slow path raises the reason
     cdef public WalTail tail
-    cdef public long long own
-    cdef public Py_ssize_t dirty
-    cdef public bint syncing
+    cdef public long long own  # this incarnation's actor index; -1 before its first write
+    cdef public Py_ssize_t dirty  # approximate bytes waiting for a checkpoint
+    cdef public bint syncing  # the WAL is being synced, outside the lock
     cdef readonly StoreLock lock
     cdef object hybrid
     cdef Signal appended
     cdef dict named
     cdef list listeners
-    cdef public Py_ssize_t dirty_max
+    cdef public Py_ssize_t dirty_max  # from this many on, writes take the slow path, which delays them
     cdef Py_ssize_t value_max
     cdef Py_ssize_t batch_max
     cdef bint each
@@ -131,6 +159,7 @@ cdef class Writer:
     cdef Py_ssize_t repeats  # consecutive steps of `last_row`
 
     def __init__(self, core, Py_ssize_t dirty_max, Py_ssize_t batch_max, Py_ssize_t value_max, bint each):
+        """`core` is the store, the limits are in bytes, and `each` means that every write waits for the disk."""
         self.core = core
         self.hybrid = core.hybrid
         self.appended = core.appended
@@ -352,6 +381,7 @@ cdef class Writer:
         return self.fast_path
 
     cpdef uint64_t write(self, str name, verb, PlaceState place, argument) except? 0:
+        """Run an operation in the bucket `name`. Returns its WAL record number, or 0 if the slow path is needed."""
         cdef int fast_path = self.fast_path_of(verb)
         if fast_path == SLOW_PATH or self.forks != FORKS or self.lock.owned():
             return 0
@@ -362,6 +392,7 @@ cdef class Writer:
             self.lock.leave()
 
     def write_all(self, str name, list operations not None):
+        """Like `write`, for an atomic list of operations (see drafts.pxi). Returns -1 if they changed nothing."""
         return write_operations(self, name, operations)
 
     cdef BucketState writable(self, str name):
@@ -552,6 +583,11 @@ cdef class Writer:
         return record
 
     cpdef bint sync(self) except -1:
+        """Make all records durable like `Core.flush`. Returns False, having done nothing, if the slow path is needed.
+
+        The fast path applies if no other thread is syncing and the segment has been synced before, because a segment's
+        first sync must also cover the earlier segments. Raises JournalFailed.
+        """
         cdef WalTail tail = self.tail
         cdef BucketState bucket
         cdef object segment
@@ -968,6 +1004,7 @@ cdef class StoreLock:
 
 
 cdef class GCounterBase(HandleState):
+    """Base class of counter handles whose increments can take the fast path."""
     cdef object step_verb  # `_STEP`, once it has been looked up
     cdef _OpenCell cell  # of its last step without the lock
 
@@ -997,6 +1034,7 @@ cdef class GCounterBase(HandleState):
 
 
 cdef class PNCounterBase(GCounterBase):
+    """Base class of counter handles whose increments and decrements can take the fast path."""
     @cython.binding(False)
     def decrement(self, n=1):
         """Subtract `n`. Limits and errors are those of `increment`."""

@@ -1,4 +1,4 @@
-# Kernels of the change feed. Contract: crdtsync/kernels/pure/feed.py.
+# Kernels of the change feed: which rows its listeners want, and the loops that run once for each row of a backlog.
 
 from cpython.unicode cimport PyUnicode_DecodeUTF8
 
@@ -90,6 +90,10 @@ cdef Py_ssize_t feed_object(seek, bytes key, Py_ssize_t most, Py_ssize_t size, l
 
 
 cdef class PrefixFilter:
+    """A multiset of row key prefixes. No prefix matches a system row, not even the empty one.
+
+    It takes the same time for any number of prefixes.
+    """
     # A counting Bloom filter in front of the dict: a row key is hashed once, and probed at each length in use.
     cdef dict counts
     cdef tuple ordered  # the prefixes; None until they are needed
@@ -106,17 +110,20 @@ cdef class PrefixFilter:
 
     @property
     def prefixes(self):
+        """The distinct prefixes, sorted."""
         if self.ordered is None:
             self.ordered = tuple(sorted(self.counts))
         return self.ordered
 
     def add(self, bytes prefix not None):
+        """Add a prefix once more. Raises ValueError if it is longer than PREFIX_MAX."""
         if PyBytes_GET_SIZE(prefix) > FEED_PREFIX_MAX:
             raise ValueError("prefix is too long")
         self.counts[prefix] = self.counts.get(prefix, 0) + 1
         self.count(prefix, 1)
 
     def remove(self, bytes prefix not None):
+        """Undo one `add`. Raises KeyError."""
         left = self.counts[prefix] - 1
         if left:
             self.counts[prefix] = left
@@ -158,11 +165,13 @@ cdef class PrefixFilter:
         return matched
 
     cpdef bint wants(self, bytes rowkey) except -1:
+        """Return whether the row key starts with one of the prefixes."""
         if rowkey is None:
             raise TypeError("row key must be bytes")
         return self.match(rowkey, None)
 
     def matches(self, list rowkeys not None):
+        """Group the row keys, in order, by each prefix that they start with."""
         cdef dict found = {}
         cdef list matching
         cdef bytes prefix
@@ -212,6 +221,10 @@ cdef class PrefixFilter:
 
     @staticmethod
     def log_entries(pairs not None, bytes stop not None, Py_ssize_t most, list seqs not None, list rowkeys not None):
+        """Append the seq and row key of the table's log entries, until the key `stop` or until there are `most` seqs.
+
+        Stops early at an entry that is corrupt or points to a shortened key, and returns that entry.
+        """
         cdef Py_ssize_t length, at
         cdef bytes key, value
         cdef const unsigned char* data
@@ -244,6 +257,10 @@ cdef class PrefixFilter:
 
     @staticmethod
     def new_objects(list rowkeys not None, bytes prefix not None, bint records, set seen not None):
+        """Return (object prefix, index of its first row key) for the objects under `prefix` not yet in `seen`.
+
+        Adds them to `seen`. With `records`, a top-level map is one object. Raises ValueError for a malformed row key.
+        """
         cdef list found = []
         cdef bytes rowkey, head = None
         cdef Py_ssize_t index
@@ -261,6 +278,11 @@ cdef class PrefixFilter:
 
     @staticmethod
     def table_objects(seek, bytes bucket not None, heads not None, Py_ssize_t most, Py_ssize_t size):
+        """Read objects from the table as (rows, their bytes, True), until they total `size` bytes.
+
+        `seek(key)` iterates over the table from a physical key on, and `bucket` is the prefix of those keys. An object
+        with more than `most` rows or `size` bytes, a corrupt row or a long key is returned as ([], 0, False).
+        """
         cdef list objects = [], rows
         cdef Py_ssize_t taken, total = 0
         for head in heads:
@@ -274,6 +296,11 @@ cdef class PrefixFilter:
 
     @staticmethod
     def flat_record(rows not None, Py_ssize_t skip, bytes rowkey not None, load, list fields not None):
+        """Return (value, stamp, actor) of a map whose fields are all LWW registers, `rowkey` among them, or None.
+
+        Stamp and actor are those of `newest_register`; `skip` is the length of the map's prefix. It keeps field names
+        in `fields`, to share them with the next record.
+        """
         cdef dict record = {}
         cdef bytes key, image
         cdef Image row
@@ -303,6 +330,7 @@ cdef class PrefixFilter:
 
     @staticmethod
     def newest_register(rows not None, bytes rowkey not None):
+        """Return (stamp, actor) of the newest register among the rows, or None if `rowkey` is not one of them."""
         cdef bytes key, image
         cdef Image row
         cdef uint64_t stamp = 0, actor = 0

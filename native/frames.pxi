@@ -1,4 +1,6 @@
-# Frames that hold one small push, without protobuf objects. Contract: crdtsync/kernels/pure/frames.py.
+# Frames that hold one small push. Building and reading protobuf objects would take longer than applying the push.
+#
+# If a function returns None, `transport/wire.py` uses protobuf, which otherwise gives the same results.
 
 cdef enum:  # protobuf tags, which are (field number << 3 | wire type); see proto/replication.proto
     FRAME_MESSAGE = 0x0A
@@ -30,7 +32,10 @@ def push_pack(
     transfer, str bucket not None, str node not None, start, dict base not None, dict target not None,
     dict floor not None, stamp_floor, tuple actors not None, count, bytes keys not None, bytes images not None,
 ):
-    """Return the frame of a push."""
+    """Return the frame of a push with these fields of Part and PackedRows, and no others.
+
+    Raises TypeError, ValueError or OverflowError if a value does not fit its field.
+    """
     cdef Buffer out
     cdef Py_ssize_t message, part, rows
     open_buffer(&out)
@@ -61,7 +66,10 @@ def push_pack(
 
 
 def push_unpack(bytes frame not None, Py_ssize_t actors_max):
-    """Return the arguments with which `push_pack` made a frame, or None."""
+    """Return the arguments with which `push_pack` made a frame.
+
+    Return None for a frame with other fields or another order, for a push without rows, and for anything invalid.
+    """
     cdef Cursor whole = over(frame, 0), message, part, rows
     cdef uint64_t start, count
     try:

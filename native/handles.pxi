@@ -1,4 +1,7 @@
-# Creation of places and handles from key names. Contract: crdtsync/kernels/pure/handles.py.
+# Creation of places and handles from key names.
+#
+# Places are kept in a direct-mapped cache: a new place replaces the one in its slot, so memory is bounded and lookups
+# never search. The benefit is that a counter's place also caches the row key of its cell.
 
 cdef extern from *:
     """
@@ -16,11 +19,13 @@ cdef enum:
 
 @cython.final
 cdef class Places:
+    """A cache of places by key name and type, shared by all buckets."""
     cdef object kind
     cdef Py_ssize_t most
     cdef list slots
 
     def __init__(self, type kind not None, Py_ssize_t most, Py_ssize_t count):
+        """Cache up to `count` places of class `kind`, for names of up to `most` bytes."""
         if not issubclass(kind, PlaceState):
             raise TypeError("kind must be a subclass of PlaceState")
         if count < 1:
@@ -30,6 +35,7 @@ cdef class Places:
         self.slots = [None] * count
 
     cpdef PlaceState of(self, name, bytes code):
+        """Return the place of the object of type `code` under a key, or None if `name_prefix` rejects the name."""
         cdef Py_ssize_t slot
         cdef PlaceState place
         if code is None:
@@ -75,6 +81,7 @@ cdef inline Py_ssize_t slot_of(object name, bytes code, Py_ssize_t count) except
 
 @cython.final
 cdef class Handles:
+    """A factory for the handles of one bucket's objects."""
     cdef object backend
     cdef Places places  # for counters, whose places also cache the row key of their cell
     cdef Places recent  # for other types; small enough to stay in the CPU cache
@@ -84,6 +91,7 @@ cdef class Handles:
     cdef bytes code
 
     def __init__(self, backend, Places places not None):
+        """Invalid names are passed to `backend._place(name, code)`, which raises the error."""
         self.backend = backend
         self.places = places
         self.recent = Places(places.kind, places.most, RECENT_PLACES)
@@ -92,6 +100,7 @@ cdef class Handles:
 
     @cython.binding(False)
     def make(self, type kind not None, name, /):
+        """Return a handle of class `kind` for the key `name`. The class determines the object's type."""
         return self.handle(kind, name)
 
     cdef HandleState handle(self, type kind, name):
@@ -123,6 +132,10 @@ cdef inline int is_name(name, Py_ssize_t most) except -1:
 
 
 def fast_handle(given):
+    """Decorate the method `(name)` that makes a handle, to save its Python frames.
+
+    `given` is the handle's class, or a function that returns a class that is defined later.
+    """
     cdef type kind = None
     cdef bytes code = None
 
@@ -147,6 +160,7 @@ def fast_handle(given):
 
 
 def fast_set(verb):
+    """Decorate a register's `set(value, *, ttl=None)`, which runs `verb`, to save its frame."""
     def decorate(method):
         def set(HandleState self not None, value, *, ttl=None):
             cdef bytes payload = None if ttl is not None else self.simple(value)

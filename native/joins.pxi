@@ -1,4 +1,9 @@
-# The join of two versions of a row. Contract: crdtsync/kernels/pure/joins.py.
+# The join of two versions of a row. It is total, commutative, associative and idempotent, even for ties.
+#
+# `clock` is the receiver's exact version vector from before the delta. Because it is exact, a row whose entire context
+# it covers holds nothing new, and a live dot that it covers, on a row that is absent locally, was removed and stays
+# removed. `ids` maps local actor indexes to 64-bit ids, so that every replica breaks a tie between registers the same
+# way.
 
 
 def row_join(bytes current, bytes incoming not None, dict clock not None, ids):
@@ -189,7 +194,11 @@ cdef int beats(const Latest* theirs, const Latest* mine, object ids) except -1:
 
 
 cdef int join_cells(Cell* out, const Cell* cur, const Cell* inc) except -1:
-    """Take the counts with the greater seq and the base with the greater base_seq; on ties, the maximum of each."""
+    """Take the counts with the greater seq and the base with the greater base_seq; on ties, the maximum of each.
+
+    The maximum keeps a carry, which raises a base without changing its base_seq, and it keeps the join sound for
+    incorrect rows.
+    """
     if cur.owner != inc.owner:
         raise ValueError(f"cell owners differ: {cur.owner} and {inc.owner}")
     out[0] = cur[0]

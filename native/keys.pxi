@@ -1,4 +1,16 @@
-# The grammar of row keys, and the keys column of a chunk. Contract: crdtsync/kernels/pure/keys.py.
+# The grammar of row keys, and the keys column of a chunk.
+#
+#     rowkey := name 0x00 object | 0x00 extension      name: 1..255 bytes of UTF-8 without NUL
+#     object := 'm' field 0x00 object                  field: 0..255 bytes, same rules
+#             | type tail | extension
+#     type   := g p (cells) | s o f (presence) | l (latest) | v (values)
+#     tail   := g p: 4-byte big-endian actor | s o: element bytes, at least one | f l v: empty
+#     extension := 'A'..'Z' kind bytes                 kind: the row kind, one byte; a cell's last 4 bytes are its actor
+#
+# An extension key states its own row kind, so the kernels need no change for a new type. Its type validates the rest.
+#
+# The column is prefix-compressed. Each key is a varint length of the prefix shared with the previous key (at most 255),
+# a varint length of the rest, and the rest. Without the cap, a few hostile bytes per row could unpack into megabytes.
 
 cdef enum:
     ROW_KEY_MAX = 65536 + 1024
@@ -121,7 +133,10 @@ cdef struct Place:
 
 
 def name_prefix(name, bytes code not None, Py_ssize_t most):
-    """Return the prefix of an object's row keys, or None for an invalid name."""
+    """Return the prefix of an object's row keys: `name` in UTF-8, NUL and `code`.
+
+    Returns None unless `name` is a str of 1 to `most` bytes without NUL or lone surrogates.
+    """
     cdef const char* text
     cdef Py_ssize_t size = 0, more = PyBytes_GET_SIZE(code)
     cdef bytes prefix

@@ -1,4 +1,4 @@
-# Batched memtable lookups and inserts. Contract: crdtsync/kernels/pure/memtable.py.
+# Batched lookups in, and inserts into, a bucket's memtables (`layer`).
 
 
 cdef class _LookupBatch:
@@ -112,6 +112,7 @@ cdef class _LookupBatch:
 
 
 def layer_find(BucketState bucket not None, list keys not None):
+    """Return a BucketState's encoded row, or None, for each key. Needs the store's lock. Raises RowDamaged."""
     cdef dict rows = bucket.active.loose
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys)
     cdef PyObject* found
@@ -141,6 +142,7 @@ def layer_find(BucketState bucket not None, list keys not None):
 
 
 def layer_rows(LayerState layer not None, list keys not None):
+    """Return (key, row) pairs from a memtable that contains all of `keys`."""
     cdef dict rows = layer.loose
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys)
     cdef PyObject* found
@@ -158,6 +160,10 @@ def layer_rows(LayerState layer not None, list keys not None):
 
 
 def layers_newer(BucketState bucket not None, list keys not None, dict clock not None, size_max):
+    """Return the distinct rows of `keys` that `rows_newer` keeps, from a BucketState's memtables, which have them all.
+
+    It omits garbage-collected rows, and stops once the keys and rows exceed `size_max` bytes.
+    """
     cdef LayerState active = bucket.active, frozen = bucket.frozen
     cdef Py_ssize_t number, last, count = PyList_GET_SIZE(keys)
     cdef uint64_t size = 0, most = min(size_max, COUNT_MAX)
@@ -194,6 +200,10 @@ def layers_newer(BucketState bucket not None, list keys not None, dict clock not
 
 
 def layer_scan(dict rows not None, dict clock not None, Py_ssize_t most):
+    """Yield the rows of a dict that `rows_newer` keeps, in lists of up to `most`. The dict must not change meanwhile.
+
+    It omits garbage-collected rows. A list ends after PASSED_MAX times `most` examined rows, so it may be empty.
+    """
     cdef _LayerScan scan = _LayerScan.__new__(_LayerScan)
     scan.rows, scan.clock, scan.most = rows, clock, most
     return scan
@@ -238,6 +248,11 @@ cdef class _LayerScan:
 def layer_put(
     LayerState layer not None, list keys not None, list images not None, list before not None, ObjectCache objects=None
 ):
+    """Install rows in a memtable, and update `objects`, the bucket's object cache, after each one.
+
+    `images` are the new rows (None: garbage-collected). `before` are their previous versions, which may be None for
+    rows that the memtable already has. Returns the bytes of the previous versions that the memtable now keeps.
+    """
     cdef dict rows = layer.loose, origin = layer.origin, pending = layer.pending
     cdef list fresh = layer._fresh
     cdef PyObject* found
@@ -298,6 +313,10 @@ def layer_put(
 
 
 def layer_put_records(LayerState layer not None, dict records not None, ObjectCache objects=None):
+    """Install packed records in a memtable, and update `objects`.
+
+    Their keys must have no row, and none in this memtable that has been collected. A repeated call changes nothing.
+    """
     cdef Fields walk
     cdef Py_ssize_t held, number = 0, last
     cdef list prefixes = list(records)
@@ -345,6 +364,7 @@ cdef int hint_rows(dict rows, list keys, Py_ssize_t first, Py_ssize_t last) exce
 
 
 def layer_log(LayerState layer not None, list keys not None, list images not None, list before not None):
+    """Add the rows' maximal events to the memtable's log, except those that the previous versions had."""
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys)
     cdef bytes image
     cdef LogEnd end
@@ -359,6 +379,7 @@ def layer_log(LayerState layer not None, list keys not None, list images not Non
 
 
 def layer_last(list images not None, dict last not None):
+    """Raise the version vector `last` until it covers every event in the rows."""
     cdef Image row
     cdef Walk walk
     cdef Py_ssize_t number, count = PyList_GET_SIZE(images)

@@ -1,4 +1,20 @@
-# The object cache. Contract: crdtsync/kernels/pure/objects.py.
+# The object cache of one bucket: all rows of small keys, and the sizes of large sets.
+#
+# The cache is write-through. Any code that puts a row into the active memtable updates the cache in the same call, so
+# an entry always equals what a scan would find. Checkpoints move rows without changing them and do not affect it. The
+# store's lock guards it.
+#
+# The cache holds keys of up to 512 rows and 64 KiB. It evicts by the CLOCK algorithm, and drops a key that is written
+# often and not read. It also keeps the decoded value of a key's register, if that is small and immutable.
+#
+# The cache also has the *name filter*, a Bloom filter of the key names of all rows that have entered the bucket's
+# memtables. It shows that a key is new without a lookup, so it is valid only for a bucket that began empty. A deadline
+# counts there as a row of the key that it is for. The *element filter* does the same for the row keys of set elements.
+# It is separate so that large sets do not crowd out the names.
+#
+# Rows change in only three functions, which all update the caches and the filters with no Python code in between:
+# `Writer.install_logged` for compiled writes, `layer_put_records` for packed records, and `layer_put` for all others.
+# A batch of 500 operations or more caches only those of its records that were also written recently.
 #
 # A *packed key* is one bytes object with all rows of one key in order, tombstones included. Each row is the length of
 # its tail (the row key without the name and its NUL), the length of the encoded row, the tail and the encoded row.
@@ -185,8 +201,9 @@ cdef inline int is_live_at(const unsigned char* image, Py_ssize_t size) except -
 @cython.final
 @cython.no_gc
 cdef class SetSize:
-    cdef public Py_ssize_t live
-    cdef public bytes start
+    """The number of elements of a set, counted slice by slice during concurrent writes."""
+    cdef public Py_ssize_t live  # live rows before `start`
+    cdef public bytes start  # row key at which counting resumes; None once `live` covers the entire set
 
     def __init__(self, Py_ssize_t live, bytes start):
         self.live = live
@@ -211,10 +228,11 @@ cdef class _Cached:
 
 @cython.final
 cdef class ObjectCache:
-    cdef readonly Py_ssize_t size
+    """The object cache of one bucket, as described at the top of this file."""
+    cdef readonly Py_ssize_t size  # approximate bytes held
     cdef readonly Py_ssize_t bytes_max
-    cdef readonly dict set_sizes
-    cdef public bint may_grow
+    cdef readonly dict set_sizes  # by the set's prefix; callers limit the number of entries
+    cdef public bint may_grow  # whether to call `bucket.cache.grow_objects()` before evicting anything
     cdef dict entries  # key name -> _Cached
     cdef list ring  # the same entries, for CLOCK eviction
     cdef Py_ssize_t hand
@@ -227,21 +245,25 @@ cdef class ObjectCache:
     cdef _NameFilter elements  # None: its sets may have any element
 
     def __init__(self, open_cursor, table_error):
+        """`open_cursor(snapshot)` returns a cursor over the row table, whose methods may raise `table_error`."""
         self.open_cursor = open_cursor
         self.table_error = table_error
         self.entries, self.ring, self.set_sizes = {}, [], {}
         self.names, self.elements = _NameFilter.__new__(_NameFilter), _NameFilter.__new__(_NameFilter)
 
     def scan(self, BucketState bucket not None, bytes prefix not None, bytes after not None, Py_ssize_t limit):
+        """Scan a prefix within a small key like `Bucket.scan`, and cache the key. None: the caller must scan."""
         cdef str name = name_of(prefix)
         cdef bytes packed = None if name is None else self.get(bucket, name, True)
         return None if packed is None else unpacked(packed, prefix, after, limit)
 
     def resize(self, Py_ssize_t bytes_max):
+        """Set the size limit, and evict what exceeds it."""
         self.bytes_max = bytes_max
         self.evict(0)
 
     cpdef void clear(self) noexcept:
+        """Remove all entries. The filters stay."""
         PyDict_Clear(self.entries)
         PyDict_Clear(self.set_sizes)
         del self.ring[:]
@@ -250,14 +272,20 @@ cdef class ObjectCache:
     # -- the filters
 
     def limit_names(self, Py_ssize_t bytes_max):
+        """Set the size limit of the name filter, and half of it for the element filter.
+
+        A limit of 0, or one below a filter's size, disables that filter for good.
+        """
         self.names, self.elements = limited(self.names, bytes_max), limited(self.elements, bytes_max // 2)
 
     def possible(self, BucketState bucket not None, list rowkeys not None):
+        """Return the row keys in order, except for some or all of those that the bucket has never had."""
         if self.names is None and self.elements is None:
             return rowkeys
         return [rowkey for rowkey in rowkeys if not self.lacks(bucket, <bytes?>rowkey)]
 
     def possible_names(self, BucketState bucket not None, offsets, data, Py_ssize_t first, Py_ssize_t last):
+        """Like `possible`, for a part of a column of key names. Return their indexes if they are few, or else None."""
         cdef _Column names = _Column(offsets, data)
         cdef const unsigned char* text
         cdef Py_ssize_t number, size

@@ -1,4 +1,7 @@
-# Local operations: the new row after the event (actor, seq). Contract: crdtsync/kernels/pure/operations.py.
+# Local operations: each returns the new encoded row after the event (actor, seq).
+#
+# An event follows everything that its row has seen, so `seq` must exceed the actor's entry in the row's context, or
+# ValueError is raised. `image`, the previous row, is fully validated.
 
 
 def presence_add(bytes image, actor, seq):

@@ -1,4 +1,23 @@
-# The fields of a map as one entry of the row table. Contract: crdtsync/kernels/pure/packed_entries.py.
+# Packed entries: adjacent entries of the row table that belong to the fields of one map, stored as one.
+#
+# A packed entry is only an encoding. Readers get the entries that it stands for, byte for byte, and no other entry lies
+# between them. It has the key of the last of them, a *shape* that names the fields, and a value:
+#
+#     shape := u8 kind; n x (field name, NUL)
+#     value := u32 crc of (key, shape, body); body
+#
+# A field's row key is a *stem* (the map's prefix), its name, NUL and `l`. There are two kinds:
+#
+#     1  Rows: live registers that one actor has written, in key order. The stem is taken from the key.
+#        body := varint actor, seq, stamp; n x (varint more seq, varint more stamp, varint len, payload)
+#     2  Event log: consecutive events of one actor.
+#        body := the stem
+#
+# Each number is below 2^63. If a value fails its checksum, every entry that it stands for fails its own, and so is
+# quarantined like any corrupt row. Their keys are not lost, because the block's checksum covers the shape.
+#
+# A commit can put a packed entry as it is. Its value is then `u32 length of the shape; 0xff; shape; value`, which no
+# row and no log entry can be. No other change of that commit may have a key from its first to its last.
 
 cdef enum:
     OF_ROWS = 1
@@ -496,6 +515,7 @@ cdef int unpack_puts(Entries puts, Py_ssize_t start, Py_ssize_t stop, Entries ou
 
 
 def puts_overlap(Entries puts not None):
+    """Return whether one of the sorted puts has a key from the first to the last key of another."""
     cdef unsigned char[BLOCK_KEY_MAX] room
     cdef BlockText first
     cdef Py_ssize_t number
@@ -509,6 +529,7 @@ def puts_overlap(Entries puts not None):
 
 
 def puts_unpack(Entries puts not None):
+    """Return the puts in the same order, with each packed entry replaced by the entries that it stands for."""
     cdef Entries unpacked = Entries()
     unpack_puts(puts, 0, puts.size, unpacked)
     return unpacked

@@ -1,4 +1,12 @@
-# All fields of a new record as one row. Contract: crdtsync/kernels/pure/packed_records.py.
+# Packed records: all fields of a new record as one row, in the write-ahead log, the memtable and snapshots.
+#
+# Its key is the map's prefix, `name NUL m`, which is no row key. It stands for n live registers that one actor has
+# written with consecutive events and one timestamp:
+#
+#     u8 4; varint actor, first seq, stamp, n; n x (varint len, field name, varint len, payload)
+#
+# The fields are in the order of their events. Functions take `records` as {prefix: packed record}. A malformed one
+# raises ValueError. Those from a peer must pass `records_check` first, which also looks at their names and values.
 
 cdef enum:
     PACKED_RECORD = 4
@@ -129,6 +137,7 @@ cdef inline bytes finish_record(const NewRecord* made, Packing* total):
 
 
 def records_rows(dict records not None):
+    """Return the keys and the encoded rows of all fields."""
     cdef list keys = [], images = []
     cdef Fields walk
     for prefix, record in records.items():
@@ -140,6 +149,7 @@ def records_rows(dict records not None):
 
 
 def records_keys(list keys not None, dict records not None):
+    """Return `keys`, with the row keys of each record's fields in the place of its prefix."""
     cdef list found = []
     cdef Fields walk
     for key in keys:
@@ -158,6 +168,11 @@ cdef inline Py_ssize_t logged_size(size_t size) noexcept nogil:
 
 
 def table_records(uint32_t number, dict records not None, Entries rows not None, Entries log not None):
+    """Like `table_rows`, for records that replace no row: add their packed entries to a commit's puts.
+
+    Returns the number of rows, their bytes with their keys, and their digest. It releases the GIL, and `records` must
+    not change meanwhile.
+    """
     cdef _RecordEncoder encoder = _RecordEncoder(number, records, rows, log)
     if encoder.is_large():
         with nogil:

@@ -1,4 +1,4 @@
-# Batches of writes to distinct registers and flat records. Contract: `Draft.run_page` in kernels/pure/drafts.py.
+# Batches of writes to distinct registers and flat records. See `Draft.run_page` in drafts.pxi.
 
 
 @cython.final

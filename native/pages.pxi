@@ -1,4 +1,12 @@
-# Walks one B-tree of an LMDB file. Contract: crdtsync/kernels/pure/pages.py.
+# Checks one B-tree of an LMDB 0.9 file that has no duplicate keys. It reads the file, and never maps it.
+#
+#     page     u64 its number, u16 unused, u16 kind (1 branch, 2 leaf, 4 overflow), u16 lower, u16 upper, then the
+#              u16 offsets of the nodes up to `lower`. The nodes lie from `upper` on. An overflow page has a u32 page
+#              count instead.
+#     branch   u48 child page, u16 key size, key. The first node's key is not used.
+#     leaf     u32 value size, u16 flags (1: the value is on overflow pages), u16 key size, key, value or u64 first page
+#
+# All numbers are little-endian.
 
 cdef enum:
     PAGE_HEAD = 16
@@ -106,7 +114,12 @@ cdef class TreeWalk:
 
 
 def tree_walk(int file, size_t page_size, bytearray used not None, uint64_t root, int depth, list nodes=None):
-    """Check a B-tree. Return its branch pages, leaf pages, overflow pages and entries, or None if it looks corrupt."""
+    """Check a B-tree. Return its branch pages, leaf pages, overflow pages and entries, or None if it looks corrupt.
+
+    `used` has a byte for each page of the file. The tree's pages must have 0 there, and get 1. Its keys must ascend. If
+    `nodes` is given, keys and flags are left to the caller, who gets each entry as (key, flags, value). A value on
+    overflow pages is given as (first page, size).
+    """
     if not 1 <= depth <= LMDB_DEPTH_MAX or not 512 <= page_size <= 32768:
         return None
     cdef TreeWalk walk = TreeWalk()

@@ -1,4 +1,12 @@
-# Packed records in the chunks of a snapshot. Contract: crdtsync/kernels/pure/record_chunks.py.
+# Packed records in the chunks of a snapshot, which spare both nodes a Python object for each field.
+#
+# The sender reads a *listing*: rows in key order, in which a (prefix, packed record) pair may take the place of
+# adjacent fields. The `records` column of a chunk holds such pairs by ascending prefix:
+#
+#     the prefix, encoded like a key of the `keys` column; varint length; the packed record
+#
+# In the column, a record's actor is a position in the chunk's actor table. The *unpacked size* of a packed record is
+# the bytes of the keys and rows that it stands for. Limits count that size, since a reader may unpack the record.
 
 cdef enum:
     SENT_FIELDS_MAX = 256
@@ -103,6 +111,7 @@ cdef tuple record_of_rows(BlockText prefix, list rows):
 
 
 cpdef list listing_rows(list listing):
+    """Return the rows that a listing stands for, in key order."""
     cdef list rows = [], fields
     cdef Fields walk
     for pair in listing:
@@ -118,6 +127,7 @@ cpdef list listing_rows(list listing):
 
 
 def listing_gather(list listing not None):
+    """Return the same rows, with each map as one packed record if that is possible, and otherwise as rows only."""
     cdef list gathered = [], rows
     cdef Py_ssize_t start = 0, stop
     cdef BlockText prefix, key
@@ -142,6 +152,7 @@ def listing_gather(list listing not None):
 
 
 def listing_reach(list listing not None, Py_ssize_t size):
+    """Return how many of the first pairs it takes to reach an unpacked size, or all, and the size that they have."""
     cdef Py_ssize_t count = 0, total = 0
     while count < len(listing) and total < size:
         total += unpacked_size(listing[count])
@@ -150,6 +161,7 @@ def listing_reach(list listing not None, Py_ssize_t size):
 
 
 def listing_split(list listing not None):
+    """Return the ordinary rows of a listing, its packed records, and the actors of those records."""
     cdef list rows = [], records = []
     cdef set actors = set()
     cdef Fields walk
@@ -176,6 +188,7 @@ cdef inline void set_record_with(unsigned char* at, const Fields* walk, uint64_t
 
 
 def records_pack(list records not None, dict positions not None):
+    """Return the `records` column, with actors mapped to positions, and the number of rows that it stands for."""
     cdef Buffer column
     cdef Fields walk
     cdef bytes prefix, previous = b""
@@ -199,6 +212,7 @@ def records_pack(list records not None, dict positions not None):
 
 
 def records_unpack(bytes column not None, list mapping not None):
+    """Return the packed records of a validated column in their order, with actor positions mapped to local indexes."""
     cdef _ColumnRecords each = _ColumnRecords(column)
     cdef dict records = {}
     cdef Fields walk

@@ -1,4 +1,10 @@
-# Conversion of records to operations. Contract: crdtsync/kernels/pure/records.py.
+# The fast path for writing records.
+#
+# It turns a plain dict into operations, and passes them to `Writer.write_all` unless a batch is open. It leaves other
+# mappings, empty dicts, dicts that replace a nested map, and invalid input to the slow path.
+#
+# On an embedded node, a *flat* record (one without nested maps) becomes a single *record operation* instead of an
+# assignment for each field. Only drafts can run it; any other code must pass the operations through `expanded` first.
 #
 # The argument of a record operation has the layout of a packed key (see objects.pxi). Each tail is the rest of a field's
 # row key, and the payload stands in place of the encoded row.
@@ -17,14 +23,17 @@ cdef object RECORD_VERB = _RecordVerb()
 
 @cython.final
 cdef class FastRecords:
+    """Decorators for the methods of a map's handle, and the conversion that they share."""
     cdef object assign
     cdef object encode
 
     def __init__(self, assign, encode):
+        """`assign` is the operation for a field. `encode(backend, value)` returns a payload, or None to decline."""
         self.assign = assign
         self.encode = encode
 
     cpdef list operations(self, backend, PlaceState place, record):
+        """Convert a record like handles.records.record_operations. Returns None if the slow path is needed."""
         cdef list found = []
         cdef Limits limits
         if type(record) is not dict or place is None:
@@ -33,6 +42,10 @@ cdef class FastRecords:
         return found if self.add_record(found, backend, &limits, place, <dict>record) else None
 
     def record_operation(self, backend, key, record, bint nested):
+        """Return the record operation for the map under `key`, or None if the slow path is needed.
+
+        `nested` is as in `update_many`.
+        """
         cdef Handles handles = handles_of(backend)
         cdef PlaceState place = None if handles is None or handles.writer is None else handles.recent.of(key, b"m")
         cdef Py_ssize_t weight
@@ -44,6 +57,7 @@ cdef class FastRecords:
         return None if fields is None else (RECORD_VERB, place, fields)
 
     def record_operations(self, backend, records, bint nested):
+        """Return the `record_operation` of each item of a dict, or None unless all have one."""
         cdef Handles handles = handles_of(backend)
         cdef list found = []
         cdef PlaceState place
@@ -61,6 +75,7 @@ cdef class FastRecords:
         return found
 
     def expanded(self, list operations not None):
+        """Return the operations, with the assignments of each record operation in its place."""
         cdef list found = []
         cdef Rows each
         for operation in operations:
@@ -76,6 +91,7 @@ cdef class FastRecords:
         return found
 
     def update(self, method):
+        """Decorate `Map.update(record, *, ttl=None)`."""
         def update(HandleState handle not None, record, *, ttl=None):
             if ttl is None and write_flat(handle, record):
                 return
@@ -88,6 +104,7 @@ cdef class FastRecords:
         return _update_wrapper(update, method)
 
     def set_item(self, method):
+        """Decorate `Map.__setitem__(field, value)`."""
         def __setitem__(HandleState handle not None, field, value):
             cdef list operations = []
             cdef Limits limits

@@ -1,4 +1,8 @@
-# A parser for write requests that avoids protobuf objects. Contract: crdtsync/kernels/pure/requests.py.
+# A parser for write requests that avoids a protobuf message object per operation.
+#
+# An ApplyRequest is split into its operations and its other fields (see `proto/data.proto`). The head of an operation,
+# its place and verb, repeats often, so its parsed form is cached by its bytes. Anything not in the usual encoding that
+# every protobuf encoder produces is left to protobuf's own parser: the entire request, or one of its operations.
 
 cdef enum:
     TAKES_NOTHING = 0
@@ -61,7 +65,18 @@ cdef inline bint take_tag(Span* span, unsigned char tag) noexcept:
 def operations_read(
     bytes data not None, dict heads not None, other, Py_ssize_t most, Py_ssize_t bytes_max, Places places=None
 ):
-    """Split an ApplyRequest into (its other fields, its operations as (verb, place, argument))."""
+    """Split an ApplyRequest into (its other fields, its operations as (verb, place, argument)).
+
+    `heads` maps encoded heads to parsed ones. An operation with an unknown head, or an argument that is not simple, is
+    passed to `other(message, head)`, which returns the same triple, or None for a no-op. `head` is None unless the
+    message is exactly one place, one verb and at most one argument, in this order: only then may it be cached by
+    `head`. Simple values are strings and packed scalars of up to `bytes_max` bytes.
+
+    `heads` may also map (the encoded type of a top-level place, the encoded verb) to a parsed head. That then serves
+    for any key, with a place from `places`, which is a `Places`.
+
+    Returns None if the request is not in the usual encoding, or has more than `most` operations.
+    """
     cdef Span span
     cdef const unsigned char* begin
     cdef Py_ssize_t size = 0, number = 0

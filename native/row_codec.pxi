@@ -1,4 +1,16 @@
-# The row format. Contract: crdtsync/kernels/pure/row_codec.py.
+# The row format: decoding with full validation, and canonical encoding, in which equal rows are equal bytes.
+#
+#     u8 kind
+#     varint n, n x (varint actor, varint seq)          context: n >= 1, actors strictly ascending, seq >= 1
+#     PRESENCE  varint n, n x (varint actor, varint seq)                          live dots, each within the context
+#     VALUES    varint n, n x (varint actor, varint seq, varint len, payload)     live dots, each with a value
+#     LATEST    varint actor, varint seq, varint stamp, u8 flags (0, or 1 deleted, or 2 expires), [varint expiry],
+#               varint len, payload (empty when deleted); seq within the context
+#     CELL      varint owner, start, seq, p, n, base_seq, base_p, base_n; 1 <= start <= seq, within the context; counts
+#               below 2^63; start <= base_seq <= seq (and at seq, the base within p and n), or base_seq is 0 and the
+#               base is zero or a carry, which needs a second actor in the context
+#
+# Actors are local indexes (in a chunk, positions in its actor table), below 2^32.
 #
 # `parse` validates every byte once. After that, entries are walked without checks.
 

@@ -1,4 +1,4 @@
-# Accessors for one encoded row. Contract: crdtsync/kernels/pure/rows.py.
+# Accessors for one encoded row.
 
 
 def row_kind(bytes image not None):

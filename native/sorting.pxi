@@ -1,4 +1,4 @@
-# Sorting without the GIL. Contract: crdtsync/kernels/pure/sorting.py.
+# Sorting of large lists that are filled and drained in slices. The sort releases the GIL.
 
 
 cdef enum:
@@ -13,6 +13,10 @@ cdef struct Sortable:
 
 
 cdef class Sorter:
+    """Sorts items by key. An item is bytes, or a tuple that starts with its key. Keys must be unique.
+
+    Call `add` any number of times, then `sort`, then `take` until it returns nothing.
+    """
     cdef Sortable* items
     cdef Py_ssize_t size
     cdef Py_ssize_t room
@@ -25,6 +29,7 @@ cdef class Sorter:
         PyMem_Free(self.items)
 
     def add(self, list items not None):
+        """Add items. Raises TypeError for a key that is not bytes."""
         cdef Py_ssize_t number, count = PyList_GET_SIZE(items), room
         cdef Sortable* held
         cdef bytes key
@@ -49,6 +54,7 @@ cdef class Sorter:
             self.size += 1
 
     def sort(self):
+        """Sort the items that have not been taken."""
         cdef Py_ssize_t number
         cdef Sortable* spare
         with nogil:
@@ -76,6 +82,7 @@ cdef class Sorter:
             self.items[number].head = head_of(self.items[number].data + shared, self.items[number].size - shared)
 
     def take(self, Py_ssize_t most):
+        """Return up to `most` of the next items, or [] when all have been taken."""
         cdef list found = []
         while self.given < self.size and most > 0:
             if self.given + DICT_PROBES < self.size:

@@ -1,14 +1,17 @@
-# Attributes that the fast paths access as C fields. Contract: crdtsync/kernels/pure/state.py.
+# Base classes with the attributes of memtables, buckets, places and handles that the fast paths use.
+#
+# Higher layers subclass them. They are C structures whose fields Python can access.
 
 
 cdef class LayerState:
+    """The dirty rows of a bucket; see crdtsync.storage.memtable.Memtable."""
     cdef public dict loose
     cdef public dict records
     cdef public Py_ssize_t packed_rows
     cdef public bint is_shared
     cdef public dict origin
     cdef public dict pending
-    cdef readonly dict logged
+    cdef readonly dict logged  # `log` without the events in `recent`
     cdef public list arrived
     cdef public list runs
     cdef public Py_ssize_t size
@@ -26,12 +29,14 @@ cdef class LayerState:
 
     @property
     def rows(self):
+        """All rows. This unpacks every packed record, and returns `loose`."""
         if self.records:
             for prefix in list(self.records):
                 self.unpack(prefix)
         return self.loose
 
     def rows_for(self, bytes rowkey not None):
+        """Like `rows`, but complete only for the map or other object at the top level that a row key belongs to."""
         return self.rows_of(rowkey)
 
     cdef inline dict rows_of(self, bytes rowkey):
@@ -79,6 +84,10 @@ cdef class LayerState:
         self.logged, self.recent = log, None
 
     def logged_between(self, uint64_t actor, uint64_t after, uint64_t until):
+        """Return the part of an actor's `log` with after < seq <= until, in no particular order.
+
+        The latest events are in a list, which this reads without moving them into `log`.
+        """
         cdef dict found = {}, log = self.logged.get(actor)
         cdef uint64_t seq
         if log:
@@ -92,6 +101,7 @@ cdef class LayerState:
         return found
 
     def latest_beyond(self, uint64_t actor, uint64_t seq, Py_ssize_t most):
+        """Return the row keys of up to `most` of an actor's events after `seq` that `logged` lacks, newest first."""
         cdef list found = untracked([])
         cdef Py_ssize_t at = 0 if self.recent is None or actor != self.recent_actor else PyList_GET_SIZE(self.recent)
         while at and self.recent_first + <uint64_t>(at - 1) > seq and PyList_GET_SIZE(found) < most:
@@ -140,10 +150,12 @@ cdef class LayerState:
 
 
 cdef class CacheState:
+    """A bucket's cache of clean rows; see crdtsync.storage.cache.Cache."""
     cdef public tuple generations
 
 
 cdef class BucketState:
+    """A bucket's memtables and version vectors; see crdtsync.storage.bucket.Bucket."""
     cdef public uint64_t number
     cdef public int state
     cdef public LayerState active
@@ -153,18 +165,19 @@ cdef class BucketState:
     cdef public object outward
     cdef public object stamp_floor
     cdef public bint table_dirty
-    cdef public dict expiring
+    cdef public dict expiring  # by name, the keys that have a deadline; the fast paths decline them
     cdef public dict damaged
     cdef public CacheState cache
     cdef public ObjectCache objects
 
 
 cdef class PlaceState:
-    cdef public str name
-    cdef public tuple fields
-    cdef public bytes code
-    cdef public bytes prefix
-    cdef public tuple levels
+    """The location of one object; see crdtsync.rows.keys.Place."""
+    cdef public str name  # key
+    cdef public tuple fields  # path inside the key's map; () for a top-level object
+    cdef public bytes code  # type byte
+    cdef public bytes prefix  # all row keys of the object start with this; it ends with the type byte
+    cdef public tuple levels  # prefixes of the object's field and of the enclosing fields, innermost first
     cdef public long long _actor
     cdef public bytes _cell
 
@@ -178,6 +191,10 @@ cdef class PlaceState:
         self._cell = b""
 
     cpdef bytes cell(self, uint32_t actor):
+        """Return the row key of a counter's cell. The last result is cached, since the actor rarely changes.
+
+        Call it under the store's lock: the two cached attributes must change together.
+        """
         cdef unsigned char* at
         cdef Py_ssize_t size
         if self._actor != actor:
@@ -194,6 +211,7 @@ cdef class PlaceState:
 
 
 cdef class HandleState:
+    """The attributes of every handle; see crdtsync.handles.base.Handle."""
     cdef public object _backend
     cdef PlaceState located  # created lazily, because reading a register by its key needs no place
     cdef Places places  # this and the next two fields create it
@@ -228,15 +246,18 @@ cdef class HandleState:
 
     @cython.binding(False)
     def _write(self, verb, PlaceState place not None, argument):
+        """Run an operation on the fast path, or else through the backend."""
         self.put(verb, place, argument)
 
     @cython.binding(False)
     def _set(self, verb, value):
+        """Call `_write` with the encoded value. Anything but a scalar is encoded by `_encode`."""
         cdef bytes payload = self.simple(value)
         self.put(verb, self.place(), self._encode(value) if payload is None else payload)
 
     @cython.binding(False)
     def _add(self, verb, element):
+        """Like `_set`, for a set element encoded by `_element`."""
         cdef bytes payload = self.simple(element)  # scalars are hashable
         self.put(verb, self.place(), self._element(element) if payload is None else payload)
 

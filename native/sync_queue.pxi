@@ -1,4 +1,18 @@
-# The queue of threads that wait for the disk. Contract: crdtsync/kernels/pure/sync_queue.py.
+# The queue of threads that wait for the disk: group commit without a thundering herd.
+#
+# Threads take turns in the order of their arrival. On its turn, a thread syncs the log unless its record is durable
+# already, and then wakes the next. After one sync the group thus resumes one thread at a time, which is all that the
+# GIL lets run, and none of them takes the store's lock. The next sync begins when the group has had time to write
+# again.
+#
+# Waking a thread on another core costs more than a small write, and a thread that finds the GIL taken must be woken a
+# second time. In a long queue, a thread that goes to sleep therefore wakes the next but one, after releasing the GIL.
+# That one spins briefly, until its predecessor has gone to sleep too.
+#
+# This pays only while the threads come straight back. If a handover stalls, because they have other work or another
+# thread holds the GIL, all are woken, and for a while they bypass the queue.
+#
+# The queue only schedules: `sync` is safe for any number of threads.
 
 cdef enum:
     LONG_QUEUE = 8  # waiters; with fewer, a thread that has had its turn is unlikely to be back soon
@@ -33,7 +47,7 @@ cdef class _SyncWaiter:
 
 @cython.final
 cdef class SyncQueue:
-    """The GIL guards all fields but `admitted`, which is only a hint."""
+    """The threads that wait for records of one log. The GIL guards all fields but `admitted`, which is only a hint."""
 
     cdef WalTail tail
     cdef list waiters
@@ -49,9 +63,11 @@ cdef class SyncQueue:
         self.forks = FORKS
 
     def __len__(self):
+        """Return the number of threads that wait for their turn."""
         return len(self.waiters)
 
     def wait(self, uint64_t record, sync):
+        """Return once `record` is durable, calling `sync(record)` if necessary. Raises what that raises."""
         cdef unsigned long me = PyThread_get_thread_ident()
         # In a signal handler that interrupted the holder, or in a forked child, the turn would never come.
         if self.holder == me or self.forks != FORKS or monotonic_us() < self.herd_until:

@@ -1,4 +1,6 @@
-# Encoding and reading the row table's entries. Contract: crdtsync/kernels/pure/table.py.
+# Encoding and reading the row table's entries: checksummed rows, log entries and tombstone marks.
+#
+# The format is specified in docs/reference/store-format.md, "Row table".
 
 cdef enum:
     PLAIN_MAX = 506
@@ -23,6 +25,12 @@ cdef struct DirtyRow:
 
 
 def table_rows(uint32_t number, dict rows not None, dict origin not None, changes, physical):
+    """Add the changes that store `rows` in bucket `number`. `origin` has the versions now in the table.
+
+    `changes` is a TableChanges, and `physical` returns the physical key for a row key that is too long. Returns the
+    change in the number of rows, the change in the number of tombstones, the bytes of keys and rows written, and the
+    change in the digest modulo 2^128. `rows` must not change meanwhile; it releases the GIL.
+    """
     cdef _RowEncoder encoder = _RowEncoder(number, changes)
     cdef Py_ssize_t position = 0, total = PyDict_GET_SIZE(rows)
     while encoder.gather(rows, &position):
@@ -302,6 +310,7 @@ cdef inline void big32(unsigned char* at, uint32_t value) noexcept nogil:
 
 
 def pairs_take(pairs not None, Py_ssize_t most, Py_ssize_t size):
+    """Take up to `most` pairs, stopping once they total `size` bytes. Also returns whether there may be more."""
     cdef list taken = []
     if most <= 0 or size <= 0:
         return taken, True
@@ -316,6 +325,7 @@ def pairs_take(pairs not None, Py_ssize_t most, Py_ssize_t size):
 
 
 def entries_pack(Entries entries not None, Py_ssize_t start, Py_ssize_t stop):
+    """Concatenate the entries at indexes range(start, stop), each after its lengths. Raises ValueError."""
     cdef Py_ssize_t number, size = 0
     cdef Entry* entry
     cdef unsigned char* at
@@ -340,6 +350,7 @@ def entries_pack(Entries entries not None, Py_ssize_t start, Py_ssize_t stop):
 
 
 def entries_unpack(bytes packed not None, Entries entries not None):
+    """Add the output of `entries_pack` to `entries`. Raises ValueError."""
     cdef const unsigned char* at = <const unsigned char*>PyBytes_AS_STRING(packed)
     cdef Py_ssize_t left = PyBytes_GET_SIZE(packed), key, value
     cdef Fresh fresh
@@ -356,6 +367,10 @@ def entries_unpack(bytes packed not None, Entries entries not None):
 
 
 def table_read(list pairs not None, Py_ssize_t most, list rows not None):
+    """Decode pairs of the row table, append them to `rows`, and return their number.
+
+    Stops at the first pair that is corrupt, or whose key has `most` bytes or more.
+    """
     cdef Py_ssize_t number = 0, size, length
     cdef bytes key, value
     cdef const unsigned char* at
@@ -391,6 +406,7 @@ cdef inline list untracked(list items):
 
 
 def row_read(uint32_t number, bytes rowkey not None, bytes value not None):
+    """Return the encoded row in a table value of bucket `number`, or None if it is corrupt or has a long key."""
     return checked_image(number, rowkey, value)
 
 
@@ -411,6 +427,10 @@ cdef bytes checked_image(uint32_t number, bytes rowkey, bytes value):
 
 
 def log_read(list pairs not None, Py_ssize_t most, list rowkeys not None):
+    """Append the row keys that entries of the table's log point to, and return their number.
+
+    Stops at the first entry that is corrupt, or points to a physical key of `most` bytes or more.
+    """
     cdef Py_ssize_t number = 0, size, length
     cdef bytes key, value
     cdef const unsigned char* at

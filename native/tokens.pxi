@@ -1,4 +1,4 @@
-# The text form of tokens. Contract: crdtsync/kernels/pure/tokens.py.
+# The text form of tokens: a prefix, then a checksum and the content in base64url without padding.
 
 cdef enum:
     TOKEN_PREFIX_SIZE = 3  # "c1."

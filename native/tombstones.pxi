@@ -1,7 +1,12 @@
-# The loops of garbage collection. Contract: crdtsync/kernels/pure/tombstones.py.
+# The loops of garbage collection, which run once for each tombstone.
 
 
 def tombstones_stable(dict rows not None, dict stable not None, now_stamp, bint by_log_dots, list among=None):
+    """Return the tombstones that can be collected, the number that `stable` does not cover, and the future stamps.
+
+    With `by_log_dots`, it need not cover the writes that a register's tombstone has beaten. With `among`, only the
+    rows with these keys are examined.
+    """
     cdef dict found = {}
     cdef list future = []
     cdef Py_ssize_t waiting = 0
@@ -36,6 +41,7 @@ def tombstones_stable(dict rows not None, dict stable not None, now_stamp, bint 
 
 
 def tombstones_horizon(dict rows not None):
+    """Return the version vector that covers the rows, and the greatest stamp of a register among them, or 0."""
     cdef dict clock = {}
     cdef uint64_t stamp = 0
     cdef Image row
@@ -49,6 +55,11 @@ def tombstones_horizon(dict rows not None):
 
 
 def tombstones_logged(rows, now_ms, bytes whole not None, kind):
+    """Return the deletion log's entries by actor, in order: for each object, that actor's last event.
+
+    An entry is the named tuple `kind(seq, head, ms, exact)`. System rows get none, except those that start with
+    `whole`, which are their own heads.
+    """
     cdef dict last = {}, entries
     cdef bytes rowkey, image, head
     cdef Image row
@@ -94,6 +105,7 @@ cdef list sorted_by_seq(list entries):
 
 
 def tombstones_encode(list entries not None, bytes start not None, Entries out not None):
+    """Add one actor's entries from `tombstones_logged` to the table's `Entries`, under `start` and their seq."""
     cdef unsigned char[9] head_lead, time
     cdef Py_ssize_t key_size = len(start) + 8, lead_size, time_size, size
     cdef uint64_t seq
@@ -119,6 +131,7 @@ def tombstones_encode(list entries not None, bytes start not None, Entries out n
 
 
 def tombstones_uncache(dict rows not None, tuple caches not None):
+    """Delete a memtable's collected rows from the caches, and return its other rows. The result may be `rows`."""
     cdef Py_ssize_t position = 0, at
     cdef PyObject* key
     cdef PyObject* image

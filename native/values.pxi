@@ -1,7 +1,12 @@
-# Canonical encoding and decoding of scalars. Contract: crdtsync/kernels/pure/values.py.
+# Canonical encoding and decoding of scalars. crdtsync/rows/values.py defines the rules and handles other values.
 
 
 def value_pack(value, Py_ssize_t most):
+    """Encode None, a bool, a signed 64-bit int, a float, a str, bytes, a datetime, a date, a Decimal or a UUID.
+
+    Returns None for anything that needs the full encoder: other types, subclasses, NaN, lone surrogates, values of more
+    than `most` bytes, a time zone that raises, and a Decimal that is infinite or beyond the limits in extensions.pxi.
+    """
     return packed_value(value, most)
 
 
@@ -102,6 +107,10 @@ cdef inline int put_lead(unsigned char* head, unsigned char lead, uint64_t value
 
 
 def registers_read(list images not None, load):
+    """Return the values of encoded lwwregister rows, with None for a missing or deleted one.
+
+    `load` is rows.values.load. It is not needed for the common scalars.
+    """
     cdef list values = []
     cdef bytes image
     cdef Image row

@@ -1,4 +1,4 @@
-# The Python interface of varints. Contract: crdtsync/kernels/pure/varint.py.
+# Varints: unsigned LEB128 below 2^64, in minimal length only, so that equal values are equal bytes.
 
 
 def varint_encode(value):

@@ -1,4 +1,4 @@
-# Version vectors as dicts. Contract: crdtsync/kernels/pure/vectors.py.
+# Version vectors as {actor: seq} dicts. An absent actor counts as 0. Arguments are never modified.
 #
 # Equal entries are usually the same int object, so most comparisons are identity checks.
 

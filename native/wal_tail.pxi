@@ -1,4 +1,9 @@
-# Appending records to the write-ahead log. Contract: crdtsync/kernels/pure/wal_tail.py.
+# Appending CRC-chained records to the write-ahead log. docs/reference/store-format.md specifies the format.
+#
+# A *run* is a record that ends with two slots, for a counter's cell that is written repeatedly. As long as no record
+# follows it and no sync has begun, the cell's next step overwrites the older slot. The first step is written to both,
+# because an empty slot would be indistinguishable from one that the disk lost. The next record's CRC is chained on the
+# last step, so if the disk loses that step, the following record is invalid too.
 
 from libc.errno cimport EINTR
 
@@ -47,6 +52,11 @@ cdef inline void encode_slot(unsigned char* at, uint64_t seq, uint64_t ups, uint
 
 
 def write_zeros(int file, Py_ssize_t size):
+    """Fill the first `size` bytes of a file with zeros. Raises OSError.
+
+    Linux caches a file in units (folios) as large as the writes that created it, and a write through a mapping dirties
+    a whole unit. Larger writes would make every sync write more, and smaller ones would cause more page faults.
+    """
     cdef bytes zeros = bytes(ZEROS_SIZE)
     cdef const char* start = zeros
     cdef Py_ssize_t offset = 0, done
@@ -63,10 +73,11 @@ def write_zeros(int file, Py_ssize_t size):
 
 
 cdef class WalTail:
+    """The end of the current WAL segment. Its owner checks for space and handles failures."""
     cdef public uint64_t next
     cdef public uint64_t synced
     cdef public Py_ssize_t offset
-    cdef public Py_ssize_t synced_offset
+    cdef public Py_ssize_t synced_offset  # the segment is synced up to here; 0: not yet synced
     cdef public uint32_t seed
     cdef public object segment
     cdef Py_ssize_t size  # of the segment
@@ -82,6 +93,7 @@ cdef class WalTail:
     cdef int unmapped
 
     def __init__(self, uint64_t next, uint32_t seed, uint64_t synced):
+        """`next` is the next record's number, `seed` the crc it is chained on, `synced` the last durable number."""
         self.next = next
         self.seed = seed
         self.synced = synced
@@ -97,6 +109,7 @@ cdef class WalTail:
         return 0
 
     def begin(self, segment, Py_ssize_t offset):
+        """Continue in another segment."""
         self.release()
         self.segment = segment
         self.offset = offset
@@ -110,13 +123,16 @@ cdef class WalTail:
         self.alone = self.base != NULL or getattr(segment, "alone", False)
 
     def release_segment(self):
+        """Release the segment before it is closed."""
         self.release()
         self.segment = None
 
     def append(self, bytes payload not None, uint32_t flags=0):
+        """Append a record and return its number. Raises OSError, after which the record's state is unknown."""
         return self.add(<const unsigned char*>PyBytes_AS_STRING(payload), PyBytes_GET_SIZE(payload), flags)
 
     def append_run(self, bytes payload not None, uint64_t seq, uint64_t ups, uint64_t downs):
+        """Append an open run with its first step, and return its number. Raises OSError."""
         return self.add_run(
             <const unsigned char*>PyBytes_AS_STRING(payload), PyBytes_GET_SIZE(payload), seq, ups, downs
         )
@@ -234,13 +250,16 @@ cdef class WalTail:
         return 0
 
     def step(self, uint64_t seq, uint64_t ups, uint64_t downs):
+        """Write a step over the open run's older slot. Raises OSError, or ValueError if no run is open."""
         if not self.run:
             raise ValueError("no run is open")
         self.put_step(seq, ups, downs)
 
     @property
     def open(self):
+        """Whether the last record is a run that accepts more steps."""
         return self.run > 0
 
     def seal(self):
+        """Close the open run. A record must not change once a sync or a checkpoint covers it."""
         self.run = 0
