@@ -348,14 +348,6 @@ def test_an_undo_that_waits_keeps_the_pieces_of_its_values(node, tmp_path):
     assert whole_value(node, sealed["body"]) == "x" * 200_000
 
 
-def test_no_references_are_written_while_a_hub_of_format_1_may_run(node, tmp_path):
-    state.State(node).rows.put(state.FORMAT_KEY, 1)
-    steps = Steps(node, tmp_path)
-    steps.put("A", body=text(MIB))
-    ((_, letter),) = steps.store.rows.items(state.DEAD_LETTERS)
-    assert "131,072 until every hub is upgraded" in letter["reason"] and not stored_keys(node)
-
-
 @pytest.mark.parametrize("personal", [None, "note", "body"])
 def test_ordinary_text_may_start_like_an_encrypted_value(hub, systems, personal):
     fields = "\n".join(f"{name}.pii = {str(name == personal).lower()}" for name in ("note", "body"))

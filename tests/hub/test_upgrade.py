@@ -4,15 +4,12 @@
 """
 
 import tarfile
-import time
 from contextlib import suppress
 
 import pytest
 
 import crdtsync
-from crdtsync.hub.kit import codec
 from crdtsync.hub.operations import actions
-from crdtsync.hub.operations.status import status
 from crdtsync.hub.records.settled import Creation, Settled
 from crdtsync.hub.records.stored import is_settled, read_version
 from crdtsync.hub.runtime import upgrade
@@ -20,9 +17,10 @@ from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import cursors
 from tests.archives import unpack
-from tests.hub.helpers import flow, ready, system, until
+from tests.hub.helpers import until
 from tests.hub.idleness import settle
 from tests.hub.stored_state import FILE
+from tests.hub.test_contention import FILE as COUNTER_FILE
 from tests.hub.test_format import GOLDEN
 
 ENTITIES = ("person", "note")
@@ -161,101 +159,11 @@ def test_the_conversion_goes_on_after_a_failure(restore, hub, systems, monkeypat
     assert_goes_on(hub(FILE, node=store.node), systems, before)
 
 
-# -- beside a hub of format 1
-
-MIXED = (
-    '[hub]\nfailover_after = "500ms"\n[entities.item]'
-    + "".join(system(name) for name in ("erp", "cache"))
-    + flow("erp", "in")
-    + flow("cache", "out")
-)
-
-
-def old_heartbeat(age=0):
-    """As version 0.2.0 writes it when it stops."""
-    moment = time.time() - age
-    beat = {"time": moment, "started": moment, "stopped": True, "address": "", "failover_after": 5}
-    return beat | {"systems": ["erp", "cache"], "roles": [], "workers": {}}
-
-
-@pytest.fixture
-def mixed(crdtsync_cluster, hub, systems):
-    """(a running hub, its state, another member, which has had a hub of format 1)."""
-    node, other = crdtsync_cluster(2)
-    store = state.State(node)
-    store.rows.put(state.FORMAT_KEY, 1)
-    store.rows.put(state.HEARTBEATS + other.name, old_heartbeat())
-    running = hub(MIXED, node=node)
-    until(lambda: running.roles == ["cache", "erp"] and running.pipeline.merging)
-    return ready(running), store, other
-
-
-def test_the_format_stays_until_every_hub_announces_the_next(mixed, systems):
-    (running, store, other), erp = mixed, systems["erp"]
-    erp.put("K", x=1)
-    erp.put("K", x=2)
-    running.node.map("item:L").update({"x": 3})
-    until(lambda: systems["cache"].get("K", "x") == 2 and systems["cache"].get("L"))
-    settle(running)
-    warning = f"The hub keeps its old format until these nodes run it with this version of crdtsync: {other.name}."
-    until(lambda: status(store)["warnings"] == [warning])
-    assert (store.rows.get(state.FORMAT_KEY), cursors.load_all(store)) == (1, {})
-    rows = {row.key: codec.unpack(row.value) for row in store.bucket.items(state.entity_prefix("item"))}
-    assert [type(row) for row in rows.values()] == [list] * 3  # two merged states and a link
-    *_, exists, erased, values, provenance = rows[state.merged_prefix("item") + "K"]
-    assert (exists, erased, values, codec.unpack(provenance)[0]["x"][0]) == (True, False, {"x": 2}, "erp")
-
-    written = len(systems["cache"].writes)
-    store.rows.put(state.HEARTBEATS + other.name, old_heartbeat() | {"format": 2})
-    until(lambda: is_converted(store, "item") and not status(store)["warnings"])
-    settle(running)
-    assert (store.rows.get(state.FORMAT_KEY), len(systems["cache"].writes)) == (2, written)
-    assert "K" in settled_keys(store, "item")
-
-
-def test_the_change_log_has_no_values_that_an_old_hub_would_have_to_erase(mixed, systems):
-    running, _, _ = mixed
-    systems["erp"].put("K", name="Ada")
-    settle(running)
-    assert [(each.key, each.old, each.new) for each in running.pipeline.change_log.changes("item")] == [
-        ("K", None, None)
-    ]
-
-
-def await_heartbeats(running):
-    store, times = running.pipeline.state, set()
-    until(lambda: times.add(store.rows.get(state.HEARTBEATS + running.node.name)["time"]) or len(times) > 3)
-
-
-def test_a_member_that_has_long_had_no_hub_gets_time_to_start_one(mixed, monkeypatch):
-    running, store, other = mixed
-    store.rows.put(state.HEARTBEATS + other.name, old_heartbeat(age=upgrade.RETIRED_AFTER + 1))
-    await_heartbeats(running)
-    assert store.rows.get(state.FORMAT_KEY) == 1
-    monkeypatch.setattr(upgrade, "STARTING_SECONDS", 0)
-    until(lambda: store.rows.get(state.FORMAT_KEY) == 2)
-
-
-def test_the_format_stays_while_an_upgraded_member_is_out_of_reach(mixed):
-    """It may be on its way back to the old version, and its own copy of the state would let that start."""
-    running, store, other = mixed
-    other.close()
-    until(lambda: running.node.status()["members"][other.name]["absent"] is not None)
-    store.rows.put(state.HEARTBEATS + other.name, old_heartbeat() | {"format": 2})
-    await_heartbeats(running)
-    assert store.rows.get(state.FORMAT_KEY) == 1
-    assert other.name in status(store)["warnings"][0]
-
-
-def test_an_old_hub_that_starts_from_an_earlier_copy_is_reported_and_lowers_no_format(mixed):
-    _, store, other = mixed
-    store.rows.put(state.HEARTBEATS + other.name, old_heartbeat() | {"format": 2})
-    until(lambda: is_converted(store, "item"))
-    store.rows.put(state.HEARTBEATS + other.name, old_heartbeat() | {"stopped": False, "failover_after": 300})
-    store.rows.put(state.FORMAT_KEY, 1)  # as it does at its start
-    until(lambda: store.rows.get(state.FORMAT_KEY) == 2)
-    problem = f"The hub on {other.name} is too old to read the state. Stop that node, and upgrade crdtsync there."
-    assert problem in status(store)["problems"]
+def test_a_hub_that_starts_from_an_earlier_copy_lowers_no_format(hub):
+    store = hub(COUNTER_FILE).pipeline.state
+    assert store.rows.get(state.FORMAT_KEY) == 4
+    store.rows.put(state.FORMAT_KEY, 2)
+    until(lambda: store.rows.get(state.FORMAT_KEY) == 4)
 
 
 def test_the_first_copy_of_a_new_hub_is_not_converted(hub, systems, monkeypatch):

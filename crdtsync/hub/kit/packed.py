@@ -98,7 +98,7 @@ def event_row(event: Event) -> tuple[Any, ...]:
     """Its fields in their order, for `codec.pack`.  Packed data stays packed."""
     data = _packed_data_of(event)
     row = (event.resource, data if type(data) is bytes else event.data, *_fields_after_data(event))
-    return row if event.old is None else (*row, event.old)  # earlier releases know neither the field nor its option
+    return row if event.old is None else (*row, event.old)
 
 
 def event_from_row(row: list[Any]) -> Event:

@@ -39,7 +39,7 @@ class Layout(Struct, frozen=True):
     writers: frozenset[str] = frozenset()  # the names of the links that two-way flows write to
     renames: bool = False  # it writes all rows that a rename changes
     copies: bool = False  # the rows that it writes are copied; see `logs/copies.py`
-    format: int = 1  # that all hubs can read
+    format: int = state.FORMAT  # of the hub's state
     links_ever: int = 0  # how many links the entity has ever had, merged or not
     creators: frozenset[str] = frozenset()  # those of the `writers` whose flows create records in their systems
     counters: frozenset[str] = frozenset()  # the fields that merge by `sum`
@@ -57,11 +57,6 @@ class Layout(Struct, frozen=True):
     def moves_records(self) -> bool:
         """Return whether this node renames a record when it reads a change of key."""
         return self.renames or (self.shares_renames and self.answers_requests)
-
-    @property
-    def withdraws(self) -> bool:
-        """Return whether all hubs know what a withdrawn record is."""
-        return self.format >= 2
 
 
 class Post(Struct):

@@ -171,7 +171,7 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
         return None
     rows: PackedRows = {prefix + record.key: None for prefix in records.link_rows(record.key)}
     rows[records.prefix + record.key] = packed
-    return rows | _link_rows(records, record, [prefix for prefix in record.dirty if prefix not in layout.links])
+    return rows | _link_rows(record, [prefix for prefix in record.dirty if prefix not in layout.links])
 
 
 def _is_worth_settling(records: EntityWork, record: Record) -> bool:
@@ -184,7 +184,7 @@ def _is_worth_settling(records: EntityWork, record: Record) -> bool:
 
 
 def _expanded_rows(records: EntityWork, record: Record, owns_records: bool) -> PackedRows:
-    rows = _link_rows(records, record, list(record.dirty))
+    rows = _link_rows(record, list(record.dirty))
     if owns_records and record.merged.last_settled is not None:
         _leave_settled_form(records, record)
     if record.merged_changed:
@@ -202,6 +202,5 @@ def _leave_settled_form(records: EntityWork, record: Record) -> None:
         record.merged.last_settled, record.merged_changed = None, True
 
 
-def _link_rows(records: EntityWork, record: Record, prefixes: list[str]) -> PackedRows:
-    links, format = record.links, records.layout.format
-    return {prefix + record.key: links[prefix].pack(record.dirty[prefix].policies, format) for prefix in prefixes}
+def _link_rows(record: Record, prefixes: list[str]) -> PackedRows:
+    return {prefix + record.key: record.links[prefix].pack(record.dirty[prefix].policies) for prefix in prefixes}

@@ -1,7 +1,7 @@
 """Which records a flow has yet to deliver.  Its position is stored, and advances only past what was delivered.
 
 A one-way flow reads the change log.  It follows the records' rows through the store's change feed instead while the log
-cannot serve it: for its first copy, after it has fallen behind the log, and while the cluster is at format 1.
+cannot serve it: for its first copy, for the backlog that format 1 has left, and after it has fallen behind the log.
 
 A two-way flow always follows the rows, those of its links too.  It writes differences, and one can arise without a
 change of the record, as when the system's edit has lost.  The keys of settled records are handed to it in memory
@@ -62,7 +62,7 @@ def cursor_before_records(pipeline: Pipeline, route: Route) -> Cursor | None:
     entity = route.flow.entity
     ends = pipeline.change_log.ends(entity)  # first, so that no commit falls between the two
     has_records = next(pipeline.state.bucket.keys(state.merged_prefix(entity)), None) is not None
-    return None if has_records or pipeline.layouts.standing.format < 2 else _cursor_at(pipeline, route, ends)
+    return None if has_records else _cursor_at(pipeline, route, ends)
 
 
 def _cursor_at(pipeline: Pipeline, route: Route, ends: Ends) -> Cursor:
@@ -94,7 +94,7 @@ class Backlog:
                 return self._reader.take()
             except PageMissing:
                 self._start_again()
-        if self._route.two_way or self._pipeline.layouts.standing.format < 2:
+        if self._route.two_way:
             return self._reader.take()
         return self._catch_up()
 
