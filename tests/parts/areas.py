@@ -36,9 +36,7 @@ AREAS = {
         ),
         servers="mariadb11 mysql mysql9 oscar postgis",
     ),
-    "mistakes": Area(
-        under("tests/hub", "careless gate identity kept losses mistakes plan"), servers="mariadb11 mysql mysql9"
-    ),
+    "mistakes": Area(under("tests/hub", "careless gate identity kept losses plan"), servers="mariadb11 mysql mysql9"),
     "applications": Area(
         ["tests/hub/applications"],
         servers="bugsink drf gitea ledger mediawiki mlflow oscar pocketbase tryton wagtail wordpress",
