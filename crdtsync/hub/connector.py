@@ -116,8 +116,6 @@ class Connector(Defaults):
     replicated_until: Callable[[], float] = staticmethod(lambda: math.inf)
     # With `has_json_null`: whether the events of a flow may have `JSON_NULL`.  The hub sets it too.
     keeps_json_null: Callable[[Flow], bool] = staticmethod(lambda _: False)
-    # Returns whether release 0.2 may still take over, as during a cluster's upgrade.  It has to read the positions.
-    may_roll_back: Callable[[], bool] = staticmethod(lambda: False)
     # Returns whether `stored_notes` may lack writes whose echoes a flow is reading, as after a restore of the hub.
     has_outdated_notes: Callable[[Flow], bool] = staticmethod(lambda _: False)
     # Returns whether the hub has a record with this key in a flow's entity.  Outside a hub, it may have any.

@@ -12,7 +12,6 @@ from crdtsync.hub.operations.status import heartbeats, status
 from crdtsync.hub.runtime.heartbeat_writer import REST_SECONDS
 from crdtsync.hub.runtime.pulses import Pulses
 from crdtsync.hub.stages.core.worker import WorkerContext
-from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.activity import Poll
@@ -125,16 +124,6 @@ def test_a_resting_hub_reports_its_reading_to_whoever_waits_for_it(star):
     drain = Drain(star("leeds").store("office"), ["products"])
     assert drain.look()
     clock.until(lambda: not drain.look(), 15, every=1)
-
-
-def test_a_hub_does_not_rest_beside_one_of_an_earlier_release(star):
-    sites = star("leeds")
-    sites.hubs["office"].stop()
-    rows = sites.store("office").rows
-    old = {name: value for name, value in rows.get(state.HEARTBEATS + "office").items() if name != "rests"}
-    rows.put(state.HEARTBEATS + "office", old)
-    clock.sleep(10)
-    assert clock.time() - rows.get(state.HEARTBEATS + "leeds")["time"] < 2
 
 
 def test_polls_follow_the_pulse_of_a_system_that_another_node_runs(clusters, tmp_path):

@@ -1,4 +1,4 @@
-"""A cluster at state format 1 deletes and creates where a key changes.  No row gets lost if two have one key."""
+"""No row gets lost if two have one key for a moment, whether the node renames records or deletes and creates them."""
 
 import pytest
 
@@ -32,16 +32,17 @@ def event(version, old, new, name):
     return Event("", data, new is None, time=2e8, version=version, previous=previous, transaction="T")
 
 
-@pytest.mark.parametrize("format", [1, 2])
+@pytest.mark.parametrize("alone", [False, True])
 @pytest.mark.parametrize("case", CASES)
-def test_all_rows_end_under_their_keys_even_if_the_transaction_is_read_again(case, format):
+def test_all_rows_end_under_their_keys_even_if_the_transaction_is_read_again(case, alone):
     changes, expected = CASES[case]
     events = [event(version, *change) for version, change in enumerate(changes, 10)]
     first = [Event("", {"id": id, "name": name}, version=1) for id, name in enumerate(["Lamp", "Desk", "Mat"], 1)]
     for killed_after in range(len(events) + 1):
         with crdtsync.open(None) as node:
             pipeline = Pipeline(node, parse("[entities.item]" + system("erp") + flow("erp", "in")))
-            pipeline.layouts.take_standing(Standing(format))
+            pipeline.layouts.take_standing(Standing(2, alone=alone))
+            assert pipeline.layouts["item"].renames == alone
             intake = Intake(pipeline, "erp")
             intake.apply(first, Origin("stream", 1e8))
             intake.apply(events[:killed_after], Origin("stream", 2e8))

@@ -17,7 +17,7 @@ from crdtsync.hub.connector import Result, Unavailable
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import concurrency, requests
-from crdtsync.hub.stages.core.layouts import Standing
+from crdtsync.hub.stages.core.layouts import Layouts, Standing
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.two_way import TwoWay
@@ -461,9 +461,9 @@ def test_which_files_let_only_one_side_of_a_partition_work(a, b, expected):
 # -- random schedules
 
 
-def play(cluster, clock, seed, format):
+def play(cluster, clock, seed):
     """Returns the keys that have not ended with the last edit of each field, and the node that has finished."""
-    world, chance, numbers = World(cluster, clock, format), random.Random(seed), itertools.count(1)
+    world, chance, numbers = World(cluster, clock), random.Random(seed), itertools.count(1)
     wanted = {key: {"x": 0, "y": 0, "z": None} for key in KEYS}
 
     def edit():
@@ -512,11 +512,12 @@ def play(cluster, clock, seed, format):
 
 
 @pytest.mark.parametrize("seed", [*range(3), *long_share(range(3, 200))])
-def test_settled_records_end_right_wherever_expanded_ones_do(pair, clock, seed):
-    wrong, side = play(pair, clock, seed, 2)
+def test_settled_records_end_right_wherever_expanded_ones_do(pair, clock, seed, monkeypatch):
+    wrong, side = play(pair, clock, seed)
     assert not any(side.merged(key).store_edits for key in KEYS), "a hub's write has passed for a service's"
     if wrong:
-        wrong_when_expanded, _ = play(pair, clock, seed, 1)
+        monkeypatch.setattr(Layouts, "_fits_settled_form", lambda *_: False)
+        wrong_when_expanded, _ = play(pair, clock, seed)
         assert {key: each for key, each in wrong.items() if key not in wrong_when_expanded} == {}
 
 

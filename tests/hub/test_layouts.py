@@ -19,10 +19,8 @@ def test_the_rights_follow_the_nodes_roles(driven):
     for standing, expected, is_spread in [
         ({"alone": True}, f"{OWNER} alone", False),
         ({"alone": True, "merging": False}, "alone", False),
-        ({"alone": True, "format": 1}, "alone", False),
         ({"systems": "ab"}, f"{OWNER} copies", False),
         ({"systems": "ab", "merging": False}, "", True),
-        ({"systems": "ab", "format": 1}, "", False),
         ({"systems": "a"}, "copies", True),
     ]:
         hub.stand(**standing)

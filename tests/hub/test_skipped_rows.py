@@ -67,12 +67,6 @@ def test_a_flow_without_deletions_withdraws_nothing(driven):
     assert not is_withdrawn(hub)
 
 
-def test_nothing_is_withdrawn_while_a_hub_of_format_1_may_run(hub):
-    hub.stand(format=1)
-    hub.a.read(hub.a.put("K", shown=False))
-    assert not is_withdrawn(hub)
-
-
 class Messages(fakes.Log):
     def lists_records(self, flow):
         return False

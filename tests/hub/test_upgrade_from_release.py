@@ -1,14 +1,11 @@
 """Hub processes of releases 0.2.0 to 0.7.0 are replaced by this version.  The releases come from the git history."""
 
 import base64
-import io
 import json
 import os
 import random
-import signal
 import subprocess
 import sys
-import tarfile
 import threading
 import time
 from contextlib import ExitStack, contextmanager, suppress
@@ -26,26 +23,17 @@ from crdtsync.hub.runtime.upgrade import Progress
 from crdtsync.hub.store import state
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
-from tests.archives import unpack
 from tests.hub import test_kills as kills
 from tests.hub.servers.postgres import execute
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite
+from tests.system.integration.released import PEER_RELEASES, unpack_release
 from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 
-RELEASES = {
-    "0.2.0": "25300da8",
-    "0.3.0": "05d7b637",
-    "0.4.0": "8e82e4b8",
-    "0.5.0": "178cee52",
-    "0.6.0": "0d1b14d5",
-    "0.7.0": "9d41f651",
-}
 NEW = Path(crdtsync.__file__).parent.parent
 NAMES = ("a", "b", "c")
 PATIENCE = 120
-NEWER_STORE = "has format 3.0; this crdtsync reads up to 2."
 # Beside the shop: a mirror with personal data, and a two-way pair of databases.
 MORE = """
 [entities.person.fields]
@@ -92,24 +80,12 @@ TABLES = {
 
 def unpacked(version, folders):
     """The folder of a release.  It runs on the pure kernels."""
-    commit = RELEASES[version]
-    archive = subprocess.run(["git", "archive", commit, "crdtsync"], cwd=Path(__file__).parents[2], capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"this clone lacks the commit {commit}")
-    folder = folders.mktemp("release")
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        unpack(files, folder)
-    return folder
+    return unpack_release(folders.mktemp("release"), version)
 
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
     return unpacked("0.2.0", tmp_path_factory)
-
-
-@pytest.fixture(scope="module")
-def before_the_gate(tmp_path_factory):
-    return unpacked("0.3.0", tmp_path_factory)
 
 
 def invocation(version, *arguments):
@@ -384,9 +360,9 @@ def look_at_everything(member, version):
 
 
 @pytest.mark.timeout(1200)
-def test_a_cluster_is_upgraded_one_node_at_a_time(old, tmp_path):
-    """The node that merges is the first that runs a system: a, or b while a is down."""
-    erp = kills.sqlite(tmp_path / "erp.db")
+@pytest.mark.parametrize("version", ["0.2.0", "0.6.0"])
+def test_a_stopped_cluster_is_upgraded_all_at_once(version, tmp_path, tmp_path_factory):
+    old, erp = unpacked(version, tmp_path_factory), kills.sqlite(tmp_path / "erp.db")
     order = {"erp": ["a", "b", "c"], "shop": ["b", "c", "a"], "copy": ["c", "a", "b"]}
     nodes = {system: {"nodes": names} for system, names in order.items()}
     with shop_and_databases(tmp_path, erp) as (traffic, copy, write_file), ExitStack() as stack:
@@ -399,42 +375,21 @@ def test_a_cluster_is_upgraded_one_node_at_a_time(old, tmp_path):
             member.start(old)
         products_agree(traffic, copy)
         until(lambda: agree(erp, copy, "notes"), PATIENCE)
-
-        def replace(member, version):
-            with under_load(traffic, copy):
-                member.stop()
-                time.sleep(4)  # the others take over its roles
-                member.start(version)
-
-        replace(b, NEW)  # an old node merges what a new one reads from the shop
-        replace(a, NEW)  # a new node merges, and an old one delivers
-        assert a.status()["warnings"] == [
-            "The hub keeps its old format until these nodes run it with this version of crdtsync: c."
-        ]
-        look_at_everything(a, old)
-        look_at_everything(c, NEW)
-        assert (a.row(state.FORMAT_KEY), a.settled("person")) == (1, 0)
-        replace(c, NEW)
-        until(lambda: c.is_converted("person"), PATIENCE)
-        assert (c.row(state.FORMAT_KEY), c.status()["warnings"]) == (2, [])
-        assert c.settled("person") >= 50
-        look_at_everything(c, NEW)
-
-        refusal = "The hub's state has format 2; this version reads 1. Upgrade crdtsync."
-        assert refusal in c.command(old, "status").stderr
         with under_load(traffic, copy):
-            c.stop()
-            c.launch(old)
-            assert c.process.wait(PATIENCE) != 0
-            assert NEWER_STORE in c.log.read_text()
-            c.start(NEW)
+            for member in (a, b, c):
+                member.stop()
+            for member in (c, b, a):
+                member.start(NEW)
+        until(lambda: c.is_converted("person") and c.settled("person") >= 50, PATIENCE)
+        until(lambda: c.status()["warnings"] == [], PATIENCE)
+        assert c.row(state.FORMAT_KEY) >= 2 and c.status()["open_conflicts"] == c.status()["dead_letters"] == 0
+        look_at_everything(c, NEW)
     for member in (a, b, c):
-        text = member.log.read_text()
-        assert not [line for line in text.splitlines() if "Error" in line and NEWER_STORE not in line]
+        assert "Traceback" not in member.log.read_text()
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("version", ["0.4.0", "0.5.0", "0.6.0", "0.7.0"])
+@pytest.mark.parametrize("version", PEER_RELEASES)
 def test_hubs_of_a_release_and_of_this_version_take_over_from_each_other(version, tmp_path, tmp_path_factory):
     release, erp = unpacked(version, tmp_path_factory), kills.sqlite(tmp_path / "erp.db")
     order = {"erp": ["a", "b", "c"], "shop": ["b", "c", "a"], "copy": ["c", "a", "b"]}
@@ -458,63 +413,6 @@ def test_hubs_of_a_release_and_of_this_version_take_over_from_each_other(version
         assert c.status()["open_conflicts"] == c.status()["dead_letters"] == 0
     for member in (a, b, c):
         assert "Traceback" not in member.log.read_text()
-
-
-ORDERS_ONLY = """
-hub.listen = "127.0.0.1:0"
-hub.failover_after = "3s"
-entities.product.fields.stock = "ledger"
-systems.shop = {shop}
-
-[[flows]]
-system = "shop"
-entity = "product"
-direction = "in"
-resource = "orders"
-movements = "stock"
-"""
-
-
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("release", ["old", "before_the_gate"], ids=["0.2.0", "0.3.0"])
-def test_goods_that_return_count_once_although_both_versions_have_read_the_order(release, tmp_path, request):
-    """Each node reads the orders while the other is down, so neither knows what the other has booked."""
-    release, file, skus = request.getfixturevalue(release), tmp_path / "hub.toml", ["cancelled", "refunded", "unread"]
-
-    def levels(member):
-        with member.state() as store:
-            return [store.bucket.map(f"product:{sku}").ledger("stock").value for sku in skus]
-
-    with WooCommerceStandIn() as shop, ExitStack() as stack:
-        settings = shop.settings | kills.QUICK_POLLS | {"nodes": ["b", "a"], "quorum": False}
-        file.write_text(ORDERS_ONLY.format(shop=kills.inline(settings)))
-        a = Member(tmp_path, "a", file)
-        b = Member(tmp_path, "b", file, a)
-        for sku in skus:
-            shop.add_product(sku, sku, "1", 50)
-        for member, version in ((a, release), (b, NEW)):
-            stack.callback(member.kill)
-            member.start(version)
-        cancelled, refunded = shop.sell({"cancelled": 9}), shop.sell({"refunded": 9})
-        until(lambda: levels(a) == levels(b) == [-9, -9, 0], PATIENCE)
-        a.stop()
-
-        b.process.send_signal(signal.SIGSTOP)  # so that it first sees the third order with its refund
-        unread = shop.sell({"unread": 9})
-        time.sleep(1)  # the shop's dates are whole seconds
-        shop.cancel(cancelled)
-        shop.refund(refunded, {"refunded": 4}, restock=True)
-        shop.refund(unread, {"unread": 4}, restock=True)
-        b.process.send_signal(signal.SIGCONT)
-        until(lambda: levels(b) == [0, -5, -5], PATIENCE)
-        b.stop()
-        a.start(release)
-        until(lambda: levels(a) == [0, -5, -5], PATIENCE)
-
-        b.start(NEW)
-        met = time.time()  # a node that has a later heartbeat of the other has all its work
-        until(lambda: min(a.row(state.HEARTBEATS + "b")["time"], b.row(state.HEARTBEATS + "a")["time"]) > met, PATIENCE)
-        assert levels(a) == levels(b) == [0, -5, -5]
 
 
 # -- from 0.3.0 and later, with the file that its `hub init` has written

@@ -1,7 +1,11 @@
-"""An office and an invited branch of a release share a counter, and are upgraded one after the other."""
+"""An office and an invited branch of a release share a counter, and are upgraded one after the other.
+
+A site of 0.6.0 is refused meanwhile, and its sales arrive once it is upgraded.
+"""
 
 import json
 import subprocess
+from functools import partial
 
 import pytest
 
@@ -11,6 +15,7 @@ from crdtsync.hub.store import state
 from tests.hub.five_branches.company import TLS
 from tests.hub.test_upgrade_from_release import NEW, PATIENCE, invocation, unpacked
 from tests.hub.whole_databases.databases import SQLite
+from tests.system.integration.released import PEER_RELEASES
 from tests.system.integration.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -63,6 +68,10 @@ class Site:
         answer = self.command(version, "hub", "status", "--node", self.name, "-o", "json").stdout
         return answer and json.loads(answer)["healthy"]
 
+    def warns_of(self, words):
+        status = self.command(NEW, "hub", "status", "--node", self.name).stdout
+        return words in status and self.log.read_text().count(words) == 1
+
     def state_format(self):
         with crdtsync.connect(f"unix:{self.folder / self.name}/admin.sock", timeout=PATIENCE) as client:
             return state.State(client).rows.get(state.FORMAT_KEY)
@@ -103,7 +112,10 @@ def test_every_sale_counts_once_while_the_sites_are_upgraded(version, first, tmp
         site.kill()
         sell_at_both()
         site.start(NEW)
-        agree()
+        if site.name != first or version in PEER_RELEASES:
+            agree()
+        else:
+            until(partial(site.warns_of, "runs a release before 0.7.0"), PATIENCE)
     until(lambda: office.is_healthy(NEW), PATIENCE)
     office.run(NEW, "hub", "verify", "--node", "office")
     assert office.has(sales) and branch.has(sales)

@@ -26,7 +26,7 @@ def branch_systems(config: HubConfig) -> dict[str, str]:
 def may_merge(systems: Mapping[str, str], nodes: Collection[str], members: Mapping[str, Any]) -> bool:
     """Return whether one of these nodes merges while the office is away.
 
-    A branch with a port does, since other branches and the programs of earlier releases rely on its records.  One
+    A branch with a port does, since other branches rely on its records.  One
     without a port does so only between its own databases.
     `systems` is from `branch_systems`, and `members` from the node.
     """

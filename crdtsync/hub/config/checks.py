@@ -30,7 +30,7 @@ from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.logs.standbys import await_standby
 from crdtsync.hub.store.pii import Cipher
-from crdtsync.hub.store.state import FORMAT, FORMAT_KEY, NOTES, POSITIONS, State, short_digest
+from crdtsync.hub.store.state import NOTES, POSITIONS, State, short_digest
 
 NAME = re.compile(r"[A-Za-z][\w-]{0,39}", re.ASCII)
 FLOW_NAME = re.compile(r"[\w.-]{1,180}")
@@ -91,8 +91,7 @@ def connector_with_state(config: HubConfig, system: str, store: State | None) ->
     connector.replicated_until = partial(heartbeats.replicated_until, store, connector.system)
     connector.stored_notes = StoredNotes(store, system, connector.system)
     connector.stored_inventory = StoredInventory(store, system)
-    connector.may_roll_back = lambda: store.rows.get(FORMAT_KEY, FORMAT) < 2
-    connector.keeps_json_null = lambda flow: copies_json_null(config, flow) and not connector.may_roll_back()
+    connector.keeps_json_null = partial(copies_json_null, config)
     return connector
 
 

@@ -61,11 +61,6 @@ class LargeValues:
                 f"The record takes {size:,} bytes; the limit is {WHOLE_BYTES_MAX:,}. Shorten `{largest}`, its largest "
                 "field, or leave it out of the flow's `map`."
             )
-        if not self._rows.allows_pieces():
-            raise Invalid(
-                f"The record takes {size:,} bytes; the limit is {RECORD_BYTES_MAX:,} until every hub is upgraded. "
-                "Replay the event then."
-            )
         if (rest := size - sum(self._movable(values).values())) > RECORD_BYTES_MAX:
             raise Invalid(
                 f"The record's short fields, and those whose policy computes with the values, take {rest:,} bytes; "
@@ -93,7 +88,7 @@ class LargeValues:
                 chosen[name] = text
                 excess -= sizes[name]
         for name in sorted(new, key=lambda name: (-sizes[name], name)):
-            if excess > 0 and self._rows.allows_pieces():
+            if excess > 0:
                 chosen[name] = new[name]
                 excess -= sizes[name]
         return chosen

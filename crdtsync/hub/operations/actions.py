@@ -145,7 +145,7 @@ def resolve(
     if row["kind"] == incidents.KIND and not always:
         return _resolve_incident(store, row, side, by, reason, wait)
     if flow_conflicts.is_about_flow(row):
-        _check_flow_conflict(store, row, side)
+        _check_flow_conflict(row, side)
     value = _side(row, side) if side else _typed(store, row, value, cipher)
     request = answer_to(row, side, value, by, reason)
     if not side:
@@ -170,7 +170,7 @@ def resolve(
 
 def _resolve_incident(store: State, row: Row, side: str, by: str, reason: str, wait: float) -> Row:
     """Choose the side in each part that has it.  The others stay open."""
-    _check_flow_conflict(store, row, side)
+    _check_flow_conflict(row, side)
     outcome = {"value": _side(row, side), "winner": side, "by": by, "reason": reason}
     everywhere(store, answer_parts, row["id"], side, by, reason)
     until = store.clock.unique_id()
@@ -210,14 +210,12 @@ def _counter_answer(row: Row, side: str, by: str, reason: str) -> Row:
     return {"counter": row["field"], "entity": row["entity"], "side": side, "by": by[:200], "reason": reason[:2000]}
 
 
-def _check_flow_conflict(store: State, row: Row, side: str) -> None:
+def _check_flow_conflict(row: Row, side: str) -> None:
     if not side:
         sides = ", ".join(each["system"] for each in row["sides"])
         raise Rejected(
             f"Conflict {row['id']} is about many records, so it takes no value.", hint=f"Its sides: {sides}."
         )
-    if store.rows.get(state.FORMAT_KEY, 1) < 2:
-        raise Rejected("A hub of an earlier version would misread this decision. Upgrade all hubs first.")
 
 
 def _check_always(row: Row, side: str) -> None:

@@ -27,9 +27,9 @@ def counts(store: State, hub: Description) -> list[Row]:
 
 
 def added_up(statuses: list[Row]) -> list[Row]:
-    """Return the `counts` of several partitions together.  A node of an earlier release reports none."""
+    """Return the `counts` of several partitions together."""
     totals = Counter[tuple[str, str]]()
-    for row in (row for status in statuses for row in status.get("concurrent_edits", ())):
+    for row in (row for status in statuses for row in status["concurrent_edits"]):
         totals[row["entity"], row["field"]] += row["count"]
     return _rows(totals)
 

@@ -41,7 +41,7 @@ def resolve_all(store: State, id: str, *, side: str, by: str, reason: str, wait:
     for some in chunks(alike, ANSWERS_AT_ONCE):
         ids = [row["id"] for row in some if any(each["system"] == side for each in row["sides"])]
         request = {"starts": ids, "side": side, "by": by[:200], "reason": reason[:2000]}
-        queues.put(store, queues.MERGE, request | {"entity": ""})  # older hubs ignore it
+        queues.put(store, queues.MERGE, request | {"entity": ""})
         answered, left = answered + len(ids), left + len(some) - len(ids)
     until, deadline = store.clock.unique_id(), store.clock.monotonic() + wait
     store.node.sync()

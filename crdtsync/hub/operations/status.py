@@ -209,7 +209,7 @@ def status(store: State) -> Row:
         "concurrent_edits": contention.counts(store, hub),
         "dead_letters": letters.total(),
     }
-    wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows)]
+    wrong = [*map(_doubt, doubts), *_problems(hub, beats, flows)]
     wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles), *_of_flows(flows, causes, undecided)]
     wrong += [*sagas.awaiting_replay(of_sagas), *contention.warnings(of_counters)]
     wrong += [*webhooks.warnings(store, hub, beats), *clocks.warnings(clocks.offsets(hub, beats, nodes), nodes)]
@@ -239,7 +239,7 @@ def _of_flows(flows: list[Row], causes: LetterCauses, undecided: Undecided) -> l
 
 
 def _early_warnings(store: State, hub: Description, beats: dict[str, Row]) -> list[EarlyWarning]:
-    """Nothing ends the stored ones while a node of release 0.4 merges, which lacks the task for that."""
+    """The stored ones count only while the task runs that would end them."""
     if "history" not in beats.get(runner_of(beats, MERGE), {}).get("workers", {}):
         return []
     return [each for each in load_early_warnings(store).values() if each.alert.system in ("", *hub.systems)]
@@ -423,17 +423,6 @@ def _doubt(conflict: Row) -> Alert:
     return alerts.IDENTITY.alert(text, conflict["sides"][0]["system"])
 
 
-def _too_old(store: State, beats: dict[str, Row]) -> list[Alert]:
-    format = store.rows.get(state.FORMAT_KEY, 1)
-    return [
-        alerts.TOO_OLD.alert(
-            f"The hub on {node} is too old to read the state. Stop that node, and upgrade crdtsync there."
-        )
-        for node, beat in beats.items()
-        if beat["state"] == "running" and beat.get("format", 1) < format
-    ]
-
-
 def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> Iterator[Alert]:
     running = {node: beat for node, beat in beats.items() if beat["state"] == "running"}
     if not running:
@@ -501,8 +490,6 @@ def _of_nodes(found: Row, hub: Description, beats: dict[str, Row]) -> Iterator[A
     for node in (node for node in found["nodes"] if node["state"] == "silent"):
         text = f"The hub on {node['name']} has been silent since {node['heartbeat']}."
         yield alerts.SILENT_NODE.alert(text, subject=node["name"])
-    if awaited := ", ".join(beats.get(runner_of(beats, MERGE), {}).get("awaited", ())):
-        yield _setup(f"The hub keeps its old format until these nodes run it with this version of crdtsync: {awaited}.")
     for task, text in _from_workers(beats, "warnings"):
         kind, _, name = task.partition("/")
         yield alerts.RECEIVER.alert(text, "", name) if kind == "notify" else _setup(text, _system_of_task(hub, task))

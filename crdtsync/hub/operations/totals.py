@@ -27,7 +27,7 @@ def status(main: Row, partitions: Sequence[Row | str]) -> Row:
         if isinstance(each, str):
             total["alerts"].append(alerts.NOT_RUN.alert(f"Partition {number} cannot be reached. {each}").as_row())
             continue
-        total["alerts"] += [row | {"text": f"Partition {number}: {row['text']}"} for row in _alerts(each)]
+        total["alerts"] += [row | {"text": f"Partition {number}: {row['text']}"} for row in each["alerts"]]
     for count in ("open_conflicts", "overdue_conflicts", "dead_letters"):
         total[count] += sum(each[count] for each in known)
     conflicts, letters, flows = Counter[str](main["conflicts_by_entity"]), Counter[str](), defaultdict(list)
@@ -44,14 +44,6 @@ def status(main: Row, partitions: Sequence[Row | str]) -> Row:
         "old_data": [row for each in (main, *known) for row in each.get("old_data", ())],
         "first_copy": _first_copy([stage for each in (main, *known) for stage in each["first_copy"]]),
     }
-
-
-def _alerts(partition: Row) -> list[Row]:
-    """A node of release 0.4 reports only their texts."""
-    if "alerts" in partition:
-        return list(partition["alerts"])
-    kinds = {"problems": alerts.FAILING, "warnings": alerts.SETUP}
-    return [kind.alert(text).as_row() for key, kind in kinds.items() for text in partition[key]]
 
 
 def _advising_for(partition: int, value: Any) -> Any:
@@ -79,11 +71,11 @@ def _over(rows: Sequence[Row], name: str, combine: Callable[[Iterable[Any]], Any
 
 def _flow(rows: list[Row]) -> Row:
     worst = min(rows, key=lambda row: STATES.index(row["state"]))
-    waits = [row.get("waiting_for") for row in rows]  # a node of release 0.4 reports none
+    waits = [row["waiting_for"] for row in rows]
     return worst | {
-        "phase": phases.earliest([row.get("phase", "") for row in rows]),
+        "phase": phases.earliest([row["phase"] for row in rows]),
         "waiting_for": max(filter(None, waits), key=lambda each: each["age"], default=None),
-        "ready": all(row.get("ready", True) for row in rows),
+        "ready": all(row["ready"] for row in rows),
         "lag": _over(rows, "lag", sum),
         "freshness": _over(rows, "freshness", max),
         "dead_letters": _over(rows, "dead_letters", sum),

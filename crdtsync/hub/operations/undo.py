@@ -219,8 +219,6 @@ def plan(store: State, selection: Selection, *, as_of: float = math.inf) -> Iter
     if not selection.is_bounded:
         raise Rejected("An undo needs the id of a change, a transaction, a correlation id, or a time to go back to.")
     hub, selection = checked(store, selection)
-    if store.rows.get(state.FORMAT_KEY) < 2:
-        raise Rejected("Nothing can be undone while a hub of an earlier version may run.", hint="Upgrade all hubs.")
     log = ChangeLog(store)
     entities, since, key = _scope(store, hub, log, selection)
     with closing(sqlite3.connect("")) as db:

@@ -17,7 +17,6 @@ from collections.abc import Set
 from typing import Any
 
 from crdtsync.hub.config.branches import branch_systems, may_merge
-from crdtsync.hub.records.settled import BRANCHES_FORMAT
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.heartbeats import absences
@@ -106,7 +105,7 @@ class Roles:
         if set(self._nodes[MERGE]) - branches != {self._me}:
             return False
         beats = (self.alive[node] for node in branches & self.alive.keys())
-        return any(MERGE in beat["roles"] and beat.get("format", 1) >= BRANCHES_FORMAT for beat in beats)
+        return any(MERGE in beat["roles"] for beat in beats)
 
     def _in_turn(self, nodes: list[str]) -> list[str]:
         """Each partition prefers another of the nodes that hold it, which spreads the work."""

@@ -83,8 +83,6 @@ def obstacle_in_setup(config: HubConfig, by_flow: dict[str, Route], store: State
     if field.review_above is not None:
         return "it has `review_above`. Remove that for this change, and add it again afterwards."
     others = {node: beat for node, beat in heartbeats(store).items() if node != store.node.name}
-    if old := [node for node, beat in others.items() if beat["state"] == "running" and not beat.get("switches")]:
-        return f"the hub on {old[0]} is too old for that. Upgrade crdtsync there first."
     merging = next((system.nodes[:1] for system in config.systems.values() if system.nodes), [])
     linked = (config.systems[route.flow.system] for route in routes if route.flow.inbound or route.moves_rows)
     branches = branch_systems(config)

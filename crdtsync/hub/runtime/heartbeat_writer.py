@@ -38,7 +38,7 @@ class HeartbeatWriter:
     def write(self, beat: Beat, config: HubConfig, *, is_alone: bool) -> None:
         """Complete the heartbeat, and store it if that is due.  `is_alone`: no other hub depends on it."""
         others = {node: each for node, each in self._store.rows.items(state.HEARTBEATS) if node != self._me}
-        pace = 0 if is_alone else self._pace(config, others)
+        pace = 0 if is_alone else self._pace(config)
         seen = {} if pace else {node: each["time"] for node, each in others.items()}
         beat = beat | {"seen": seen, "rests": pace * REST_SECONDS, "absent": self._find_absent(beat, others)}
         news, figures = self._news_in(beat), self._figures_in(beat, with_gauges=is_alone)
@@ -50,7 +50,7 @@ class HeartbeatWriter:
             self._news, self._figures, self._written_at = news, figures, beat["time"]
         self.is_holding_back = figures != self._figures
 
-    def _pace(self, config: HubConfig, others: Beats) -> int:
+    def _pace(self, config: HubConfig) -> int:
         """Return the factor on this hub's pauses, or 0 if another hub needs each of its heartbeats."""
         lists = [system.nodes for system in config.whole.systems.values()]
         if config.hub.coordination != "majority" or config.partition is not None:
@@ -58,8 +58,6 @@ class HeartbeatWriter:
         if any(not nodes or (self._me in nodes and len(nodes) > 1) for nodes in lists):
             return 0
         members = {name: each for name, each in self._store.node.members().items() if each["state"] == "member"}
-        if any("rests" not in beat for node, beat in others.items() if node in members):
-            return 0  # a hub of an earlier release would take a rest for a failure
         spokes = {name for name, each in members.items() if not each["address"]}
         if self._me in spokes and config.is_partial:
             return len(spokes)  # it never merges

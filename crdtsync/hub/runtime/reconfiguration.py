@@ -139,7 +139,7 @@ def publish(pipeline: Pipeline) -> None:
         for route in pipeline.routes.values()
     ]  # fmt: skip
     for flow in flows:
-        flow["movements"] = flow["movements"] and {"field": flow["movements"]["field"]}  # 0.2.0 refuses later keys
+        flow["movements"] = flow["movements"] and {"field": flow["movements"]["field"]}  # all that the tools need
     systems = {
         name: {
             "type": system.type,
@@ -159,8 +159,7 @@ def publish(pipeline: Pipeline) -> None:
     _note_unread_flows(pipeline)
     _note_unrestricted_flows(pipeline)
     pipeline.state.put_large(state.CONFIG, published | _publish_partitions(pipeline))
-    if rows.get(state.FORMAT_KEY) >= 2:
-        note_starts(pipeline)
+    _note_starts(pipeline)
     for entity, links in pipeline.layouts.links.items():
         rows.put(state.LINKS + entity, links)
     if pipeline.cipher is not None:
@@ -198,7 +197,7 @@ def _publish_partitions(pipeline: Pipeline) -> dict[str, Any]:
 
 
 def _published_entities(config: HubConfig) -> dict[str, Any]:
-    """Without the unused keys that 0.2.0 does not know, since its commands would refuse them."""
+    """Without the unused keys, since a node of the previous release refuses those that it does not know."""
     entities: dict[str, Any] = _plain(config.entities)
     unused, unused_in_field = _plain(Entity()), _plain(Field())
     for entity in entities.values():
@@ -212,8 +211,8 @@ def _published_entities(config: HubConfig) -> dict[str, Any]:
     return entities
 
 
-def note_starts(pipeline: Pipeline) -> None:
-    """New flows that deliver every change begin now.  At format 1 they cannot, since the log has no values."""
+def _note_starts(pipeline: Pipeline) -> None:
+    """New flows that deliver every change begin now."""
     for route in pipeline.routes.values():
         if route.flow.deliver == "changes":
             change_starts.note(pipeline.state, route.flow, route.fingerprint, pipeline.clock.time())

@@ -125,14 +125,13 @@ class Hub:
         self.context = WorkerContext(config, self.pipeline.state, self.pipeline.stats)
         self.partitions: PartitionHost | None = None  # runs those of the file's partitions that this node holds
         self._adopt()
+        upgrade.leave_format_1(self.pipeline)
         heartbeats.adopt_former_cluster(self.pipeline.state)
         expect_witnesses(config, self.pipeline.state, self.context.witnesses)
         self._coordination = coordination_for(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their tasks are still ending
         self._stopped, self._started = False, self.pipeline.clock.time()
-        self._other_hubs = upgrade.OtherHubs(self.pipeline.state)
-        self._awaited: list[str] = []  # the nodes that keep the state at an earlier format
         self._is_draining = False  # its tasks are ending for a reload, and its roles stay this node's
         self._is_retired = False  # `hub remove` has ended its work for good
         self._has_left = False  # its site has been removed, and it has written its last heartbeat
@@ -381,8 +380,7 @@ class Hub:
         self._release(set(self._held) - wanted)
         starting = sorted(wanted - set(self._held) - set(self._released)) if not self._is_draining else []
         roles = {*self._held, *starting}
-        format = self._agree_on_format(merging=MERGE in roles)
-        self.pipeline.change_log.keeps_values = format >= 2
+        format = self._follow_format(merging=MERGE in roles)
         if not alone:
             self.pipeline.change_log.leave_overtaken_segments()
         standing = Standing(format, MERGE in roles, alone, frozenset(roles - {MERGE}))
@@ -418,17 +416,14 @@ class Hub:
             return (conditions.REMOVAL if self._is_retired else condition).about(f"the task {ending[0].name}")
         return condition.about("the last task" if self.partitions is None else "the last partition")
 
-    def _agree_on_format(self, *, merging: bool) -> int:
-        """The format of the state.  The node that merges raises it once every hub can read the latest."""
+    def _follow_format(self, *, merging: bool) -> int:
+        """Return the format of the state.  The node that merges raises it if the records need a later one."""
         store = self.pipeline.state
         stored: int = store.rows.get(state.FORMAT_KEY, state.FORMAT)
         format = max(stored, self.pipeline.layouts.standing.format)
-        if stored < format:  # an old hub has started from an earlier copy of the state, and written its own format
+        if stored < format:  # another hub has started from an earlier copy of the state, and written its format
             store.rows.put(state.FORMAT_KEY, format)
-        wanted = state.FORMAT if format < state.FORMAT else self.pipeline.layouts.wanted_format
-        awaited = self._other_hubs.awaited(wanted) if format < wanted else []
-        self._awaited = awaited if format < state.FORMAT else []  # without a later format, the hub is only slower
-        if merging and format < wanted and not awaited:
+        if merging and format < (wanted := self.pipeline.layouts.wanted_format):
             upgrade.raise_format(self.pipeline, wanted)
             return wanted
         return format
@@ -446,11 +441,11 @@ class Hub:
             "systems": list(self.config.systems),
             "roles": [*self._held, *self._released],
             "workers": {name: each for name, each in self.workers().items() if _is_reported(name, each)},
-            "format": state.FORMAT_MAX,
             "release": __version__,
-            "id_blocks": True,  # it can read them; see rules/ids/blocks.py
-            "switches": True,  # it follows a field that becomes a counter; see stages/merge/switches.py
-            "awaited": self._awaited,
+            # Without these three, a hub of 0.7.0 would take this one for an earlier release.
+            "format": state.FORMAT_MAX,
+            "id_blocks": True,
+            "switches": True,
             "webhooks": self.pipeline.stats.receipts(),
             "retired": self._is_retired,
         }

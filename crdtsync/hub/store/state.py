@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from crdtsync import Bucket, Client, Node
 
 T = TypeVar("T")
-FORMAT = 2  # of a new state.  A cluster stays at format 1 until all its hubs can read this; see `runtime/upgrade.py`
+FORMAT = 2  # of a new state.  An earlier one is converted; see `runtime/upgrade.py`
 FORMAT_MAX = 4  # the highest that this version reads; see `records/shared_links.py` and `records/settled.py`
 KEY_BYTES_MAX = 180  # of a record's key, which leaves room for the longest prefix below
 ROW_BYTES_MAX = 900_000  # below the store's default limit for one value
@@ -103,7 +103,7 @@ EVENTS = "events/"  # + descending time-id-count
 EVENT_IDS = "ids/"  # + day/digest of system and id
 VERIFIED = "verified/"  # + flow: the report of its last verification
 METRICS = "minutes/"  # + descending minute/run
-WIDE_METRICS = "metrics/"  # the same from releases up to 0.4.0, which cannot read narrow histograms
+WIDE_METRICS = "metrics/"  # the same with wide histograms, as releases up to 0.4.0 have stored them
 TRACED = "traced/"  # + digest of flow and key: the version up to which the record's sampled edits are delivered
 
 
@@ -214,13 +214,6 @@ class Rows:
             if group not in kept:
                 self.delete_all(self.bucket.keys(group))
             after = group + "~"  # which sorts after all of its rows
-
-    def allows_pieces(self) -> bool:
-        """Return whether the records' bucket may hold large values in pieces.
-
-        A hub of format 1 would take the reference to a large value for the value.
-        """
-        return bool(self.get(FORMAT_KEY, FORMAT) >= 2)
 
     def items(self, prefix: str) -> Iterator[tuple[str, Any]]:
         """(key without the prefix, value) in key order."""

@@ -113,7 +113,7 @@ def test_a_source_that_has_fallen_silent_degrades_only_a_hub_whose_file_asks_for
     assert alert["text"].startswith("erp has had 0 changes in an hour. At that time it usually has at least 200. ")
     running.stop()
     beats = dict(store.rows.items(state.HEARTBEATS))
-    for node, beat in beats.items():  # as that of release 0.4, which cannot end the warning
+    for node, beat in beats.items():  # without the task that would end the warning
         store.rows.put(state.HEARTBEATS + node, beat | {"stopped": False, "roles": [MERGE], "workers": {}})
     assert status(store)["warnings"] == []
     hub('[hub.unusual]\nignore = ["erp"]\n' + text)

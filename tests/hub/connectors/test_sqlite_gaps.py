@@ -310,15 +310,6 @@ def test_changes_keep_their_versions_if_the_last_release_has_pruned_beyond_the_p
     assert (keys(events), [event.version for event in events], kinds(gaps)) == (["C"], [3], [("lost", "")])
 
 
-def test_positions_stay_numbers_while_the_last_release_may_take_over(db):
-    connector = db.connector()
-    connector.may_roll_back = lambda: True
-    stream = connector.stream(None)
-    assert next(stream).position == 0
-    insert(db, "A")
-    assert next(stream).position == 1
-
-
 @pytest.mark.parametrize("restore", RESTORES)
 @pytest.mark.parametrize("written_since", [True, False])
 def test_the_epoch_of_a_target_changes_with_a_restore_and_not_with_writes(db, tmp_path, restore, written_since):

@@ -1,5 +1,6 @@
 """The pair table: its blocks mean what single pairs mean, and a look-up reads only the rows that it needs."""
 
+import math
 import random
 from contextlib import ExitStack, closing
 
@@ -8,9 +9,9 @@ import pytest
 from crdtsync.hub import parse
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.rules.ids import blocks
+from crdtsync.hub.rules.ids.blocks import PAIRS_MIN
 from crdtsync.hub.rules.ids.keys import Spelling
-from crdtsync.hub.rules.ids.pairs import ID_MAX, SET_UP, Pair, Pairs, PairTable
-from crdtsync.hub.store import state
+from crdtsync.hub.rules.ids.pairs import HAS_BLOCKS, ID_MAX, SET_UP, Pair, Pairs, PairTable
 from tests.hub.helpers import ready
 from tests.hub.ids.databases import hub_file, until_names
 
@@ -21,12 +22,12 @@ def pairs_in(office):
     with ExitStack() as stack:
         connectors = {}
 
-        def open_pairs(db, name="", *, takes_blocks=True):
+        def open_pairs(db, name=""):
             if db.name not in connectors:
                 config = parse(hub_file(office, db.create()))
                 connectors[db.name] = stack.enter_context(closing(new_connector(config, db.name)))
             connector = connectors[db.name]
-            table = PairTable(connector.numbering(), name or db.name, lambda: takes_blocks)
+            table = PairTable(connector.numbering(), name or db.name)
             table.create()
             table.set_mark("customers", SET_UP, f"{db.name}-1")
             return connector, Pairs(table.db, table, connector.flows[0], "id", Spelling(db.name, False))
@@ -45,9 +46,9 @@ def test_only_a_key_that_can_be_spelled_again_joins_a_block(key):
 
 
 @pytest.mark.long
-def test_blocks_answer_as_single_pairs_do(pairs_in, other):
+def test_blocks_answer_as_single_pairs_do(pairs_in, other, monkeypatch):
     connector, packed = pairs_in(other)
-    _, single = pairs_in(other, "single", takes_blocks=False)
+    _, single = pairs_in(other, "single")
     chance, free, ids, keys = random.Random(5), -20, [], []
     for step in range(16):
         prefix, distance = chance.choice(["", "", "web-", "it's-"]), chance.choice([0, 1, 49, 50, 10**12]) + 1000 * step
@@ -59,7 +60,8 @@ def test_blocks_answer_as_single_pairs_do(pairs_in, other):
         renamed = Pair(chance.choice(ids), step + 1, chance.choice(keys))
         replaced, removed = Pair(chance.choice(ids), 0, f"other {step}"), chance.sample(ids, min(len(ids), 3))
         with connector.transaction():
-            for pairs in (packed, single):
+            for pairs, least in ((packed, PAIRS_MIN), (single, math.inf)):
+                monkeypatch.setattr(blocks, "PAIRS_MIN", least)
                 pairs.add(added)
                 pairs.add([renamed])
                 pairs.replace([replaced])
@@ -85,8 +87,11 @@ def rows_read(pairs):
 @pytest.mark.long
 @pytest.mark.parametrize("is_analysed", [False, True])
 @pytest.mark.parametrize("name", ["branch", "depot"])
-def test_a_look_up_costs_no_more_in_a_table_that_has_grown_since_it_was_analysed(pairs_in, request, name, is_analysed):
-    connector, pairs = pairs_in(db := request.getfixturevalue(name), takes_blocks=False)
+def test_a_look_up_costs_no_more_in_a_table_that_has_grown_since_it_was_analysed(
+    pairs_in, request, monkeypatch, name, is_analysed
+):
+    monkeypatch.setattr(blocks, "PAIRS_MIN", math.inf)
+    connector, pairs = pairs_in(db := request.getfixturevalue(name))
     if is_analysed:
         db(f"ANALYZE {'TABLE' * (name == 'depot')} crdtsync_{name}_ids")
     with connector.transaction():
@@ -105,23 +110,15 @@ def sample_of_spelling(db):
 
 
 @pytest.mark.long
-def test_blocks_wait_for_the_last_old_hub_and_then_keep_it_out(hub, office, till):
+def test_a_table_whose_sample_a_release_has_marked_goes_on(hub, office, till):
     both, names = [office.create(), till.create()], [f"customer {number}" for number in range(30)]
     office.add(names[0])
     running = ready(hub(hub_file(*both)))
-    store = running.pipeline.state
-    beat = store.rows.get(state.HEARTBEATS + store.node.name) | {"stopped": True, "roles": []}
-    store.rows.put(state.HEARTBEATS + "old", {name: value for name, value in beat.items() if name != "id_blocks"})
-    office.add(*names[1:10])
-    until_names(both, *names[:10])
-    assert till("SELECT count(*) FROM crdtsync_till_ids WHERE since = 0") == [(10,)]
-    assert sample_of_spelling(till) == "till-1"
-    store.rows.put(state.HEARTBEATS + "old", beat)
-    office.add(*names[10:])
+    office.add(*names[1:])
     until_names(both, *names)
-    assert till("SELECT count(*) FROM crdtsync_till_ids WHERE since = 0") == [(10,)]
-    assert "upgrade this hub" in sample_of_spelling(till)  # release 0.3 refuses any other sample than its own
     running.stop()
+    till(f"UPDATE crdtsync_till_ids SET hub_key = hub_key || '{HAS_BLOCKS}' WHERE since = {SET_UP}")
+    assert sample_of_spelling(till) == "till-1" + HAS_BLOCKS
     till("UPDATE customers SET name = upper(name)")
     hub(hub_file(*both))
     until_names(both, *map(str.upper, names))

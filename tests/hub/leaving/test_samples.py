@@ -87,8 +87,6 @@ def test_what_the_release_did_not_record_is_named(sample_and_copy, release, tmp_
         stack.callback(member.kill)
         member.start(release)
         trade(source, copy)
-        refused = call("hub", "remove", str(member.file), "--node", member.serve, "--yes")
-        assert refused.code == 2 and "earlier release" in refused.err
         member.stop()
     copy.run(NEW_FILM)
     done = call("hub", "remove", str(member.file), "--node", str(tmp_path / "a"), "--yes")
@@ -102,7 +100,7 @@ def test_what_the_release_did_not_record_is_named(sample_and_copy, release, tmp_
     assert goes_on_alone(source) and goes_on_alone(copy)
 
 
-def test_a_hub_of_the_release_goes_on_beside_a_new_one_and_gets_its_inventory(database, release, tmp_path):
+def test_a_hub_of_the_release_gets_its_inventory_and_a_standby(database, release, tmp_path):
     office, branch = shops(database, "postgres", "sqlite")
     office.run("CREATE TABLE note (code text PRIMARY KEY)")
     lower_stock(office, branch)
@@ -124,6 +122,8 @@ def test_a_hub_of_the_release_goes_on_beside_a_new_one_and_gets_its_inventory(da
         a.start(release)
         until(lambda: branch.rows(STOCK), PATIENCE)
         settle(office, branch)
+        a.stop()
+        a.start(NEW)
         b.start(NEW)
         goes_on(b, 92)
         a.stop()

@@ -79,9 +79,9 @@ def test_a_large_call_crosses_in_pieces_and_fails_if_one_is_missing(monkeypatch)
         terminal.answer("main", "last", 1, b"text")
 
 
-def joined(*replies, takes_guards=True):
+def joined(*replies):
     """Return a connector, its round, which has these replies, and the writes that it makes by itself."""
-    round, alone = Round("r", [FLOW.name], lambda: False, takes_guards=takes_guards), []
+    round, alone = Round("r", [FLOW.name], lambda: False), []
     own = SimpleNamespace(system=SimpleNamespace(settings=None), flows=[], folder=None, has_json_null=False)
     own.can, own.transaction = lambda method: False, nullcontext
     own.write = lambda flow, writes: alone.extend(writes) or [Result(reason="alone")]
@@ -117,12 +117,6 @@ def test_a_partition_that_cannot_finish_its_part_asks_for_no_commit(error, last)
     with pytest.raises(type(error)), connector.transaction():
         raise error
     assert requests_of(round) == [last]
-
-
-def test_an_increment_is_not_given_to_a_main_hub_that_would_ignore_it():
-    connector, round, alone = joined(takes_guards=False)
-    connector.write(FLOW, [write := Write("1", {}, {}, {}, increments={"size": 1})])
-    assert (alone, requests_of(round)) == ([write], ["abort"])
 
 
 def test_a_round_gets_only_its_own_outcome_and_fails_when_the_main_hub_starts_again():

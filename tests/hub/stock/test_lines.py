@@ -71,12 +71,10 @@ def test_a_line_needs_only_a_key_or_a_record(books, sku, records):
     assert books.levels("TEE") == [46]
 
 
-@pytest.mark.parametrize("format", [1, 2])
 @pytest.mark.parametrize("order_first", [False, True])
-def test_a_booked_line_is_the_same_line_under_another_key(systems, format, order_first):
+def test_a_booked_line_is_the_same_line_under_another_key(systems, order_first):
     systems["shop"] = Shop()
     with crdtsync.open(None) as node:
-        state.State(node).rows.put(state.FORMAT_KEY, format)
         books = Books(node)
         books.product("1", "OLD", 50)
         books.order(sku="OLD", units=5, records=["1"])

@@ -4,7 +4,6 @@ import time
 
 import pytest
 
-from crdtsync.hub.store import state
 from tests.hub.stock.test_unexplained import stocked  # noqa: F401
 
 
@@ -92,20 +91,12 @@ def test_goods_that_return_after_a_count_which_the_hub_reads_late(world, shop, r
     assert world.level() == 80 + returned
 
 
-@pytest.mark.parametrize(("standby", "amounts"), [("old", [0]), ("upgraded", [-9, 9]), ("old and gone", [-9, 9])])
-def test_a_cancellation_is_booked_as_an_old_standby_would_book_it(world, shop, standby, amounts):
-    """If that node read it too, it would set the sale to 0, and a movement of 9 would return the goods again."""
+def test_a_cancellation_is_a_movement_of_its_own(world, shop):
     store = world.store
-    beat = {"time": time.time(), "stopped": True, "roles": []}
-    if standby == "upgraded":
-        beat["id_blocks"] = True
-    if standby == "old and gone":
-        beat["time"] -= 2 * 24 * 3600
-    store.rows.put(state.HEARTBEATS + "standby", beat)
     id = sell(world, shop, 9)
     world.sleep(3)
     shop.cancel(id)
     date_in_whole_seconds(shop, id)
     world.sync()
     entries = store.bucket.map("item:A").ledger("stock").entries
-    assert sorted(entry["amount"] for entry in entries if "id" in entry) == amounts
+    assert sorted(entry["amount"] for entry in entries if "id" in entry) == [-9, 9]

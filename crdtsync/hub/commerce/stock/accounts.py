@@ -46,8 +46,9 @@ class Accounts:
     def __init__(self, route: Route) -> None:
         self._route, self._prefix = route, accounts_prefix(route.flow.entity, route.link_prefix)
 
-    def are_kept(self, work: Work) -> bool:
-        return bool(self._route.offers) and work.entity(self._route.flow.entity).layout.format >= 2
+    @property
+    def are_kept(self) -> bool:
+        return bool(self._route.offers)
 
     def row_key(self, record: Record) -> str:
         return self._prefix + record.key
@@ -79,7 +80,7 @@ class Accounts:
 
     def follow_page(self, work: Work, names: Iterable[str]) -> None:
         """Take the levels that a page of events has brought for these records."""
-        for name in names if self.are_kept(work) else ():
+        for name in names if self.are_kept else ():
             record = work.record(self._route.flow.entity, name.partition(":")[2])
             if any(each.level and not is_counted(record, field) for field, each in self.follow(work, record).items()):
                 record.touch(())  # it may be the opening level of a location that has started from nothing

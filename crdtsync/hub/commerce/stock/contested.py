@@ -3,16 +3,12 @@
 Each node may have read other states of an order.  When the failed node's rows arrive, the store keeps one row of the
 document, but the movements of both nodes.  So the successor marks the documents that it reads meanwhile.  They are
 fetched again once that node is back, and their movements are made to agree with the row.
-
-A hub of an earlier release corrects nothing.  While one may take over, a change has to get the movement id that it
-would get there, so that the store keeps only one of the two.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator
-from functools import cached_property
 from itertools import count, takewhile
 
 from crdtsync.hub.commerce.stock.line_locations import LineLocations
@@ -31,14 +27,10 @@ class ContestedDocuments:
     """Reviews the documents in one page of one flow's readings."""
 
     def __init__(self, work: Work, route: Route, system: System, locations: LineLocations) -> None:
-        self._work, self._flow, self._system, self._locations = work, route.flow, system, locations
+        self._work, self._flow, self._locations = work, route.flow, locations
         self._applies = route.rules.history  # a log shows every node the same states
         self.until = heartbeats.unknown_work_until(work.state, system) if self._applies else -math.inf
         self._entries: dict[tuple[str, str], Entries] = {}  # by record and ledger
-
-    @cached_property
-    def has_old_standby(self) -> bool:
-        return heartbeats.has_old_standby(self._work.state, self._system)
 
     def review(self, row_key: str, created: float, lines: Iterable[PostedLine], arrival: Arrival) -> bool:
         """Call it with a document's stored lines, before their revisions are booked.  Returns whether it has posted."""

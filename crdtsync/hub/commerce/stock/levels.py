@@ -43,7 +43,7 @@ class LevelWrites:
                 self.disputed.setdefault(key, []).append(account.conflict)
 
     def plan(self, work: Work, record: Record, link: Link) -> Levels:
-        if not self.accounts.are_kept(work):
+        if not self.accounts.are_kept:
             return {}
         accounts = self.accounts.follow(work, record)
         levels: Levels = {}
@@ -119,7 +119,7 @@ class LevelWrites:
         self, work: Work, record: Record, link: Link, intent: Intent, result: Result, after: Snapshot | None
     ) -> None:
         """Call it once the link has the answer.  `after` is the record as the answer has it."""
-        if not self.accounts.are_kept(work) or link.intent is not None:
+        if not self.accounts.are_kept or link.intent is not None:
             return
         accounts, now = self.accounts.of(work, record), work.clock.time()
         for name in self._route.offers.keys() & intent.values.keys():

@@ -75,7 +75,7 @@ class MovementReader(BulkReader):
 
     def begin(self, work: Work, readings: Sequence[Reading]) -> NewDocuments:
         only_loads = self._flow.dry_run or self._spec.receipts
-        only_loads = only_loads or any(accounts.are_kept(work) for _, accounts in self._accounts)
+        only_loads = only_loads or any(accounts.are_kept for _, accounts in self._accounts)
         self._contested = ContestedDocuments(work, self._route, self._system, self._locations)
         return NewDocuments(work, self._booking, readings, after=math.inf if only_loads else self._contested.until)
 
@@ -193,7 +193,7 @@ class MovementReader(BulkReader):
                 lines[place] = replace(lines[place], time=time)
 
     def _note_unknown_order(self, work: Work, document: Document) -> None:
-        for accounts in (each for _, each in self._accounts if each.are_kept(work)):
+        for accounts in (each for _, each in self._accounts if each.are_kept):
             for line in document.lines:
                 if key := self._records.holder(work, line) or line.key:
                     accounts.note_unknown_order(work, work.record(self._flow.entity, key), document.time)
@@ -210,7 +210,7 @@ class MovementReader(BulkReader):
     def _note_empty_line(self, work: Work, line: PostedLine, at: Time) -> None:
         """It may have been sold and cancelled since the hub last looked."""
         for _, accounts in self._accounts:
-            if accounts.are_kept(work):
+            if accounts.are_kept:
                 accounts.note_empty_line(work, work.record(self._flow.entity, line.key), at)
 
     def _book(self, work: Work, row_key: str, revision: _Revision, arrival: Arrival, *, is_new: bool) -> None:
@@ -233,7 +233,7 @@ class MovementReader(BulkReader):
         rows: dict[str, Any] = {}
         for route, accounts in self._accounts:
             for name, offer in route.offers.items():
-                if ledger in offer.ledgers and accounts.are_kept(work):
+                if ledger in offer.ledgers and accounts.are_kept:
                     rows |= accounts.book(work, record, name, amount, since, at)
         return rows
 
@@ -328,13 +328,11 @@ class MovementReader(BulkReader):
 
         A change is a movement of its own if a count lies before it or in its second.  So is a line's first return,
         since that count may be read later.  Other changes revise the movement, which two nodes cannot double.
-        Releases up to 0.3 revise it unless a count lies strictly before, so they would double such a movement.
         """
         if (amount := goal.amount) == line.amount:
             return []
         record = work.record(self._flow.entity, line.key)
         is_first_return = not line.revision and line.time <= when and (not amount or bool(goal.returns))
-        is_first_return = is_first_return and not self._contested.has_old_standby
         is_later_event = line.was_posted and not self._receipts  # as opposed to the correction of a mistake
         if is_later_event and (is_first_return or self._follows_count(work, record, line, when)):
             return [_Revision(record, _next_revision(line, amount, when), amount - line.amount)]
@@ -353,7 +351,7 @@ class MovementReader(BulkReader):
             for each in sorted(goal.returns)
             if each.units and each.time >= line.time and not self._may_be_folded(work, record, line.location, each.time)
         ]
-        if not returns or work.entity(self._flow.entity).layout.format < 2:  # release 0.2 books one net movement
+        if not returns:
             return self._revisions(work, line, goal, when)
         line = replace(line, amount=goal.amount - sum(each.units for each in returns))
         revisions = [_Revision(record, line, line.amount)]
@@ -364,8 +362,7 @@ class MovementReader(BulkReader):
 
     def _follows_count(self, work: Work, record: Record, line: PostedLine, when: float) -> bool:
         counted = counted_at(work, record, self._locations.ledgers(line.location))
-        is_in_its_second = counted // 1 == when and not self._contested.has_old_standby
-        return line.time <= counted and (counted < when or is_in_its_second)
+        return line.time <= counted and (counted < when or counted // 1 == when)
 
     def _may_be_folded(self, work: Work, record: Record, location: str, at: Time) -> bool:
         if at >= work.clock.time() - self._fold_after:

@@ -11,7 +11,6 @@ from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.rows import Source
 from crdtsync.hub.connectors.postgres.schema import reading
-from crdtsync.hub.kit import jsontext
 
 PUBLISH_SECONDS = 5.0  # how often to try the flows that are blocked, and to look for other changes of the schema
 SECONDS_PER_TABLE = 0.4  # the same for many tables, while none is blocked
@@ -54,16 +53,10 @@ class Watch:
         """It takes one small request.  The version of the whole schema shows more, but costs the server more."""
         if time.monotonic() < self._publish_at:
             return self._read_catalog() != self._catalog
-        is_waiting = self.blocked or self._publication.lacks_old_rows or any(map(self._has_new_nulls, self.sources))
-        if is_waiting or reading.version(self._db) != self._version:
+        if self.blocked or self._publication.lacks_old_rows or reading.version(self._db) != self._version:
             return True
         self._rest()
         return False
-
-    def _has_new_nulls(self, source: Source) -> bool:
-        """The hub begins to keep JSON's null once an upgrade is final, which no catalog shows."""
-        names = [name for name, column in source.table.columns.items() if column.parser is jsontext.loads]
-        return bool(names) and self._db.json_nulls(source.resource, names) != source.table.json_nulls
 
     def _rest(self) -> None:
         rest = PUBLISH_SECONDS if self.blocked else max(PUBLISH_SECONDS, SECONDS_PER_TABLE * len(self.sources))

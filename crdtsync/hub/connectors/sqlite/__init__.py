@@ -205,8 +205,6 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
         follower = Follower(self._database, self.system.name, self._inbound, interval, self.clock, pruning)
         pages = follower.pages(position, Acknowledgements(self.replicated_until, self.clock), self.stored_notes)
         for page in self._counted(pages, lambda _: None):  # a change that was read is committed
-            if page.position is not None and self.may_roll_back():
-                page.position = Position.of(page.position).seq
             self._parse_json(page.events)
             yield page
 

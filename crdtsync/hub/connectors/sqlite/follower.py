@@ -87,7 +87,7 @@ class Follower:
         changes.create(0)
         if position is not None and relation == "lost" and (not position.epoch or changes.goes_on_after(position)):
             # With higher versions, the remaining changes would seem to follow the hub's later writes and scans.  And
-            # release 0.2 prunes without waiting for a standby, so it may have read them already.
+            # a position without an epoch is from release 0.2, which may have read them already.
             position = changes.begin_at(None)
         elif position is not None and relation != "continues":
             position = changes.begin_again(position, new_epoch=relation == "restored")

@@ -35,7 +35,7 @@ LOCK = -1  # the mark that every writer locks, under an empty resource
 SET_UP = -2  # a table's existing rows are paired.  It has the key of the id 1, as a sample of the spelling
 KEPT = -3  # the range of the ids that a table's first copy keeps
 DRAWN = -4  # the range of the ids that only the hub has drawn; see `original_ids`
-# Follows that sample once the table has blocks.  Release 0.3 would overlook them.  It refuses the sample, and shows it.
+# Releases 0.4 to 0.7 have appended this to the sample of a table with blocks.
 HAS_BLOCKS = " (but the cause is that a later version of crdtsync has written this table: just upgrade this hub)"
 
 
@@ -62,9 +62,8 @@ def parsed(rows: Iterable[Any]) -> list[Row]:
 
 
 class PairTable:
-    def __init__(self, db: Numbering, system: str, takes_blocks: Callable[[], bool]) -> None:
-        """`takes_blocks` says whether every hub that may take the system over can read them."""
-        self.db, self.name, self.takes_blocks = db, pair_table_name(system), takes_blocks
+    def __init__(self, db: Numbering, system: str) -> None:
+        self.db, self.name = db, pair_table_name(system)
         self.sql = db.quote(self.name)
         self._marks: dict[str, dict[int, str]] = {}  # by resource and kind, within `remembering`
 
@@ -164,11 +163,6 @@ class PairTable:
             for some in chunks(ids, LISTED_MAX):
                 where = f"resource = {self.db.text(resource)} AND since = {since} AND id IN ({_listed(some)})"
                 self.db.query(f"DELETE FROM {self.sql} WHERE {where}")
-
-    def note_blocks_sql(self, resource: str, sample: str) -> str:
-        where = f"resource = {self.db.text(resource)} AND hub_key = {self.db.text(sample)} AND id = 0"
-        marked = self.db.text(sample + HAS_BLOCKS)
-        return f"UPDATE {self.sql} SET hub_key = {marked} WHERE {where} AND since = {SET_UP}"
 
 
 class Keys:
@@ -327,12 +321,7 @@ class Pairs:
 
     def _add_first_sql(self, ids: Mapping[str, int]) -> Iterator[str]:
         assert self.table is not None
-        if len(ids) >= blocks.PAIRS_MIN and self.table.takes_blocks():
-            rows = blocks.packed(ids)
-            if any(since for _, since, _ in rows):
-                yield self.table.note_blocks_sql(self.flow.first_resource, self.spelling.key(1))
-        else:
-            rows = [(id, 0, key) for key, id in ids.items()]
+        rows = blocks.packed(ids) if len(ids) >= blocks.PAIRS_MIN else [(id, 0, key) for key, id in ids.items()]
         yield from self.table.insert_sql(self.flow.first_resource, rows)
 
     def replace(self, pairs: Collection[Pair]) -> None:

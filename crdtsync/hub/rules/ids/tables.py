@@ -45,7 +45,6 @@ from crdtsync.hub.rules.ids.unused_ids import UnusedIds
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
-from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
@@ -83,7 +82,7 @@ class Tables:
         assert isinstance(connector, NumbersRows)
         self._config, self._store, self._connector, self._system = config, store, connector, connector.system.name
         self.db = connector.numbering()
-        self.pair_table = PairTable(self.db, self._system, self._takes_blocks)
+        self.pair_table = PairTable(self.db, self._system)
         self.types = Types(config, self._system, self.db)
         self.columns = id_columns(config, self._system)  # by resource
         self.local = {table.flow.entity: table for table in self.columns.values() if table.id}  # by entity
@@ -96,10 +95,6 @@ class Tables:
     @property
     def system(self) -> str:
         return self._system
-
-    def _takes_blocks(self) -> bool:
-        """A hub that comes back with release 0.3 when it is no longer expected refuses the table."""
-        return not heartbeats.has_old_standby(self._store, self._connector.system)
 
     def pairs(self, entity: str) -> Pairs | None:
         """None if the database has the hub's keys of the entity.  Call it first outside a transaction."""

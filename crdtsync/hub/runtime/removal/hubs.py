@@ -18,7 +18,6 @@ from crdtsync.hub.operations.reload import OF_SITES, reload
 from crdtsync.hub.operations.status import differing_files, heartbeats
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.inventory import draining, retirement
-from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.state import State
 from crdtsync.query.descriptions import FORMER
 
@@ -35,15 +34,6 @@ class Hubs:
     def __init__(self, store: State, start: Callable[[HubConfig], Running] | None) -> None:
         """`start` runs a hub on the state of a stopped node."""
         self._store, self._start = store, start
-
-    def require_support(self) -> None:
-        """Raises Rejected if a hub is running that would put its objects back."""
-        for node, beat in heartbeats(self._store).items() if self._start is None else ():
-            if beat["state"] == "running" and Outcome.of_heartbeat(beat) is None:
-                raise Rejected(
-                    f"The hub on {node} is of an earlier release, which cannot leave a system while it runs.",
-                    hint="Stop that node, or restart it with this version of crdtsync.",
-                )
 
     def absent_nodes(self) -> list[str]:
         """The other nodes of a cluster, which learn of the removal only when they return."""

@@ -63,8 +63,6 @@ class Removal:
         """
         self._file, self._store, self._request = file, store, request
         self._hubs = None if store is None else Hubs(store, start_hub)
-        if self._hubs is not None:
-            self._hubs.require_support()
         self._refuse_systems_of_sites()
         self._scope, self._undoings = self._work()
         self._findings: list[Findings] = []

@@ -84,8 +84,6 @@ class Repairs:
         route = self._side.route
         for some in chunks(keys if route.two_way else (), RECORDS_AT_ONCE):
             with self._pipeline.work() as work:
-                if work.entity(route.flow.entity).layout.format < 2:  # such a hub refuses a link with the mark
-                    return
                 for record in work.records(route.flow.entity, some):
                     if (link := work.link(record, route.link_prefix)).claims_row and not link.is_absent:
                         gaps.note_absence(link, work.clock.time())

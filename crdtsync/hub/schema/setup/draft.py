@@ -134,7 +134,7 @@ def _usual_ids(
     connect = partial(connected_to, path=path, insecure=request.insecure)
     with connect(databases[0]) as source:
         assert isinstance(source, NumbersRows)
-        is_paired = bool(PairTable(source.numbering(), databases[0].name, takes_blocks=lambda: False).resources())
+        is_paired = bool(PairTable(source.numbering(), databases[0].name).resources())
     if len(databases) == 1:
         had_equal_ids = earlier is not None and earlier.hub.equal_ids
         return interleaving.choose_for_office(databases[0], connect, had_equal_ids=had_equal_ids, is_paired=is_paired)
@@ -150,7 +150,7 @@ def _keep_ids(
     """Keep the local ids that tables have had, and find the references that local ids need."""
     assert isinstance(source, NumbersRows)
     name, db = source.system.name, source.numbering()
-    paired = PairTable(db, name, takes_blocks=lambda: False).resources()
+    paired = PairTable(db, name).resources()
     entities.keep_local_ids(subjects, name, earlier, paired)
     if two_way or any(subject.has_local_ids for subject in subjects):
         references.declare(subjects, source.catalogue().tables(), db)

@@ -151,7 +151,7 @@ class _Steps:
         selection = select(catalogue, self._request.tables) if self._request.tables else Selection([], [], [], set())
         self._let_source_read(selection)
         layout = self._layout
-        paired = PairTable(db, layout.source, takes_blocks=lambda: False).resources()
+        paired = PairTable(db, layout.source).resources()
         subjects = LaterSubjects(layout, catalogue, selection, paired, self._endings)
         self._refuse_unfit(subjects, gaining)
         turned, two_way = [name for name in gaining if name in layout.targets], [*layout.two_way_targets, *gaining]

@@ -317,7 +317,7 @@ class RetainedTables:
         with closing(known_connector(self._pipeline.config, self._system, self._store)) as connector:
             assert isinstance(connector, NumbersRows)
             db = connector.numbering()
-            pair_table = PairTable(db, self._system, takes_blocks=lambda: False)
+            pair_table = PairTable(db, self._system)
             if not pair_table.exists() or pair_table.mark(local.table, SET_UP) is None:
                 return {key: key for key in keys}  # its column holds the hub's keys
             flow = Flow(self._system, "", "out", resource=local.table)

@@ -40,7 +40,7 @@ class Layouts(dict[str, Layout]):
         self.is_apart = False  # another hub may be running out of reach; see `runtime/concurrency.py`
         self.has_rivals = True  # another node may come to merge
         self._store, self._branches = store, branch_systems(config)
-        self.standing = Standing(store.rows.get(state.FORMAT_KEY, state.FORMAT))
+        self.standing = Standing(max(store.rows.get(state.FORMAT_KEY, 0), state.FORMAT))
         self._refresh()
 
     def take_standing(self, standing: Standing) -> None:
@@ -94,23 +94,22 @@ class Layouts(dict[str, Layout]):
         writers = [route.flow for route in self._routes[entity] if route.two_way and route.flow.outbound]
         merged = {link.name for link in links.values()}
         counters = frozenset(name for name, each in self._config.entities[entity].fields.items() if each.merge == "sum")
-        has_format = standing.format >= (COUNTERS_FORMAT if counters else 2)
+        has_format = not counters or standing.format >= COUNTERS_FORMAT
         fits = has_format and self._fits_settled_form(entity, links)
         nodes = self._branches if standing.format >= BRANCHES_FORMAT else {}
         branches = frozenset(prefix for prefix, link in links.items() if link.system in nodes)
         own = [prefix for prefix in branches if nodes[links[prefix].system] == self._store.writer]
         elsewhere = branches.difference(own)
         of_office = {prefix: link for prefix, link in links.items() if prefix not in branches}
-        owns_records = standing.format >= 2 and standing.merging
         fields = self._config.entities[entity].fields
-        runs_office = owns_records and self._runs_all(entity, but=nodes.keys())
+        runs_office = standing.merging and self._runs_all(entity, but=nodes.keys())
         return Layout(
             links,
             settles=fits and standing.merging and not own and self._writes_all(of_office),
             alone=standing.alone and not self._had_branches,
             writers=frozenset(flow.link for flow in writers),
-            renames=owns_records and self._runs_all(entity),
-            copies=owns_records and bool(links) and self.has_rivals and not standing.alone,
+            renames=standing.merging and self._runs_all(entity),
+            copies=standing.merging and bool(links) and self.has_rivals and not standing.alone,
             format=standing.format,
             links_ever=len(self.links[entity]),
             creators=frozenset(f.link for f in writers if f.creates and not (f.dry_run or f.has_subset)) & merged,

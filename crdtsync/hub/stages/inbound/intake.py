@@ -180,7 +180,7 @@ class Intake:
         """A late event of an erased record has stored its large values before the merge dropped it."""
         for record in (each for records in work.entities.values() for each in records.expanded.values()):
             if record.merged.erased and work.state.rows.get(state.LARGE + record.entity):
-                queues.put(work.state, queues.MERGE, {"entity": "", "pieces": record.name})  # older hubs ignore it
+                queues.put(work.state, queues.MERGE, {"entity": "", "pieces": record.name})
 
     def _apply_one_by_one(self, events: list[Event], origin: Origin) -> None:
         """Find the events whose records the store refuses or that have extreme values, and quarantine those."""

@@ -69,9 +69,9 @@ class ParcelReader(PageReader):
                 else:
                     inlet.finish()
 
-    def _progress(self, tracker: PartitionTracker, namings: list[Any] | None) -> tuple[int, Any]:
-        """See `Inlet.attach`.  A main hub of release 0.4 sends no namings."""
-        if namings is not None and not tracker.take_namings(namings):
+    def _progress(self, tracker: PartitionTracker, namings: list[Any]) -> tuple[int, Any]:
+        """See `Inlet.attach`."""
+        if not tracker.take_namings(namings):
             raise Unavailable("It is starting again with the new names of a migration.")
         return self._serial, self._store.rows.get(self._reached_key)
 

@@ -219,7 +219,6 @@ class WebhookApp:
             tracing = self._pipeline.spans
             spans = tracing.request(system, request.headers, receipt.events) if tracing else None
             packed = spans.packed() if spans else [queues.pack_event(event) for event in receipt.events]
-            queues.needs_pieces(self._pipeline.state, packed)  # it may refuse them
         except content_coding.BadBody as error:
             return _refusal(error.status, str(error))
         except queues.TooLarge as error:

@@ -146,7 +146,7 @@ class Merger:
                 records.changes.append(change)
         elif not merged.version and merged.deleted_at > NEVER and self._has_one_way_target:
             note_unseen_row(work, record, self._routes)
-        if existed and not merged.exists and records.layout.format >= 2:
+        if existed and not merged.exists:
             merged.former = Former(merged.version, sorted({*before, *merged.dropped_fields} - self.fields.ledgers))
         elif merged.former and not merged.dropped_fields:
             merged.former = None

@@ -49,8 +49,7 @@ from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.layout import joint_flows
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.tasks.lifecycle import conditions
-from crdtsync.hub.tasks.lifecycle.conditions import Check, Reason, reason_behind
+from crdtsync.hub.tasks.lifecycle.conditions import Check, reason_behind
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 LANES_MAX = 4  # for the loops of one system and tier
@@ -117,7 +116,7 @@ class OutboundFlows:
         if flow.deliver == "changes":
             arguments = route, worker, pipeline.change_log, pipeline.lock
             planner = dues = ScreenedChanges(*arguments, dependents) if dependents else DueChanges(*arguments)
-            checks = [partial(_log_without_values, pipeline)]
+            checks = []
         else:
             missing = MissingRows(flow.system, source.has_read_until) if route.two_way and route.exact else None
             if route.two_way:
@@ -175,10 +174,6 @@ class OutboundFlows:
         if is_joint and self._exchange is not None and pipeline.config.partition is not None:
             return RoundLoop(worker, flows, grouping, self._exchange, self._before_write)
         return loop(worker, flows, grouping, self._before_write)
-
-
-def _log_without_values(pipeline: Pipeline) -> Reason | None:
-    return conditions.FORMAT.about("") if pipeline.layouts.standing.format < 2 else None
 
 
 def _pace(flow: Flow) -> object:

@@ -249,6 +249,6 @@ class Subset:
 
     def _is_fresh_attempt(self) -> bool:
         """Return whether the edits that were in the way of the last attempt that counted can have been merged."""
-        if self._pipeline.merging or not merge_requests.are_answered(self._store.rows):
+        if self._pipeline.merging:
             return not self._pipeline.is_cut_off()
         return merge_requests.renew(self._store.rows, self._system)

@@ -213,8 +213,7 @@ class TwoWay:
     def _prepare_updates(self, work: Work, items: list[Item]) -> list[Item]:
         """Address and guard the items that are no creations.  Returns all items that need not wait for the log."""
         self._spell(work, items)
-        if work.entity(self._flow.entity).layout.format >= 2:  # format 1 cannot note an update's place in the log
-            items = self.updates.guard(items)
+        items = self.updates.guard(items)
         if self._missing is not None:
             self._missing.guard(items)
         return items

@@ -20,7 +20,7 @@ class Offer(NamedTuple):
 class Inlet:
     """The partition's thread calls `take`, and then `finish`.  The methods for the main hub raise Unavailable."""
 
-    def __init__(self, progress: Callable[[list[Any] | None], tuple[int, Any]]) -> None:
+    def __init__(self, progress: Callable[[list[Any]], tuple[int, Any]]) -> None:
         """`progress` takes the namings of `attach`, and gives its result."""
         self._changed = threading.Condition()
         self._progress, self._session = progress, ""
@@ -30,7 +30,7 @@ class Inlet:
 
     # -- for the main hub
 
-    def attach(self, session: str, namings: list[Any] | None) -> tuple[int, Any]:
+    def attach(self, session: str, namings: list[Any]) -> tuple[int, Any]:
         """Begin a connection of the stream, which ends any other.  It fails until the partition has these `namings`.
 
         Returns the serial of the last stored parcel, and the version of the last event that may be stored.

@@ -74,7 +74,7 @@ class Parcel:
             unfinished=row["unfinished"],
         )
         read_until = None if row["age"] is None else time.time() - row["age"]
-        return Parcel(page, row["serial"], read_until, row.get("findings"))  # release 0.4 sends none
+        return Parcel(page, row["serial"], read_until, row["findings"])
 
 
 class Order(NamedTuple):

@@ -22,10 +22,6 @@ PIECE_BYTES = 1 << 20  # a call between nodes is bounded, and a page or a batch 
 
 Address = tuple[str, int, str]  # "inlet", "seat" or "outlet", the partition, and the system or the outlet's name
 
-# Earlier releases refuse a row with more fields than these.  The later ones are sent only if they are in use.
-RELEASED_WRITE_FIELDS = [each.name for each in fields(Write)].index("expected")
-RELEASED_RESULT_FIELDS = [each.name for each in fields(Result)].index("left_alone")
-
 _write_row = attrgetter(*(each.name for each in fields(Write)))
 _result_row = attrgetter(*(each.name for each in fields(Result)))
 
@@ -109,7 +105,7 @@ class RemoteOutlet(Line):
 
 
 class RemoteInlet(Line):
-    def attach(self, session: str, namings: list[Any] | None) -> tuple[int, Any]:
+    def attach(self, session: str, namings: list[Any]) -> tuple[int, Any]:
         serial, version = self.call("attach", session, namings)
         return serial, version
 
@@ -132,7 +128,7 @@ def _use_inlet(inlet: Any, verb: str, session: str, argument: Any = None) -> Any
 
 class RemoteSeat(Line):
     def ready(self) -> dict[str, bool] | None:
-        flows: dict[str, bool] | None = self.call("ready", "", True)
+        flows: dict[str, bool] | None = self.call("ready", "", True)  # without True, a seat of 0.7.0 sends no guards
         return flows
 
     def begin(self, round_id: str, flows: Collection[str]) -> Request:
@@ -152,18 +148,14 @@ Participant = Seat | RemoteSeat
 
 def _use_seat(seat: Any, verb: str, round_id: str = "", argument: Any = None) -> Any:
     if verb == "ready":
-        return seat.ready(takes_guards=bool(argument))
+        return seat.ready()
     if verb == "end":
         return seat.end(round_id, Outcome(*argument))
     if verb == "begin":
         request = seat.begin(round_id, argument)
     else:
         request = seat.answer(round_id, None if argument is None else [_result(*row) for row in argument])
-    return request.kind, request.flow, [_trimmed(_write_row(each), RELEASED_WRITE_FIELDS) for each in request.writes]
-
-
-def _trimmed(row: tuple[Any, ...], length: int) -> tuple[Any, ...]:
-    return row if any(row[length:]) else row[:length]
+    return request.kind, request.flow, list(map(_write_row, request.writes))
 
 
 def _request(kind: Any, flow: str, writes: list[list[Any]]) -> Request:
@@ -171,7 +163,7 @@ def _request(kind: Any, flow: str, writes: list[list[Any]]) -> Request:
 
 
 def _row_of_result(result: Result) -> tuple[Any, ...]:
-    status, reason, event, *rest = _trimmed(_result_row(result), RELEASED_RESULT_FIELDS)
+    status, reason, event, *rest = _result_row(result)
     return (status, reason, event and event_row(event), *rest)
 
 

@@ -21,7 +21,7 @@ from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.partitions.inlet import WAIT_SECONDS
 
-NUMBERED = "numbered"  # the `reason` of a commit that has stored the partitions' numbers.  Earlier releases store none
+NUMBERED = "numbered"  # the `reason` of a commit that has stored the partitions' numbers
 
 
 class Request(NamedTuple):
@@ -31,7 +31,7 @@ class Request(NamedTuple):
     """
 
     kind: Literal["working", "planned", "write", "commit", "leave", "abort", "fail"]
-    flow: str = ""  # with `commit`, the `numbers` as JSON, since earlier releases take no further field
+    flow: str = ""  # with `commit`, the `numbers` as JSON, as in 0.7.0
     writes: Sequence[Write] = ()
 
     @property
@@ -50,8 +50,8 @@ class Outcome(NamedTuple):
 class Round:
     """The partition's writer calls its methods."""
 
-    def __init__(self, id: str, flows: Collection[str], is_stopping: Callable[[], bool], *, takes_guards: bool) -> None:
-        self.id, self.flows, self._is_stopping, self.takes_guards = id, flows, is_stopping, takes_guards
+    def __init__(self, id: str, flows: Collection[str], is_stopping: Callable[[], bool]) -> None:
+        self.id, self.flows, self._is_stopping = id, flows, is_stopping
         self.requests: queue.SimpleQueue[Request] = queue.SimpleQueue()
         self.replies: queue.SimpleQueue[list[Result] | Outcome] = queue.SimpleQueue()
         self.is_over = False  # for this partition
@@ -144,8 +144,6 @@ class JointConnector(Connector):
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if self._is_joined:
-            if not self._round.takes_guards and any(write.expected or write.increments for write in writes):
-                raise TransactionRefused("The main hub runs an earlier release, so the partition writes by itself.")
             return self._round.ask(Request("write", flow.name, writes))
         if not self._round.is_over:  # a single write, for which the caller needs no transaction
             results: list[Result] = []
@@ -166,7 +164,6 @@ class Seat:
         self._round: Round | None = None
         self._is_new = False  # the writer has yet to take the round
         self._is_closed = False
-        self._takes_guards = True  # the main hub knows `Write.expected` and `Write.increments`
 
     # -- for the partition's writer
 
@@ -189,10 +186,9 @@ class Seat:
 
     # -- for the main hub.  These raise Unavailable
 
-    def ready(self, *, takes_guards: bool = True) -> dict[str, bool] | None:
+    def ready(self) -> dict[str, bool] | None:
         """By flow, whether it may write now.  None if the partition's writer is busy.  It ends any earlier round."""
         with self._changed:
-            self._takes_guards = takes_guards
             if self._round is not None:
                 self._end(Outcome("failed", "The main hub has started again."))
             self._changed.wait_for(lambda: self._readiness is not None or self._is_closed, WAIT_SECONDS)
@@ -206,7 +202,7 @@ class Seat:
         with self._changed:
             if self._readiness is None:
                 raise Unavailable("Its writer has stopped.")
-            self._round = Round(round_id, flows, self._is_stopping, takes_guards=self._takes_guards)
+            self._round = Round(round_id, flows, self._is_stopping)
             self._readiness, self._is_new = None, True
             self._changed.notify_all()
         return self.answer(round_id, None)

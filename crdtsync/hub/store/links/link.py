@@ -33,7 +33,7 @@ from crdtsync.hub.store.links.edit import (
 from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.marks import Basis, Mark, packed_edits, unpack_edits
 from crdtsync.hub.store.links.snapshots import History
-from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
+from crdtsync.hub.store.state import ROW_BYTES_MAX
 
 TRY_AGAIN = None  # replaces a counter's total in `Link.refused`: the refusal stays reported, but any total is sent
 OPTIONAL_FIELDS = 11  # the last ones of a `Link`, which its row has only if they are used
@@ -213,18 +213,16 @@ class Link(Struct, array_like=True):
 
     # -- storage
 
-    def pack(self, policies: Mapping[str, str], format: int = FORMAT) -> bytes:
-        """Return the link's row in a format of the hub's state.  A history that does not fit is shortened."""
-        packed = self._packed(format)
+    def pack(self, policies: Mapping[str, str]) -> bytes:
+        """Return the link's row.  A history that does not fit is shortened."""
+        packed = self._packed()
         while len(packed) > ROW_BYTES_MAX and self.history and self.history.moments:
             self.history.prune(policies, None, keep=len(self.history.moments) // 2)
-            packed = self._packed(format)
+            packed = self._packed()
         return packed
 
-    def _packed(self, format: int) -> bytes:
-        """A hub of format 1 refuses a row with an optional field, or with the last of `Intent` or `OwnWrite`."""
+    def _packed(self) -> bytes:
         stored = replace(self, edits=packed_edits(self.edits, self.marks)) if self.marks else self
-        stored = stored if format >= 2 else stored._in_format_1()
         if not stored.pending_versions.keys() <= stored.pending.keys():
             versions = {name: each for name, each in stored.pending_versions.items() if name in stored.pending}
             stored = replace(stored, pending_versions=versions)
@@ -234,22 +232,6 @@ class Link(Struct, array_like=True):
                 break
             fields.pop()
         return codec.pack(fields)
-
-    def _in_format_1(self) -> Link:
-        intent, history = self.intent, self.history
-        return replace(
-            self,
-            edits={name: Edit(edit.time, edit.value, edit.old, edit.after) for name, edit in self.edits.items()},
-            marks={},
-            reverted={},
-            reverted_digests={},
-            restated={},
-            stamped_write=None,
-            pending_versions={},
-            skipped={},
-            intent=intent and astuple(intent)[:-1],
-            history=history and replace(history, writes=[astuple(write)[:-1] for write in history.writes]),
-        )
 
     @staticmethod
     def unpack(packed: bytes) -> Link:

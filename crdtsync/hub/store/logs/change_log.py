@@ -190,8 +190,6 @@ class ChangeLog:
     def __init__(self, store: State) -> None:
         self._store, self._bucket = store, store.bucket
         self._own_segments: dict[str, str] = {}  # by entity
-        # False while hubs of format 1 may run: they neither erase from the log nor apply its retention.
-        self.keeps_values = True
 
     # -- reading
 
@@ -306,8 +304,6 @@ class ChangeLog:
         """The rows that add these changes.  Write them in one batch with the records, before the next call."""
         kinds = set(map(type, changes))
         packed = [codec.pack(change) if isinstance(change, Change) else change.packed for change in changes]
-        if not self.keeps_values:
-            packed = list(map(_without_values, packed))
         pages = []
         for some, compressed in packed_to_fit(packed, _compress, ROW_BYTES_MAX):
             if len(compressed) > ROW_BYTES_MAX:  # a single change

@@ -56,7 +56,7 @@ class Copy(Struct, array_like=True, gc=False):
     fields: dict[str, list[str]] = {}  # by the key of a record, those that were written to its map
     deleted: list[str] = []  # the keys of the records whose maps were deleted
     renamed: list[str] = []  # the keys that a record has come to or has left
-    echoed: dict[str, list[EchoedEdit]] = {}  # by the key of a record.  A hub of release 0.3 passes over them
+    echoed: dict[str, list[EchoedEdit]] = {}  # by the key of a record
     place: PlaceCopy | None = None  # a copy that has one has nothing else
     renames: list[Rename] = []  # in their order
     joined: Head = {}  # if the rows are the result of a join, its `Fork.joined`

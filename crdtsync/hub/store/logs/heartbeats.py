@@ -16,7 +16,6 @@ from crdtsync.hub.store.state import State
 
 AWAITED_SECONDS = 60  # for which a hub that has fallen silent makes the databases keep their logs
 TAKEOVER_TIMES = 4  # `failover_after`, within which a node that is cut off has given its roles up
-OLD_HUB_SECONDS = 24 * 3600  # after its last heartbeat, for which a hub of an earlier release is expected back
 NEWS_WANTED = state.ROOT + "news-wanted/"  # + system: the time up to which its hub should report its reading
 HAS_LOOKED = "has_looked"  # in the details of a stream: it has stored what migrations did before its start
 
@@ -95,12 +94,6 @@ def standbys(store: State, system: System) -> dict[str, dict[str, Any]]:
     return {node: beat for node, beat in beats if node != store.node.name and node in (system.nodes or [node])}
 
 
-def has_old_standby(store: State, system: System) -> bool:
-    """Whether a hub of release 0.3 or earlier may take a system over.  Only later ones announce `id_blocks`."""
-    since = store.clock.time() - OLD_HUB_SECONDS
-    return any(not beat.get("id_blocks") and beat["time"] >= since for beat in standbys(store, system).values())
-
-
 def has_failed_holder(store: State, system: System) -> bool:
     """Whether another node has run a system and has not handed it over, so that its last work may be missing here.
 
@@ -124,8 +117,7 @@ def _has_failed(beat: dict[str, Any], system: System, now: float) -> bool:
 def seen_by_standbys(store: State, system: System, seconds_min: float = 0) -> dict[str, float]:
     """By node, the time of this node's last heartbeat that a standby has.
 
-    One that is silent counts for as long as it may be taking over, and at least for `seconds_min`.  A hub of release
-    0.2 does not say what it has seen, and does not count.
+    One that is silent counts for as long as it may be taking over, and at least for `seconds_min`.
     """
     seen, now = {}, store.clock.time()
     for node, beat in standbys(store, system).items():

@@ -12,11 +12,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.state import Rows
 
 REQUESTS = state.ROOT + "merge-requests/"  # + system
-ANSWERED = state.ROOT + "merge-requests-answered"  # the node that merges is later than 0.6.0, which ignores requests
-
-
-def are_answered(rows: Rows) -> bool:
-    return bool(rows.get(ANSWERED))
+ANSWERED = state.ROOT + "merge-requests-answered"  # a hub of 0.7.0 makes requests only if it finds this
 
 
 def renew(rows: Rows, system: str) -> bool:
@@ -27,7 +23,7 @@ def renew(rows: Rows, system: str) -> bool:
 
 
 def begin_answering(rows: Rows) -> None:
-    if not are_answered(rows):
+    if not rows.get(ANSWERED):
         rows.put(ANSWERED, True)
 
 

@@ -54,20 +54,10 @@ def unpack_event(packed: bytes) -> Event:
     return Event(*(codec.unpack(zlib.decompress(row)) if isinstance(row, bytes) else row))
 
 
-def needs_pieces(store: State, packed: Sequence[bytes]) -> bool:
-    """Whether packed events are too large for a row.  Raises TooLarge if another hub could not read the pieces."""
-    size = max(map(len, packed), default=0)
-    if size > IN_ROW_BYTES_MAX and not store.rows.allows_pieces():
-        raise TooLarge(
-            f"An event takes {size:,} bytes compressed; the limit is {IN_ROW_BYTES_MAX:,} until every hub is upgraded."
-        )
-    return size > IN_ROW_BYTES_MAX
-
-
 def seal_events(store: State, packed: list[bytes], cipher: Cipher | None, record: str = "") -> Any:
     """The events as an entry or a dead letter holds them.  Erasing `record` removes their pieces, if they have any."""
     sealed = cipher.seal(packed, "events") if cipher else packed
-    if not needs_pieces(store, packed):
+    if max(map(len, packed), default=0) <= IN_ROW_BYTES_MAX:
         return sealed
     content = codec.pack(sealed)
     reference = Reference.unique(content, store.clock)

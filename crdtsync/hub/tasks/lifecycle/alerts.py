@@ -119,11 +119,6 @@ NOT_RUN = _problem(
     remedy=START_NODE,
     stops_system=True, group="nodes",
 )  # fmt: skip
-TOO_OLD = _problem(
-    "too_old", MINUTE, "a node is too old",
-    meaning="A node runs a release of crdtsync that cannot read the hub's state.",
-    remedy="Upgrade crdtsync on that node.",
-)  # fmt: skip
 REMOVED = _problem(
     "removed", MINUTE, "the hub has been removed",
     meaning="`crdtsync hub remove` has removed the whole hub, or the site to which this node belongs.",

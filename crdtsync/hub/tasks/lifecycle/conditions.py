@@ -138,13 +138,6 @@ SURVEY = _define(
     15 * MINUTE,
     Phase.PREPARING,
 )
-FORMAT = _define(
-    "format",
-    "The flow can deliver every change only after crdtsync has been upgraded on all nodes.",
-    Awaited.PERSON,
-    None,
-    Phase.PREPARING,
-)
 CANCELLATIONS = _define(
     "cancellations",
     "The saga makes no calls until the hub has read {subject}, because recent changes there may cancel those calls.",

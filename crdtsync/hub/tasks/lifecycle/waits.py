@@ -25,7 +25,7 @@ class Waiting(NamedTuple):
 
     @classmethod
     def of_task(cls, status: Mapping[str, Any]) -> Waiting | None:
-        """Read the wait in a task's status.  Hubs up to release 0.4 report none."""
+        """Read the wait in a task's status.  Return None if it has none."""
         if (row := status.get("waiting_for")) is None:
             return None
         name = row["condition"]
