@@ -30,6 +30,7 @@ from crdtsync.query.live import AsyncLive, Seen, Update
 from crdtsync.query.request import Parameters, Request
 from crdtsync.query.results import Rows
 from crdtsync.support.clock import monotonic
+from crdtsync.support.iterators import AsyncClosingIterator
 from crdtsync.support.threads import to_thread
 
 if TYPE_CHECKING:
@@ -389,7 +390,7 @@ async def next_batch(
     return None
 
 
-class AioConsumer:
+class AioConsumer(AsyncClosingIterator[ChangeBatch]):
     """A Consumer for asyncio. It is opened by `async with` or by the first call of `next`."""
 
     def __init__(self, aio: AioNode, open_consumer: Callable[[], Consumer]) -> None:
@@ -453,18 +454,6 @@ class AioConsumer:
         if self._wake is not None:
             self._wake.set()
 
-    def __aiter__(self) -> AioConsumer:
-        return self
-
-    async def __anext__(self) -> ChangeBatch:
-        batch = await self.next()
-        if batch is None:
-            raise StopAsyncIteration
-        return batch
-
     async def __aenter__(self) -> AioConsumer:
         await self._opened()
         return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self.close()

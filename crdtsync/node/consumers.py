@@ -36,6 +36,7 @@ from crdtsync.storage.feed.ignored_events import IgnoredEvents, Span
 from crdtsync.storage.idempotency_table import WriteOutcome
 from crdtsync.storage.memtable import AFTER_SYSTEM
 from crdtsync.storage.table.kv import READ_BYTES_MAX
+from crdtsync.support.iterators import ClosingIterator
 from crdtsync.support.portable.waits import waitable
 
 if TYPE_CHECKING:
@@ -375,7 +376,7 @@ class FeedReader:
                 self._skipped, self._saved_at = 0, now
 
 
-class Consumer:
+class Consumer(ClosingIterator[ChangeBatch]):
     """An iterator over batches of changes, and a context manager. It ends when it or its node is closed.
 
     Only one thread may read from it; any thread may call `close`.
@@ -511,18 +512,3 @@ class Consumer:
             with self._local.store.lock:
                 self._wake()
             self._listening.close()
-
-    def __iter__(self) -> Consumer:
-        return self
-
-    def __next__(self) -> ChangeBatch:
-        batch = self.next()
-        if batch is None:
-            raise StopIteration
-        return batch
-
-    def __enter__(self) -> Consumer:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()

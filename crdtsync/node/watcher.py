@@ -26,6 +26,7 @@ from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
 from crdtsync.storage.feed.changes import EXPIRED, Changed, LogScan, Origin, origin_of, read_objects
 from crdtsync.support.clock import monotonic
+from crdtsync.support.iterators import ClosingIterator
 from crdtsync.support.portable.waits import wait_until
 
 if TYPE_CHECKING:
@@ -38,7 +39,7 @@ PAGE = 1000  # backlog objects per page, after which the token advances
 STEPS = 8  # steps of a log scan per hold of the store lock
 
 
-class Watcher:
+class Watcher(ClosingIterator[Change]):
     """An iterator of changes, and a context manager. It ends when it or its node is closed.
 
     Only one thread may read from it; any thread may call `close`.
@@ -337,21 +338,6 @@ class Watcher:
                 self._notifier.watchers.remove(self)
                 self._local.holdings.listeners.remove(self._placement_changed)
             self._wake_up()
-
-    def __iter__(self) -> Watcher:
-        return self
-
-    def __next__(self) -> Change:
-        change = self.next()
-        if change is None:
-            raise StopIteration
-        return change
-
-    def __enter__(self) -> Watcher:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 W = TypeVar("W", bound=Watcher)

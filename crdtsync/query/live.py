@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, Self
+from typing import NamedTuple
 
 from crdtsync.errors import CrdtsyncError
 from crdtsync.query.results import Rows
 from crdtsync.support.clock import monotonic
+from crdtsync.support.iterators import AsyncClosingIterator, ClosingIterator
 
 WAIT_MAX = 1.0  # s of one wait for a change; a key expires without one, and a caller may lose its permission
 
@@ -54,7 +55,7 @@ def _left(deadline: float | None) -> float:
     return WAIT_MAX if deadline is None else max(0.0, min(WAIT_MAX, deadline - monotonic()))
 
 
-class Live(_Results):
+class Live(_Results, ClosingIterator[Rows]):
     """An iterator of a query's results, and a context manager. It ends when it, or its node or client, is closed.
 
     A slow reader skips results and gets the latest. Only one thread may read from it; any thread may call `close`.
@@ -81,22 +82,8 @@ class Live(_Results):
                 return rows
         return None
 
-    def __iter__(self) -> Self:
-        return self
 
-    def __next__(self) -> Rows:
-        if (rows := self.next()) is None:
-            raise StopIteration
-        return rows
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-
-class AsyncLive(_Results):
+class AsyncLive(_Results, AsyncClosingIterator[Rows]):
     """Variant of Live for `async for` and `async with`."""
 
     def __init__(self, poll: Callable[[Seen, float], Awaitable[Update]], ended: Callable[[], bool]) -> None:
@@ -115,17 +102,3 @@ class AsyncLive(_Results):
             if rows is not None or not _left(deadline):
                 return rows
         return None
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> Rows:
-        if (rows := await self.next()) is None:
-            raise StopAsyncIteration
-        return rows
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self.close()

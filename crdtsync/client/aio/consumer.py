@@ -6,9 +6,10 @@ from crdtsync.client.aio.backend import AsyncBackend
 from crdtsync.client.aio.connection import AsyncConnection
 from crdtsync.client.core.feed import RemoteFeed
 from crdtsync.handles.feed import ChangeBatch, ConsumerOptions
+from crdtsync.support.iterators import AsyncClosingIterator
 
 
-class AsyncConsumer:
+class AsyncConsumer(AsyncClosingIterator[ChangeBatch]):
     """The asyncio variant of `RemoteConsumer`. It opens at `async with` or at the first call."""
 
     def __init__(self, conn: AsyncConnection, bucket: AsyncBackend, options: ConsumerOptions) -> None:
@@ -45,18 +46,6 @@ class AsyncConsumer:
         """As RemoteConsumer.close."""
         self._feed.close()
 
-    def __aiter__(self) -> AsyncConsumer:
-        return self
-
-    async def __anext__(self) -> ChangeBatch:
-        batch = await self.next()
-        if batch is None:
-            raise StopAsyncIteration
-        return batch
-
     async def __aenter__(self) -> AsyncConsumer:
         await self._opened()
         return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self.close()

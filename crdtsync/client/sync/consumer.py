@@ -6,9 +6,10 @@ from crdtsync.client.core.feed import RemoteFeed
 from crdtsync.client.sync.connection import Connection
 from crdtsync.handles import Backend
 from crdtsync.handles.feed import ChangeBatch, ConsumerOptions
+from crdtsync.support.iterators import ClosingIterator
 
 
-class RemoteConsumer:
+class RemoteConsumer(ClosingIterator[ChangeBatch]):
     """An iterator over batches of changes, with the methods of crdtsync.Consumer. Created by `consumer`."""
 
     def __init__(self, conn: Connection, bucket: Backend, options: ConsumerOptions) -> None:
@@ -40,18 +41,3 @@ class RemoteConsumer:
     def close(self) -> None:
         """Close without committing. A waiting reader returns within a second."""
         self._feed.close()
-
-    def __iter__(self) -> RemoteConsumer:
-        return self
-
-    def __next__(self) -> ChangeBatch:
-        batch = self.next()
-        if batch is None:
-            raise StopIteration
-        return batch
-
-    def __enter__(self) -> RemoteConsumer:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
