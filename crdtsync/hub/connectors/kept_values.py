@@ -13,17 +13,13 @@ from functools import reduce
 from typing import Any
 
 from crdtsync.hub.connector import Event, Notes, Write
+from crdtsync.hub.connectors.directions import is_two_way
 from crdtsync.hub.spec import Flow
 
 DEPTH_MAX = 3  # of a field, as in metafields.NAMESPACE.KEY.  What that holds is written as a whole
 
 Data = dict[str, Any]
 Path = tuple[str, ...]  # of a field, which may be nested
-
-
-def is_two_way(flow: Flow, flows: Sequence[Flow]) -> bool:
-    """Whether the hub also reads what a flow writes.  `flows` are those of its system."""
-    return any(other.inbound and (other.entity, other.link) == (flow.entity, flow.link) for other in flows)
 
 
 class KeptValues:

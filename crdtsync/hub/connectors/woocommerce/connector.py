@@ -25,8 +25,9 @@ from crdtsync.hub.capabilities import (
 )
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors import shop_catalogue
+from crdtsync.hub.connectors.directions import is_two_way
 from crdtsync.hub.connectors.httpclient import without_secrets
-from crdtsync.hub.connectors.kept_values import KeptValues, is_two_way
+from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.shop_catalogue import PARENTS
 from crdtsync.hub.connectors.webhook_objects import DISABLED_AT, leads_to, webhook_objects
 from crdtsync.hub.connectors.woocommerce import emails, settings, whole_rows

@@ -16,6 +16,7 @@ from contextlib import closing, suppress
 from typing import Any
 
 from crdtsync.hub.connector import Notes, Unavailable
+from crdtsync.hub.connectors.directions import is_two_way
 from crdtsync.hub.connectors.http.poller import Poller
 from crdtsync.hub.connectors.http.records import search
 from crdtsync.hub.connectors.http.rest import refs, shape
@@ -41,7 +42,7 @@ class ExistingRecords:
         self._resource, self._flow, self._parents = reader.resource, reader.resource.flow, dict(reader.parents)
         self._notes, self._others, self._pairs = notes, others, Pairs(notes, self._flow)
         self._note = f"compared/{self._flow.entity}/{self._flow.resource}"
-        is_read = shape.is_read(self._flow, flows)
+        is_read = is_two_way(self._flow, flows)
         self._is_two_way = is_read and any(each.outbound and each.link == self._flow.link for each in flows)
         # A flow that only writes looks each record up by `unique` anyway.
         self._paths = shape.match_paths(self._flow) or (shape.unique_path(self._flow) if is_read else {})

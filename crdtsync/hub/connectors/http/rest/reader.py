@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdtsync.hub.connector import Event, Notes
+from crdtsync.hub.connectors.directions import is_two_way
 from crdtsync.hub.connectors.http.paging import Listed
 from crdtsync.hub.connectors.http.records import search
 from crdtsync.hub.connectors.http.rest import absence, refs, shape
@@ -25,7 +26,7 @@ class Reader:
         owners = Owners(resource, notes if is_hub else UnstoredNotes(notes))
         self.owners = owners if shape.needs_unique_keys(self._flow, flows) else None
         self.has_listed_nothing = False  # in its last scan.  The hub then asks a person before it deletes
-        self._references, self._is_read = shape.reference_paths(self._flow), shape.is_read(self._flow, flows)
+        self._references, self._is_read = shape.reference_paths(self._flow), is_two_way(self._flow, flows)
         self.reused_ids = ReusedIds(self._flow, notes if is_hub else UnstoredNotes(notes), is_read=self._is_read)
 
     def events(self, page: Listed) -> list[Event]:

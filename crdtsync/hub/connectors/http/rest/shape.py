@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.connector import Problem
+from crdtsync.hub.connectors.directions import is_two_way
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
 
@@ -49,10 +50,6 @@ def unique_path(flow: Flow) -> dict[str, str]:
     unique = flow.options.unique
     field = next((field for field, path in flow.map.items() if path == unique), unique)
     return {field: unique} if unique else {}
-
-
-def is_read(flow: Flow, flows: Sequence[Flow]) -> bool:
-    return any(each.inbound and (each.entity, each.link) == (flow.entity, flow.link) for each in flows)
 
 
 def references(flow: Flow, flows: Sequence[Flow]) -> Iterator[tuple[str, Flow]]:
@@ -113,7 +110,7 @@ def problems(flow: Flow, flows: Sequence[Flow]) -> Iterator[Problem]:
         yield Problem(f'With `accepts_ids`, the key is the id. Set key = "{options.id_field}".', flow, "key")
     if options.unique and not has_generated_key(flow):
         yield Problem("The hub looks records up by the flow's `key`. Remove `unique`.", flow, "unique")
-    if has_generated_key(flow) and flow.outbound and is_read(flow, flows) and not flow.has_local_ids:
+    if has_generated_key(flow) and flow.outbound and is_two_way(flow, flows) and not flow.has_local_ids:
         message = (
             f"The API and other systems would give the same `{options.id_field}` to different records. Choose a `key` "
             f'that both have, such as an email address, or add ids = "local" to [entities.{flow.entity}]. If the API '

@@ -6,8 +6,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from crdtsync.hub.connector import Notes, Result, Unavailable, Write
+from crdtsync.hub.connectors.directions import is_two_way
 from crdtsync.hub.connectors.http.records import search
-from crdtsync.hub.connectors.http.rest import absence, refs, shape
+from crdtsync.hub.connectors.http.rest import absence, refs
 from crdtsync.hub.connectors.http.rest.creations import Creation, Creations
 from crdtsync.hub.connectors.http.rest.creator import Creator
 from crdtsync.hub.connectors.http.rest.editor import Editor
@@ -27,7 +28,7 @@ class Writer:
         self._reader, self._resource, self._pairs = reader, reader.resource, reader.pairs
         self._flow, self._options = self._resource.flow, self._resource.options
         self._finder, self._creations = Finder(self._resource), Creations(notes, self._flow)
-        self._is_read = shape.is_read(self._flow, flows)
+        self._is_read = is_two_way(self._flow, flows)
         self._creator = Creator(reader, self._finder, self._creations, timeout, is_read=self._is_read)
         self._editor = Editor(reader, self._finder, notes, clock, is_read=self._is_read)
 
