@@ -53,12 +53,6 @@ class Retirements:
         with self._core.lock:
             return actor in self._catalog.retired(bucket).rows
 
-    def is_active(self, bucket: str, marker: int) -> bool:
-        """Return whether the GC horizon has reached a marker."""
-        with self._core.lock:
-            retired = self._catalog.retired(bucket)
-            return marker in retired.rows and marker not in retired.pending
-
     def authored(self, bucket: str) -> int:
         """Return the marker that this incarnation may write under, or 0.
 

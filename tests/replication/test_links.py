@@ -189,7 +189,8 @@ def test_node_recovers_after_a_clone_with_a_later_incarnation_dies() -> None:
 @pytest.mark.long
 def test_node_replaces_the_address_of_a_dead_clone_with_a_later_incarnation() -> None:
     cluster, nodes, clone = clone_with_later_incarnation()
-    clone.engine.set_address("clone:7400")
+    clone.engine.ctx.address = "clone:7400"
+    clone.engine.membership.advertise()
     cluster.until(lambda: nodes[0].store.identity.members()["n1"].address == "clone:7400", 10.0)
     clone.kill()
     cluster.heal()

@@ -65,7 +65,8 @@ def test_relayed_vector_counts_although_the_member_list_has_changed(changes: int
         if (one, two) == ("n1", "n0") and isinstance(message, m.Announce) and message.node == "n2" and message.buckets:
             relayed.append(message)
             for number in range(changes if len(relayed) == 1 else 0):
-                nodes[0].engine.set_address(f"127.0.0.1:{9000 + number}")
+                nodes[0].engine.ctx.address = f"127.0.0.1:{9000 + number}"
+                nodes[0].engine.membership.advertise()
                 nodes[0].engine.link_up(10**6 + number, "", False, cluster.now)
                 nodes[0].engine.link_down(10**6 + number, cluster.now)
         return False

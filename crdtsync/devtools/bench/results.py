@@ -109,11 +109,6 @@ class Run(msgspec.Struct):
         return all(measured.right for measured in self.systems.values())
 
     @property
-    def fewest(self) -> int:
-        """The smallest number of samples of any system."""
-        return min((len(measured.samples) for measured in self.systems.values()), default=0)
-
-    @property
     def figures(self) -> list[str]:
         """The names of all figures, in the driver's order. Those of a sweep are called NAME@POINT."""
         order = list(self.units)

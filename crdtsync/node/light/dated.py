@@ -16,7 +16,7 @@ from collections.abc import Container, Iterator
 from typing import TYPE_CHECKING, Any, cast
 
 from crdtsync.clocks.hybrid import LIFTED, lifted, ms_of_stamp, stamp_of_ms, written_ms
-from crdtsync.datatypes import expiry, gset, ledger, lwwregister, orset, pncounter
+from crdtsync.datatypes import expiry, ledger, lwwregister, pncounter
 from crdtsync.datatypes.registry import DELETE, RECORDS
 from crdtsync.datatypes.uploads import RAISED_MAX, Dot, Receipt, Step
 from crdtsync.kernels import LATEST, PRESENCE, VALUES, row_dead, row_kind, row_latest
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
 
 STAMPS_PER_US = 32  # a timestamp's counter orders a sender's writes within one millisecond, and stays below LIFTED
 REGISTER_WRITES = (lwwregister.SET, RECORDS.assign, RECORDS.ensure)
-VERBS = (*REGISTER_WRITES, DELETE, pncounter.ADD, orset.ADD, orset.DISCARD, gset.ADD, ledger.POST, ledger.COUNT)
 CLAMPED_REVISION = -(2**62)
 
 
@@ -110,8 +109,9 @@ class DatedWrite:
         return sorted(self._dated.raised_ms)[-RAISED_MAX:]
 
     def run(self, operation: Operation, existing: Container[tuple[str, ...]]) -> bool:
-        """Run one of VERBS, and return False if it is superseded. Raises NotLoaded, and what the operation raises.
+        """Run an operation, and return False if it is superseded. Raises NotLoaded, and what the operation raises.
 
+        It sets a register, deletes, adds to a counter or set, discards from a set, or posts or counts in a ledger.
         `existing` are keys and fields that the sender's copy had, each as a key followed by field names.
         """
         verb, place, argument = operation

@@ -188,9 +188,6 @@ class EdgeEngine:
         self._at(now)
         self.uplinks.routes.names.update(name, addresses)
 
-    def set_address(self, address: str) -> None:
-        """Do nothing: no node dials an edge node."""
-
     # -- from any thread
     @property
     def state(self) -> str:

@@ -281,10 +281,6 @@ class WooCommerceStandIn(ProductActions):
         with self.lock:
             self._orders.restore(self._order(order_id))
 
-    def order_total(self, order: int) -> Decimal:
-        with self.lock:
-            return self._order(order).total
-
     def order_status(self, order: int) -> str:
         """One of "open", "shipped" and "cancelled".  An order that is still Processing is open."""
         with self.lock:

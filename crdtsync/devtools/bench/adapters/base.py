@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib.util
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from importlib import metadata
 from pathlib import Path
@@ -42,7 +42,7 @@ class Adapter:
         return metadata.version(cls.package)
 
     def background_work(self) -> dict[str, int]:
-        """See `SustainedWriteSystem`."""
+        """Return the `checkpoints` and `journal_bytes` written so far, or {} if the system has neither."""
         return {}
 
     def clock(self) -> float:
@@ -61,67 +61,6 @@ class Adapter:
 
     def close(self) -> None:
         """Release all resources, including child processes."""
-
-
-class CounterSystem(Protocol):
-    """A system with counters."""
-
-    def run_increments(self, rounds: int) -> int:
-        """Run `rounds` rounds of increments in the tightest possible loop. Return the number of increments."""
-
-    def total(self) -> int:
-        """Return the sum of the counters."""
-
-    def close(self) -> None: ...
-
-
-class ColumnSystem(Protocol):
-    """A system that increments and reads many counters per call."""
-
-    def column(self, keys: list[str]) -> object:
-        """Convert the keys of one call to the form that the system takes."""
-
-    def increment_column(self, column: object) -> None:
-        """Increment each counter of a column."""
-
-    def sum_column(self, column: object) -> int:
-        """Return the sum of a column's counters."""
-
-    def sum_scanned(self) -> int:
-        """Return the sum of all counters, read by an ordered scan."""
-
-    def close(self) -> None: ...
-
-
-class KeyValueSystem(Protocol):
-    """A system that stores many keys."""
-
-    def clock(self) -> float: ...
-
-    def put_all(self, keys: Sequence[str], value: str) -> None:
-        """Write every key, in this order."""
-
-    def make_durable(self) -> bool:
-        """Wait until all writes are on disk. Return False if the system cannot do that."""
-
-    def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """Return the values of these keys."""
-
-    def close(self) -> None: ...
-
-
-class SustainedWriteSystem(KeyValueSystem, Protocol):
-    """A system under sustained writes, which also reports its background work."""
-
-    at_once: int  # keys per `put_all`; with 1, the driver calls `put_record` instead
-
-    def settle(self) -> None: ...
-
-    def put_record(self, key: str, value: str) -> None:
-        """Write one key."""
-
-    def background_work(self) -> dict[str, int]:
-        """Return the `checkpoints` and `journal_bytes` written so far, or {} if the system has neither."""
 
 
 class Elements(Protocol):
@@ -165,29 +104,5 @@ class ReplicatedSystem(Protocol):
 
     def equal(self, replica: Any) -> bool:
         """Return whether a replica holds the same data as the primary."""
-
-    def close(self) -> None: ...
-
-
-class SelfDrivenSystem(Protocol):
-    """A system with its own load generator, which is faster than Python clients."""
-
-    def drive(self, clients: int, batch: int, seconds: float) -> tuple[int, float]:
-        """Run `clients` clients, each with `batch` acknowledged writes in flight. Return (writes, seconds)."""
-
-    def committed(self) -> int:
-        """Return the number of writes stored."""
-
-    def close(self) -> None: ...
-
-
-class SyncedWriteSystem(Protocol):
-    """A system that acknowledges writes once they are on disk."""
-
-    def committer(self, thread: int) -> Callable[[int], None]:
-        """Return a function for one thread that makes a given number of writes and waits until they are synced."""
-
-    def committed(self) -> int:
-        """Return the number of writes stored."""
 
     def close(self) -> None: ...
