@@ -11,9 +11,10 @@ from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.watch import READ_AHEAD, WatchState
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Change
+from crdtsync.support.iterators import AsyncClosingIterator
 
 
-class AsyncWatcher:
+class AsyncWatcher(AsyncClosingIterator[Change]):
     """An async iterator over changes, created by `watch`. It starts at `async with` or at the first `next`."""
 
     def __init__(
@@ -147,9 +148,6 @@ class AsyncWatcher:
             self._task.cancel()
             self._stop_reading()  # a task that is cancelled before it starts never runs its `finally`
 
-    def __aiter__(self) -> AsyncWatcher:
-        return self
-
     async def __anext__(self) -> Change:
         try:
             change = await self.next()
@@ -167,6 +165,3 @@ class AsyncWatcher:
             self.close()
             raise
         return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self.close()

@@ -18,6 +18,7 @@ from crdtsync.client.sync.connection import Connection, Responses
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.handles import Change
 from crdtsync.support.clock import monotonic
+from crdtsync.support.iterators import ClosingIterator
 from crdtsync.support.portable.waits import take, wait_until, waitable
 
 PUT_INTERVAL = 0.1  # seconds between checks whether the watcher was closed, while the thread is blocked
@@ -32,7 +33,7 @@ class Received:
         self.changes, self.token = changes, token
 
 
-class RemoteWatcher:
+class RemoteWatcher(ClosingIterator[Change]):
     """An iterator over changes, created by `watch`."""
 
     def __init__(
@@ -187,18 +188,3 @@ class RemoteWatcher:
         self._wake()
         if self._thread.is_alive() and threading.current_thread() is not self._thread:
             self._thread.join(waitable(self._conn.caller.config.attempt_timeout))
-
-    def __iter__(self) -> RemoteWatcher:
-        return self
-
-    def __next__(self) -> Change:
-        change = self.next()
-        if change is None:
-            raise StopIteration
-        return change
-
-    def __enter__(self) -> RemoteWatcher:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
