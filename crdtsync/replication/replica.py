@@ -3,13 +3,13 @@
 `Replica` wraps one store. Each protocol rule is one method, without links, timers or peers, so that tests can run it in
 lockstep with the executable model (tests/system/model). `engine.Engine` decides when to call what.
 
-    open_transfer  read the delta for a version vector from one consistent state, in chunks
+    answering      read the delta for a version vector from one consistent state, in chunks
     push           the same as a single chunk, for the vector that the peer is assumed to have
     receive        stage a chunk; on the last one, apply rows and version vector atomically or reject the delta
     hear           count a member's durable vector for GC, once this replica covers it
     collect        garbage-collect the tombstones that every member is known to have
 
-A bucket with quarantined rows is not replicated: `open_transfer`, `open_scan` and `push` return None for it, and
+A bucket with quarantined rows is not replicated: `answering`, `open_scan` and `push` return None for it, and
 `receive` rejects it.
 """
 
@@ -216,40 +216,28 @@ class Replica:
         """Return whether a bucket may be sent to peers, which needs a complete copy without quarantined rows."""
         return self.has_copy(bucket) and not self.store.buckets.damaged(bucket)
 
-    def open_transfer(
-        self, bucket: str, their_clock: Clock, transfer: int = 0, push: bool = False, bytes_max: int = 0
-    ) -> OutgoingDelta | None:
-        """Return the delta for `their_clock`, or None if it is too large (use a snapshot) or the bucket is corrupt.
-
-        A push must fit one chunk of `bytes_max` bytes, which defaults to `part_bytes`.
-        """
-        answer = self._read(bucket, their_clock, push, bytes_max)
-        return None if answer is None else self.outgoing(bucket, their_clock, transfer, push, answer)
-
-    def _read(self, bucket: str, their_clock: Clock, push: bool, bytes_max: int) -> Delta | None:
-        cap = bytes_max or (self.settings.part_bytes if push else self.settings.transfer_bytes_max)
-        part_bytes = self.settings.cluster.part_bytes_max if push else self.settings.part_bytes
-        if not self.serves(bucket):
-            return None
-        answer = self.store.deltas.read(bucket, their_clock, part_bytes, cap)
-        return None if answer is None or (push and len(answer.parts) > 1) else answer
-
     def answering(self, bucket: str, their_clock: Clock, bytes_max: int) -> Generator[None, None, Delta | None]:
-        """Read what `open_transfer` reads, in time slices so that pushes are not delayed. Exhaust or close it."""
+        """Read the delta for `their_clock`, in time slices so that pushes are not delayed. Exhaust or close it.
+
+        Returns None if the delta is too large (use a snapshot) or the bucket is corrupt.
+        """
         if not self.serves(bucket):
             return None
         return (yield from self.store.deltas.read_sliced(bucket, their_clock, self.settings.part_bytes, bytes_max))
 
-    def outgoing(self, bucket: str, their_clock: Clock, transfer: int, push: bool, answer: Delta) -> OutgoingDelta:
+    def outgoing(self, bucket: str, their_clock: Clock, transfer: int, answer: Delta) -> OutgoingDelta:
         """Wrap a delta that was read for `their_clock` as an outgoing transfer."""
-        first = self._part(bucket, transfer, push, dict(their_clock), answer.target)
-        leased = {"leased": not push and self.leases.limit(bucket, answer.synced) not in (None, answer.synced)}
+        first = self._part(bucket, transfer, False, dict(their_clock), answer.target)
+        leased = {"leased": self.leases.limit(bucket, answer.synced) not in (None, answer.synced)}
         return OutgoingDelta(first, answer.parts, self._final_fields(answer) | leased, self.settings)
 
     def push(self, bucket: str, believed: Clock, transfer: int = 0, bytes_max: int = 0) -> Part | None:
         """Return the delta for `believed` as a single chunk, or None if it is too large for a push."""
-        answer = self._read(bucket, believed, True, bytes_max)
-        if answer is None:
+        if not self.serves(bucket):
+            return None
+        cap = bytes_max or self.settings.part_bytes
+        answer = self.store.deltas.read(bucket, believed, self.settings.cluster.part_bytes_max, cap)
+        if answer is None or len(answer.parts) > 1:
             return None
         rows = answer.parts[0] if answer.parts else NO_ROWS
         if rows.size() > self.settings.cluster.part_bytes_max:

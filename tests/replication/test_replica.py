@@ -14,6 +14,7 @@ from crdtsync.replication import replica as verdicts
 from crdtsync.replication.replica import Incoming, Replica
 from crdtsync.storage.store import Store
 from tests.replication.cluster import BUCKET, row_key, shown
+from tests.replication.deltas import open_transfer
 from tests.storage.helpers import increment, reset, rows_of
 
 NEVER = 2**62
@@ -62,7 +63,7 @@ def two() -> Iterator[tuple[Machine, Machine]]:
 
 
 def pull(reader: Machine, server: Machine, rows_max: int = 0) -> str:
-    outgoing, staged = server.replica.open_transfer(BUCKET, reader.clock()), Incoming()
+    outgoing, staged = open_transfer(server.replica, BUCKET, reader.clock()), Incoming()
     assert outgoing is not None
     verdict = ""
     while not outgoing.done:
@@ -95,7 +96,7 @@ def test_pull_brings_rows_and_version_vector(two: tuple[Machine, Machine]) -> No
 def test_nothing_is_visible_before_the_last_chunk(two: tuple[Machine, Machine]) -> None:
     a, b = two
     a.add("1", "2", "3")
-    outgoing, staged = a.replica.open_transfer(BUCKET, {}), Incoming()
+    outgoing, staged = open_transfer(a.replica, BUCKET, {}), Incoming()
     assert outgoing is not None
     for _ in range(2):
         part = outgoing.next_part(rows_max=1)
@@ -158,7 +159,7 @@ def test_no_push_is_built_if_it_exceeds_one_chunk() -> None:
     a = Machine("a", 1, part_bytes=2048)
     a.add(*(f"{number}".ljust(100) for number in range(50)))
     assert a.replica.push(BUCKET, {}) is None
-    outgoing = a.replica.open_transfer(BUCKET, {})
+    outgoing = open_transfer(a.replica, BUCKET, {})
     assert outgoing is not None
     outgoing.next_part()
     assert not outgoing.done
@@ -272,7 +273,7 @@ def test_private_store_may_join_from_behind_the_gc_horizon() -> None:
     a, _, _ = collected()
     d = Machine("d", 4)
     d.add("mine")
-    outgoing, staged = a.replica.open_transfer(BUCKET, d.clock()), Incoming(joining=True)
+    outgoing, staged = open_transfer(a.replica, BUCKET, d.clock()), Incoming(joining=True)
     assert outgoing is not None
     assert d.replica.receive(outgoing.next_part(), staged) == verdicts.APPLIED
     assert d.live() == ["2", "mine"]
@@ -292,7 +293,7 @@ def scan_into(reader: Machine, server: Machine, stop_after: int = 0) -> Incoming
 
 def finish(reader: Machine, server: Machine, staged: Incoming) -> str:
     assert staged.scan_clock is not None
-    outgoing = server.replica.open_transfer(BUCKET, staged.scan_clock)
+    outgoing = open_transfer(server.replica, BUCKET, staged.scan_clock)
     assert outgoing is not None
     return reader.replica.receive(outgoing.next_part(), staged)
 
@@ -349,7 +350,7 @@ def test_reset_collected_during_a_snapshot_is_not_undone(two: tuple[Machine, Mac
     assert b.replica.collect(BUCKET, 0).rows == 1
 
     built = b.clock() | (staged.scan_clock or {})  # a wrong base, which skips the events already held here
-    outgoing = c.replica.open_transfer(BUCKET, built)
+    outgoing = open_transfer(c.replica, BUCKET, built)
     assert outgoing is not None
     assert b.replica.receive(outgoing.next_part(), staged) == verdicts.STALE_BASE
     assert finish(b, c, staged) == verdicts.APPLIED

@@ -24,6 +24,7 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import decode_row
 from tests.lengths import long_cases
 from tests.replication.cluster import BUCKET
+from tests.replication.deltas import open_transfer
 from tests.storage.helpers import NOW, batch, bucket_of, check_invariants, config, run_scenarios
 
 pytestmark = pytest.mark.long
@@ -143,7 +144,7 @@ class World:
             self.begin_resync(reader, through=server)
 
     def _by_delta(self, server: Machine, reader: Machine, staged: Incoming, base: Clock) -> str:
-        outgoing = server.replica.open_transfer(BUCKET, base)
+        outgoing = open_transfer(server.replica, BUCKET, base)
         verdict = verdicts.STAGED
         while outgoing is not None and verdict == verdicts.STAGED:
             verdict = reader.replica.receive(outgoing.next_part(), staged)
@@ -227,7 +228,7 @@ class World:
             store.repair.apply(BUCKET, keys, rows)
         if not machine.is_damaged():
             return True
-        outgoing = other.replica.open_transfer(BUCKET, machine.clock()) if other.serves() else None
+        outgoing = open_transfer(other.replica, BUCKET, machine.clock()) if other.serves() else None
         staged = Incoming()
         while outgoing is not None:
             part = outgoing.next_part()

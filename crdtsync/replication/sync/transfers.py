@@ -473,7 +473,7 @@ class Transfers:
                 served.reading = None
         source: OutgoingDelta | OutgoingSnapshot | None = None
         if reading.answer is not None:
-            source = replica.outgoing(served.bucket, reading.clock, served.transfer, False, reading.answer)
+            source = replica.outgoing(served.bucket, reading.clock, served.transfer, reading.answer)
         source = source or replica.open_changes(served.bucket, served.scan_clock, served.transfer)
         source = source or replica.open_scan(served.bucket, transfer=served.transfer, packed=served.packed)
         if source is None:

@@ -21,6 +21,7 @@ from crdtsync.rows import values
 from crdtsync.storage.cache import Cache
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import ROWS, physical
+from tests.replication.deltas import open_transfer
 
 from .lockstep_votes import LockstepVoting
 from .node import Node
@@ -203,7 +204,7 @@ class LockstepNode(LockstepVoting, Node):
 
     def open_transfer(self, base):
         transfer = super().open_transfer(base)
-        transfer.engine = self.replica.open_transfer(BUCKET, to_ids(base))
+        transfer.engine = open_transfer(self.replica, BUCKET, to_ids(base))
         self.assert_same("serves", transfer.engine is not None, True)
         return transfer
 
@@ -328,7 +329,7 @@ class LockstepNode(LockstepVoting, Node):
     def repair(self, server):
         keys = self.store.repair.damaged_keys(BUCKET)
         rows = server.store.repair.rows_at(BUCKET, keys)
-        part = server.replica.open_transfer(BUCKET, to_ids(self.clock)).next_part()
+        part = open_transfer(server.replica, BUCKET, to_ids(self.clock)).next_part()
         verdict = self.replica.receive_repair(keys, rows, part, Incoming())
         outcome = super().repair(server)
         self.assert_same("repair", OUTCOMES[verdict], outcome)
