@@ -12,7 +12,7 @@ import msgspec
 from benchmarks import publish
 from crdtsync import errors
 from crdtsync.config import Config
-from crdtsync.files.dump.formats import from_ndjson, to_ndjson
+from crdtsync.files.dump.formats import from_plain, to_ndjson
 from crdtsync.rows import jsonform
 
 ROOT = Path(__file__).parent.parent
@@ -106,7 +106,7 @@ def test_json_forms_of_the_data_format_are_read() -> None:
         assert jsonform.dumps(jsonform.loads(form)) == form.replace('": ', '":').replace(", ", ",")
     (lines,) = fenced(text, "json")
     for line in lines.splitlines():
-        assert to_ndjson(from_ndjson(line)) == line + "\n"
+        assert to_ndjson(from_plain(jsonform.parse(line))) == line + "\n"
 
 
 def test_project_reads_well_alone() -> None:

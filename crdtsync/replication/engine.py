@@ -295,11 +295,6 @@ class Engine:
         self.ctx.now = max(self.ctx.now, now)
         self.dialer.resolved(name, addresses)
 
-    def set_address(self, address: str) -> None:
-        """Set the address that peers dial, once the operating system has chosen the port."""
-        self.ctx.address = address
-        self.membership.advertise()
-
     # -- operations for the node
     @property
     def state(self) -> str:

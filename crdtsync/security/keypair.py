@@ -113,7 +113,7 @@ def _contexts(paths: Paths, texts: dict[str, bytes]) -> tuple[ssl.SSLContext, ss
     _check_algorithms(paths, texts)
     contexts = (client_context(None, False), client_context(ca, True), server_context(ca, True, NO_CHECK_TIME))
     for context in contexts:
-        _load_key_pair(context, paths, texts)
+        _load_key_pair(context, paths)
     return contexts
 
 
@@ -151,7 +151,7 @@ def _certificates(setting: str, path: str, text: bytes) -> str:
     return plain
 
 
-def _load_key_pair(context: ssl.SSLContext, paths: Paths, texts: dict[str, bytes]) -> None:
+def _load_key_pair(context: ssl.SSLContext, paths: Paths) -> None:
     try:
         context.load_cert_chain(paths.tls_cert, paths.tls_key, password=_no_password)
     except _Encrypted:
@@ -204,7 +204,7 @@ def _chain_dates(
     def are_enough(count: int) -> bool:
         """Return whether the `count` CAs that expire last suffice to verify the certificate."""
         context = server_context(b"".join(der for _, der in authorities[:count]), True, NO_CHECK_TIME)
-        _load_key_pair(context, paths, texts)
+        _load_key_pair(context, paths)
         try:
             handshake(dialling, context)
         except ssl.SSLError:

@@ -255,7 +255,7 @@ class Interceptor:
         trailer = ((TRAILER, message.SerializeToString()),)
         await context.abort(status_of(error), details(message), trailer)
 
-    def record_error(self, error: BaseException, token: str = "") -> Any:
+    def record_error(self, error: BaseException) -> Any:
         """Count and log the error of a call or batch, and return its Error message."""
         if isinstance(error, CrdtsyncError):
             self._local.refused(error)
@@ -264,7 +264,7 @@ class Interceptor:
         else:
             self._local.store.counters["internal_error"] += 1
             log.error("a bug in crdtsync: a call raised an unexpected exception", exc_info=error)
-        message = make_error(error, token or getattr(error, "token", ""))
+        message = make_error(error, getattr(error, "token", ""))
         if isinstance(error, BucketNotHeld):
             message.holders.extend(self._endpoints(error.holders[:HOLDERS_MAX]))
         return message

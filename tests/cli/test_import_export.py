@@ -31,10 +31,11 @@ from crdtsync.errors import FileInUse, FileThere, InvalidValue, Unavailable
 from crdtsync.files import text as text_module
 from crdtsync.files.dump.checkpoint import ExportPosition, ImportPosition, exclusive_use, save
 from crdtsync.files.dump.export_file import partial_of, resume_export, write_export
-from crdtsync.files.dump.formats import Line, from_cell, from_ndjson, to_cell, to_csv, to_ndjson
+from crdtsync.files.dump.formats import Line, from_cell, from_plain, to_cell, to_csv, to_ndjson
 from crdtsync.files.dump.importer import BATCH_BYTES, BATCH_OBJECTS, Importer, batches, pieces
 from crdtsync.files.dump.source import Options, Source
 from crdtsync.files.table import Mark
+from crdtsync.rows import jsonform
 from tests.cli.conftest import Run
 from tests.cli.running import PATIENCE, Process, command, environment
 from tests.system.integration.waiting import until
@@ -131,7 +132,7 @@ def test_field_with_two_types_exports_both_and_imports_one(run: Run, tmp_path: P
     assert done.code == 0 and "holds another type: 2, the first on line 2." in done.err
     assert json.loads(run("get", "m", "--type", "map", "-o", "json").out)["value"] == dict.fromkeys("xyz", True)
     with pytest.raises(InvalidValue, match="a flag and a lwwregister"):
-        to_csv(from_ndjson(file.read_text().splitlines()[1]))
+        to_csv(from_plain(jsonform.parse(file.read_text().splitlines()[1])))
 
 
 @pytest.mark.long
@@ -751,4 +752,4 @@ def test_lines_record_their_number_and_end_offset() -> None:
     lines = list(source_of(raw).lines())
     assert [line.object for line in lines] == [one, one]
     assert [(line.number, line.end) for line in lines] == [(3, (len(raw) + 22) // 2), (5, len(raw))]
-    assert from_ndjson(to_ndjson(one)) == one
+    assert from_plain(jsonform.parse(to_ndjson(one))) == one

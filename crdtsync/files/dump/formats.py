@@ -53,11 +53,6 @@ def to_ndjson(one: Object) -> str:
     return json.dumps(plain, ensure_ascii=False, allow_nan=False, separators=(",", ":")) + "\n"
 
 
-def from_ndjson(text: str) -> Object:
-    """Decode one line. Raises InvalidValue."""
-    return from_plain(jsonform.parse(text) if text.lstrip().startswith("{") else {})
-
-
 def from_plain(plain: dict[str, Any]) -> Object:
     """Decode one parsed line. Raises InvalidValue."""
     if not {"key", "type", "value"} <= plain.keys():
