@@ -25,7 +25,7 @@ STAMP_FLOOR_LAST = STAMP_LAST - STAMP_ROOM
 # The counter of a lifted stamp has this bit, and the age of the write in the other 15, as a float of milliseconds.
 LIFTED = 0x8000
 AGE_BITS, AGE_MAX = 10, 0x7FFF  # the mantissa, and the greatest encoded age: about 70 years
-NOTICEABLE_MS = 60_000  # a smaller jump of the wall clock cannot be told from a pause between two readings
+NOTICEABLE_MS = 60_000  # a smaller jump of the wall clock looks like a pause between two readings
 
 
 def stamp_of_ms(ms: int) -> int:

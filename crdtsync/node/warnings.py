@@ -48,7 +48,7 @@ def node_warnings(
 
 
 def of_dropped_ends(node: str, files: list[str]) -> list[NodeWarning]:
-    """Return a warning if the node has set aside a corrupt end of its write-ahead log."""
+    """Return a warning if the node has saved a corrupt end of its write-ahead log."""
     text = f"The end of the write-ahead log of {node} was corrupt, so its last writes before a crash may be lost."
     names = ", ".join(f"journal/{name}" for name in files)
     remedy = f"Check the disk and those writes. Then delete {names}, which has their bytes, from the node's directory."
