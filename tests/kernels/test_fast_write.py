@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from crdtsync import kernels
+from tests.platforms.marks import needs
 
 
 @pytest.fixture
@@ -106,6 +107,7 @@ def test_a_condition_releases_and_restores_a_recursive_lock(lock: Any) -> None:
     assert not lock._is_owned() and on_other_thread(lambda: (lock.acquire(False), lock.release())) == (True, None)
 
 
+@needs("signals")
 def test_an_os_signal_interrupts_acquire(lock: Any) -> None:
     class Interrupted(Exception):
         pass
@@ -137,6 +139,7 @@ def test_an_os_signal_interrupts_acquire(lock: Any) -> None:
     lock.release()
 
 
+@needs("signals")
 def test_an_interrupted_condition_wait_reacquires_the_lock(lock: Any) -> None:
     class Interrupted(Exception):
         pass

@@ -106,6 +106,7 @@ def write_until_interrupted(store: Store, beside: Callable[[Callable[[], None]],
     thread.join()
 
 
+@needs("signals")
 def test_interrupt_on_the_fast_path_is_raised_after_the_sync(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
@@ -127,6 +128,7 @@ def test_interrupt_on_the_fast_path_is_raised_after_the_sync(tmp_path: Path) -> 
     store.close()
 
 
+@needs("signals")
 def test_waiters_are_woken_when_a_sync_is_interrupted(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
