@@ -11,6 +11,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, system, until
+from tests.hub.idleness import settle
 
 FLOW, BUSY = "out.item", Result("retry", "Busy.", retry_after=1)
 
@@ -24,7 +25,7 @@ def refuse_negative(data, record):
 def start(hub, keys="", direction="out"):
     keys = f'backoff = "5ms"\nverify = false\n{keys}'
     running = ready(hub("[entities.item]" + system("out") + flow("out", direction, keys)))
-    clock.sleep(0.1)
+    settle(running)
     return running
 
 
@@ -114,7 +115,7 @@ def test_a_target_can_tell_each_request_from_a_repeat(hub, systems):
     running, out = start(hub), systems["out"]
     running.node.map("item:K")["x"] = 1
     for _ in range(2):
-        clock.sleep(0.3)
+        settle(running)
         actions.deliver_again(running.pipeline.state, FLOW, ["K"])
     until(lambda: len(out.writes) == 3)
     assert all(one.version < other.version and one.id != other.id for one, other in itertools.pairwise(out.writes))
@@ -148,7 +149,7 @@ def test_a_record_that_cannot_be_shaped_is_not_sent_and_takes_no_others_result(h
 def test_a_dry_run_sends_nothing_and_leaves_all_to_the_real_one(hub, systems):
     running = start(hub, 'dry_run = true\nmap = { x = "x" }')
     running.node.map("item:K")["x"] = 1
-    clock.sleep(0.3)
+    settle(running)
     running.stop()
     assert not systems["out"].writes
     start(hub, 'map = { x = "x" }')

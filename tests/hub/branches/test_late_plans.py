@@ -10,6 +10,7 @@ from crdtsync.hub.store.logs.boundaries import OPEN, OPEN_SECONDS
 from tests.hub.branches.chain import TABLES
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 
 pytestmark = pytest.mark.long
 
@@ -100,7 +101,7 @@ def test_a_dead_letter_that_is_tried_again_brings_no_later_sale(shops, before_wr
     shops.run("office", "update products set name = 'Mate' where id = 2")
     shops.agree()
     shops.run("office", "update products set name = 'Mate' where id = 0")
-    clock.sleep(2)
+    settle(*shops.hubs.values())
 
     def free_name_and_sell():
         shops.run("leeds", "update products set name = 'Tea' where id = 2")
@@ -120,7 +121,7 @@ def test_the_parent_of_a_refused_row_brings_no_later_sale(chain, monkeypatch, be
     shops.run("leeds", "create unique index codes on labels (code)")
     left = before_writes("leeds", lambda: shops.check_out("office"))
     shops.run("office", "insert into labels values (1, 0, 'A'), (2, 0, 'A')")
-    clock.sleep(3)
+    settle(*shops.hubs.values())
     shops.run("office", "delete from labels where id = 2")
     shops.assert_right()
     assert not left

@@ -13,6 +13,7 @@ from crdtsync.hub.tasks import budget
 from tests.hub.branches.chain import OPENING, TABLES
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 
 pytestmark = pytest.mark.long
 
@@ -103,7 +104,7 @@ def test_a_row_that_the_hub_has_deleted_since_it_was_read_is_no_drift(chain, mon
     monkeypatch.setattr(DeliveryLoop, "_confirm", confirm_and_judge)
     monkeypatch.setattr(SourcePass, "_judge", judge_before_the_echo)
     shops.run("office", CHANGES["delete"])
-    clock.sleep(1)
+    settle(*shops.hubs.values())
     assert verified(shops) == ("verified", 0) and passes
     shops.agree()
 

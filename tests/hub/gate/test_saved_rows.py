@@ -7,6 +7,7 @@ from crdtsync.hub.operations.selection import Selection
 from tests.hub.clock import clock
 from tests.hub.gate.site import insert, items
 from tests.hub.gate.test_deletions import KINDS, TWO_WAY
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.databases import has
 
 
@@ -31,10 +32,10 @@ def test_a_joining_row_is_saved_if_it_loses_a_value_that_nobody_has_edited(site,
     site.entity = "ask_above = false"
     site.start(directions=TWO_WAY)
     clock.stall("scan/shop")  # so that one write carries both the first values and the edit
-    clock.sleep(2)
+    settle(site.running)
     if edit:
         site.erp.run(f"UPDATE item SET {edit}")
-        clock.sleep(1)
+        settle(site.running)
     clock.stall()
     site.await_equal()
     assert items(site.shop) == [(1, "Lamp", 2 if edit else 1)]
@@ -55,10 +56,10 @@ def test_a_row_that_the_target_has_added_under_a_new_records_key_is_saved(site, 
     site = site().filled(1, shop='existing = "overwrite"')
     clock.stall(*(name for name in site.running.workers() if name.startswith("out/")))
     insert(site.shop, [2], "Own"), insert(site.erp, [2])
-    clock.sleep(1)
+    settle(site.running)
     if is_edited:
         site.erp.run("UPDATE item SET name = 'Edited' WHERE id = 2")
-        clock.sleep(1)
+        settle(site.running)
     clock.stall()
     site.await_equal()
     assert saved(site) == [("2", "first copy")]

@@ -11,6 +11,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.databases import SQLite, status_of
 from tests.hub.whole_databases.sites import has
 
@@ -78,7 +79,7 @@ def pair(tmp_path, hub):
 def test_two_new_invoices_with_one_number_wait_for_a_person_and_so_do_their_equal_lines(pair):
     pair.create(INVOICES, LINES)
     pair.start(text := pair.file(invoices="", lines=""))
-    clock.sleep(2)
+    settle(pair.running)
     pair.stop()
     for each, customer in zip(pair.both, ("bakery", "garage"), strict=True):
         clock.sleep(1)

@@ -4,6 +4,7 @@ import pytest
 
 from crdtsync.hub.operations import actions
 from tests.hub.clock import clock
+from tests.hub.idleness import settle
 from tests.hub.lost_updates.sites import SUM, Sites
 
 SKIPPING = {  # the entity's and the flows' keys under which `sold = 'n/a'` keeps a row's events out
@@ -19,7 +20,7 @@ def test_sales_count_once_after_events_of_the_row_were_skipped(tmp_path, hub, re
     sites.sql("b", "update stock set sold = 'n/a'")
     for _ in range(2):
         sites.sell(a=10, b=1)
-        clock.sleep(1)
+        settle(sites.running)
     sites.sql(corrector, "update stock set sold = 1")
     sites.reach(78)
 
@@ -30,9 +31,9 @@ def test_a_deletion_that_is_not_passed_on_leaves_the_total_alone(tmp_path, hub, 
     sites.sell(a=1, b=2)
     sites.reach(97)
     sites.sql(site, "delete from stock")
-    clock.sleep(1)
+    settle(sites.running)
     sites.sell(a=1, b=1)
-    clock.sleep(2)
+    settle(sites.running)
     assert sites.values() == [96]
 
 

@@ -9,6 +9,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations import actions
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 from tests.hub.privacy.shop import KEY
 
 ENTITIES = """
@@ -52,16 +53,16 @@ def test_a_stream_sends_one_deletion_without_values_and_the_record_again_later(h
 
     crm.down = True
     erp.put("ada", "person", email="new@example.com")
-    clock.sleep(0.3)
+    settle(running)
     erp.put("ada", "person", agreed="analytics")
     erp.put("ada", "person", email="newer@example.com")
     erp.delete("bob-1", "order")
-    clock.sleep(0.3)
+    settle(running)
     crm.down = False
     holds(crm)
     for name in running.pipeline.routes:
         actions.deliver_again(running.pipeline.state, name, ["ada", "bob", "ada-1"])
-    clock.sleep(0.5)
+    settle(running)
     sent = sorted((each.key, each.deleted, each.erase, each.data, each.transition.before) for each in crm.writes)
     assert sent == [("ada", True, False, {}, {}), ("ada-1", True, False, {}, {})]
 
@@ -165,7 +166,7 @@ def test_lost_answers_and_restarts_neither_leak_nor_harm_the_source(hub, systems
         if erp.get(row.get("person", key), "agreed", "person")
     }
     until(lambda: crm.records == allowed)
-    clock.sleep(0.5)
+    settle(running)
     assert not erp.writes
     assert crm.records == allowed and not any("never" in str(event.data) for event in crm.log)
 

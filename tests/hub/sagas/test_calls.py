@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.stages.sagas.bodies import canonical
-from tests.hub.clock import clock
+from tests.hub.idleness import settle
 from tests.hub.sagas.site import SAGA, step
 
 KEY = "../a b?x=1&y={call}#\r\nHost: é"
@@ -21,7 +21,7 @@ def test_a_records_text_stays_text_and_no_token_is_kept(site, services, caplog):
     # The service quotes the request in its refusal.
     values = {"status": "placed", "note": NOTE, "a": "the token of shipping"}
     site.node.map(f"orders:{KEY}").update(values)
-    clock.sleep(1)
+    settle(site.hub)
     reason = site.reaches(KEY, "compensated")["reason"]
 
     quoted = quote(KEY, safe="")

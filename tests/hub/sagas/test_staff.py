@@ -10,6 +10,7 @@ from crdtsync.hub.stages.sagas import pruning
 from crdtsync.hub.stages.sagas.storage import SagaRows
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.leaving.removing import removal, remove
 from tests.hub.sagas.services import LOSE
 from tests.hub.sagas.site import CHECKOUT, COMPENSATED, COMPLETED, PAY, RESERVE, SAGA, SHIP, step
@@ -149,7 +150,7 @@ def test_the_saga_of_a_deleted_order_is_pruned_and_does_not_start_again(site, se
     for id in (1, 2):
         site.reaches(id, "completed")
     site.erp.run("DELETE FROM orders WHERE id = 1")
-    clock.sleep(2)
+    settle(site.hub)
     site.start()
     assert site.counts() == {"completed": 2}
     clock.sleep(40)
@@ -218,7 +219,7 @@ def test_a_new_order_starts_while_the_old_ones_are_being_found(site, services):
     site.reload(CHECKOUT.replace("status == 'placed'", "cents > `0`"))
     site.edit(1, "cents = 1")
     site.place(2)
-    clock.sleep(2)
+    settle(site.hub)
     clock.stall()
     site.reaches(2, "completed")
     assert (set(services.payments.done), site.saga(1)["state"]) == ({"2"}, "held")
@@ -236,9 +237,9 @@ def test_old_orders_that_a_program_has_written_are_not_charged(site, services, h
     clock.stall("saga/checkout")
     site.start(CHECKOUT.replace('"orders"', '"cart"'))
     site.node.map("cart:2").update({"cents": 1})
-    clock.sleep(2)
+    settle(site.hub)
     clock.stall()
-    clock.sleep(2)
+    settle(site.hub)
     site.node.map("cart:1").update({"cents": 1})
     site.node.map("cart:3").update({"status": "placed"})
     site.reaches(3, "completed")
@@ -252,7 +253,7 @@ def test_a_misspelt_name_in_where_is_a_warning_until_it_is_corrected(site, servi
     site.start(CHECKOUT.replace("status ==", "stauts =="))
     assert site.status()["warnings"] == []
     site.erp.run("INSERT INTO orders VALUES (1, 'placed', 500, NULL)")
-    clock.sleep(2)
+    settle(site.hub)
     site.start(CHECKOUT.replace("status ==", "stauts =="))
     assert ["uses `stauts`, which no record of orders" in text for text in site.status()["warnings"]] == [True]
     site.reload(CHECKOUT.replace("'placed'", "'placed' && !email"))
@@ -286,7 +287,7 @@ def test_a_replay_confirms_a_name_that_the_records_only_lack_so_far(site, servic
 def test_a_wider_where_starts_no_old_order_and_misses_no_new_one(site, services):
     site.start()
     site.place(1, status="confirmed")
-    clock.sleep(2)
+    settle(site.hub)
     site.hub.stop()
     site.place(2)
     clock.sleep(2)

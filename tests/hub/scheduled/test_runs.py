@@ -14,6 +14,7 @@ from crdtsync.hub.store import state
 from tests.hub import fakes
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, system, until
+from tests.hub.idleness import settle
 
 pytestmark = pytest.mark.long
 
@@ -152,7 +153,7 @@ def test_a_run_that_is_killed_goes_on(site, systems):
 def test_a_failed_run_is_shown_and_tried_until_it_is_complete(site, systems, text, direction, source, target, failing):
     site = site(text, direction)
     systems[source].put("a", n=1)
-    clock.sleep(0.5)
+    settle(site.hub)
     systems[failing].down = True
     site.restart_at(site.next_run())
     site.await_state("failed")
@@ -249,7 +250,7 @@ def test_a_two_way_run_reads_before_it_writes(site, systems):
     assert systems["api"].get("a", "n") == 1
     systems["erp"].put("a", n=2)
     systems["erp"].put("b", n=2)
-    clock.sleep(2)
+    settle(site.hub)
     systems["api"].put("a", n=3)
     systems["api"].writes.clear()
     assert not systems["api"].get("b")
@@ -282,7 +283,7 @@ def test_a_database_gets_parents_and_children_in_one_run(site, tmp_path):
     sql("erp.db", "DELETE FROM lines WHERE id = 1")
     sql("erp.db", "DELETE FROM orders WHERE id = 1")
     sql("erp.db", "UPDATE lines SET id = 7 WHERE id = 2")
-    clock.sleep(2)
+    settle(site.hub)
     site.store.rows.put(state.VERIFY_REQUESTS + "copy.line.lines", "asked")
     clock.sleep(2)
     assert sql("copy.db", "SELECT * FROM lines") == [(1, 1), (2, 2)]

@@ -9,6 +9,7 @@ from crdtsync.hub.operations.status import status
 from crdtsync.hub.stages.outbound import screened_dues as dues
 from tests.hub.clock import clock
 from tests.hub.helpers import system
+from tests.hub.idleness import settle
 from tests.hub.privacy.shop import Shop
 from tests.hub.warehouse.lakes import Lake
 from tests.hub.whole_databases.databases import SQLite
@@ -52,7 +53,7 @@ class Nightly(Shop):
 
     def change(self, *statements):
         self.erp.run(*statements)
-        clock.sleep(2)
+        settle(self.running)
 
     def run_next(self):
         due = datetime.fromisoformat(self.schedules()[0]["next_run"]).timestamp()

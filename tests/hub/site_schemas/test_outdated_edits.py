@@ -8,6 +8,7 @@ from crdtsync.hub.rules.migrations.column_notes import LISTED, NOTES
 from crdtsync.hub.stages.outbound import outdated_edits
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.site_schemas.absences import DIRECT, OWN_NODE, STOPPED_HUB, listed, open_business, store_of
 from tests.hub.site_schemas.test_files import rebuilt
 
@@ -91,7 +92,7 @@ def test_the_edits_of_a_dropped_table_are_listed(request, kind, layout):
         "DELETE FROM goods WHERE code = 'oil'",
     )
     office.run("UPDATE goods SET title = 'Jelly' WHERE code = 'jam'", "DELETE FROM goods WHERE code = 'pie'")
-    clock.sleep(2)
+    settle(*sites.running.values())
     office.run("DROP TABLE goods")
     clock.sleep(15)
     sites.return_again()
@@ -112,7 +113,7 @@ def test_a_branch_that_has_run_while_it_was_cut_off_lists_only_the_edits_that_ha
     sites.leave(branch, is_running=True)
     branch.run("UPDATE items SET size = '15' WHERE name = 'tea'", NEW_ROW, "INSERT INTO tags VALUES (1, 'hot')")
     office.run("UPDATE items SET price = 10 WHERE name = 'jam'", "DELETE FROM items WHERE name = 'pie'")
-    clock.sleep(2)
+    settle(*sites.running.values())
     office.run("DROP TABLE tags", "DROP TABLE items")
     clock.sleep(20)
     sites.come_back(branch)
@@ -141,7 +142,7 @@ def test_each_edit_is_carried_over_or_listed(request, kind, layout):
         "UPDATE goods SET price = 2.75 WHERE code = 'tea'",
         "INSERT INTO goods VALUES ('ale', 5.50, 'Ale')",
     )
-    clock.sleep(1)
+    settle(*sites.running.values())
     office.run(*MIGRATIONS[kind])
     clock.sleep(8)
     branch.run("UPDATE goods SET price = 4, title = 'Gel' WHERE code = 'jam'")

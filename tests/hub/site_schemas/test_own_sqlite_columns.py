@@ -3,6 +3,7 @@
 import pytest
 
 from tests.hub.clock import clock
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.test_migrations import rebuild
 
 pytestmark = pytest.mark.long
@@ -27,12 +28,12 @@ def test_its_values_beat_the_default_of_the_database_that_migrated_first(sites, 
     sites.come_to_rest()
     early.run("INSERT INTO sale VALUES ('early, before')")
     late.run("INSERT INTO sale VALUES ('late, before')")
-    clock.sleep(2)
+    settle(*sites.running.values())
     early.run(MIGRATION)
     clock.sleep(10)
     early.run("INSERT INTO sale (name) VALUES ('early, between')", "INSERT INTO sale VALUES ('web', 'web')")
     late.run("INSERT INTO sale VALUES ('late, between')")
-    clock.sleep(2)
+    settle(*sites.running.values())
     LATER_MIGRATIONS[way](late)
     late.run("UPDATE sale SET channel = 'till' WHERE name <> 'web'")
     late.run("INSERT INTO sale VALUES ('late, after', 'till'), ('null', NULL), ('shop', 'shop')")

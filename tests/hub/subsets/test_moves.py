@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.subsets.chain import ANN, BOB, edit, holds, id_of, names_in, new_customer, new_line, new_sale
 from tests.hub.whole_databases.sites import has
@@ -53,8 +52,7 @@ def test_edits_just_before_the_removal_count_and_leave_no_half_sale(chain, kinds
 def test_a_row_that_is_entered_outside_the_subset_leaves_although_nothing_else_happens(chain):
     office, leeds, _ = chain.open()
     leeds.run(new_customer("cy", 2))
-    clock.sleep(3)  # verification would find it later
-    assert "cy" in names_in(office) and "cy" not in names_in(leeds)
+    until(lambda: "cy" in names_in(office) and "cy" not in names_in(leeds), 3)  # verification would find it later
 
 
 @long

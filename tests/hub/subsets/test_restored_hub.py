@@ -9,6 +9,7 @@ from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.subsets.chain import ANN, BOB, Chain, edit, holds, new_customer, new_sale
 from tests.hub.subsets.test_moves import CARDS
 from tests.hub.whole_databases.sites import has
@@ -113,9 +114,9 @@ def test_a_return_to_the_key_of_a_quarantined_row_is_a_dead_letter(chain, cluste
         leeds.run("DELETE FROM card")
     else:
         letters.replay(chain.store, ids("event")[-1:], wait=0)
-    clock.sleep(2)
+    settle(chain.running)
     letters.replay(chain.store, ids("delivery"), wait=0)
-    clock.sleep(5)
+    settle(chain.running)
     assert not ids("delivery")
     for each in office, leeds:
         has(each, "SELECT * FROM card", [("c", 7, 1)])

@@ -6,6 +6,7 @@ from crdtsync.hub.operations import letters, views
 from crdtsync.hub.operations.verify import verify
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.subsets.test_moves import CARDS
 from tests.hub.subsets.test_restored_hub import open_with_removed_card
 from tests.hub.whole_databases.sites import has
@@ -60,11 +61,11 @@ def test_a_row_whose_letter_was_dropped_neither_replaces_the_record_nor_blocks_i
 
 def test_a_row_that_is_read_during_the_return_adds_nothing_to_a_counter(chain):
     office, leeds = open_with_removed_card(chain)
-    clock.sleep(2)
+    settle(chain.running)
     clock.stall("stream/leeds")
     leeds.run("INSERT INTO card VALUES ('c', 8, 1)")
     office.run("UPDATE card SET branch_id = 1")
-    clock.sleep(1)
+    clock.sleep(1)  # the hub repeats the refused write meanwhile, so it never gets idle
     clock.stall()
     clock.sleep(5)
     assert office.run(ROWS) == [("c", 7, 1)]

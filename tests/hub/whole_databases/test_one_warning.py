@@ -7,6 +7,7 @@ from crdtsync.hub.operations import actions, verify
 from crdtsync.hub.runtime import pulses
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.databases import has, status_of
 
 CUSTOMERS = "CREATE TABLE customers (code text PRIMARY KEY, email text, name text)"
@@ -85,7 +86,7 @@ def test_no_warning_outlasts_an_outage(database, connect):
     office.run(*(f"CREATE TABLE {table} (n int PRIMARY KEY)" for table in "abc"))
     running = started(connect, office, branch, options=["--two-way"])
     actions.pause(running.pipeline.state, "branch")
-    clock.sleep(1)
+    settle(running)
     office.run(*(f"INSERT INTO {table} VALUES {', '.join(f'({n})' for n in range(20))}" for table in "abc"))
     clock.sleep(30)
     actions.resume(running.pipeline.state, "branch")

@@ -59,8 +59,7 @@ def test_all_tables_are_counted_together_until_the_copy_ends(database, connect, 
     assert (
         caplog.text.count("all 1,200 rows read from main") == caplog.text.count("1,200 rows written to branch\n") == 1
     )
-    clock.sleep(2)
-    assert not rows(running, state.PROGRESS)
+    until(lambda: not rows(running, state.PROGRESS), 2)
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ import pytest
 from crdtsync.hub.connectors.sqlite import housekeeping
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
 
 __all__ = ["site"]
@@ -58,7 +59,7 @@ def test_a_slow_transaction_is_no_quiet_moment(site, application):
 
 def test_the_hub_restarts_during_a_transaction(site, application):
     save(application)
-    clock.sleep(1)
+    settle(site.running)
     application.execute("BEGIN IMMEDIATE")  # the hub does not even ask for the lock
     site.start()
     site.becomes_healthy()
