@@ -16,6 +16,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import trends as stored
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, system, until
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.databases import has
 
 FILE = system("erp") + system("cache") + flow("erp", "in") + flow("cache", "out")
@@ -58,7 +59,7 @@ def test_it_has_volume_latency_and_empty_values_also_after_a_restart(hub, system
 def test_the_highest_lag_of_a_step_stays(hub, systems):
     running = ready(hub(ENTITY.format("") + FILE))
     actions.pause(running.pipeline.state, "cache")
-    clock.sleep(1)
+    settle(running)
     for key in "ABC":
         systems["erp"].put(key, name="Kettle")
     clock.sleep(3)

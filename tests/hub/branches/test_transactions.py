@@ -11,6 +11,7 @@ from crdtsync.hub.store.logs.boundaries import OPEN_UNMERGED
 from tests.hub.branches.chain import OPENING
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.lengths import first_few
 
 
@@ -50,7 +51,7 @@ def test_a_branch_gets_whole_checkouts_while_its_own_sales_are_not_merged(chain)
     shops = chain("leeds")
     clock.stall("links/all")
     shops.check_out("leeds")
-    clock.sleep(1)
+    settle(*shops.hubs.values())
     order = shops.check_out("office")
     until(lambda: shops.has("leeds", order))
     assert shops.stock_at("leeds") == OPENING - 2
@@ -154,8 +155,8 @@ def test_ordinary_changes_expand_no_record_at_any_site(chain, monkeypatch, stock
     monkeypatch.setattr(EntityWork, "record", lambda self, key: expanded.append(key) or expand(self, key))
     for site, other in ("office", "leeds"), ("leeds", "york"), ("york", "office"):
         order = shops.check_out(site, [0, 0, 1])
-        clock.sleep(1)
+        settle(*shops.hubs.values())
         shops.run(other, f"update orders set state = 'paid' where id = '{order}'")
-        clock.sleep(1)
+        settle(*shops.hubs.values())
     assert expanded == []
     shops.assert_right()

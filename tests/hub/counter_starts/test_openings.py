@@ -19,6 +19,7 @@ from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.counter_starts.sites import all_have, sell
 from tests.hub.helpers import flow, rows, until
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.databases import has, init, status_of
 from tests.lengths import first_few
 
@@ -164,7 +165,7 @@ def test_choosing_one_of_two_old_rows_keeps_the_sales_of_both(sites):
     sites.start()
     (question,) = sites.questions()
     sell(east, 1, 1), sell(west, 1, 2)
-    clock.sleep(2)
+    settle(sites.running)
     sites.answer(question, side="west")
     has(east, "SELECT name FROM stock WHERE id = 1", [("other",)])
     all_have([east, west], [97, 100, 100])
@@ -363,7 +364,7 @@ def test_a_first_copy_into_an_empty_database_is_compiled(sites, monkeypatch, kin
     sites.init(sites.stocked(kind, rows=50), west := sites.empty(kind, "west"))
     sites.start()
     all_have([west], [100] * 50)
-    clock.sleep(1)
+    settle(sites.running)
     assert not staged
 
 
