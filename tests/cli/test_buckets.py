@@ -20,8 +20,8 @@ from crdtsync.web.metrics import samples
 from crdtsync.web.metrics.collector import NodeCollector
 from tests.access.conftest import Secured
 from tests.cli.running import Done, call
-from tests.client.conftest import until
 from tests.client.split import Split
+from tests.system.integration.waiting import until
 from tests.web.serving import served
 
 HUB = """
@@ -98,7 +98,7 @@ def test_digest_compares_a_bucket_only_between_its_holders(split: Split) -> None
     split["a"].bucket("catalog").gcounter("n").increment()
     assert call("digest", *nodes).code == 1
     split.heal()
-    until(lambda: call("digest", *nodes).code == 0, "equal digests")
+    until(lambda: call("digest", *nodes).code == 0, what="equal digests")
 
 
 def test_export_and_import_go_to_the_holders(split: Split, tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from crdtsync.cli.status_report import lines
 from crdtsync.errors import BucketNotHeld, CertificateError, JoinError, Offline, WaitTimeout
 from crdtsync.web.metrics.collector import NodeCollector
 from tests.cli.running import call
-from tests.client.conftest import until
+from tests.system.integration.waiting import until
 
 ROLES = {"till": {"read": ["catalog"], "write": ["store-{name}"]}}
 QUICK: dict[str, Any] = {"heartbeat_interval": 0.1, "collect_interval": 0.05}
@@ -62,7 +62,7 @@ def metric(node: crdtsync.Node, name: str) -> dict[tuple[str, ...], float]:
 
 @pytest.mark.long
 def test_it_is_not_shown_as_a_member_and_its_spare_server_not_as_down(shop: Shop) -> None:
-    until(lambda: len(shop.till.members()) == 2, "the till knows both servers")
+    until(lambda: len(shop.till.members()) == 2, what="the till knows both servers")
     report = call("status", *shop.flags).out
     rows = [line.split() for line in report.splitlines()]
     assert "17 (edge node)" in report and "this node" not in report
@@ -78,7 +78,7 @@ def test_metrics_follow_it_offline(pki: Path) -> None:
         with crdtsync.open(None, role="edge", join=server.address, close_timeout=0.1, **settings(pki, "17")) as till:
             server.close()
             till.bucket("store-17").gcounter("n").increment()
-            until(lambda: metric(till, "crdtsync_edge_online") == {(): 0.0}, "the till is offline")
+            until(lambda: metric(till, "crdtsync_edge_online") == {(): 0.0}, what="the till is offline")
             assert metric(till, "crdtsync_edge_pending_changes") == {(): 1.0}
             assert list(metric(till, "crdtsync_edge_staleness_seconds")) == [("store-17",)]
 
@@ -101,7 +101,7 @@ def test_a_pattern_wider_than_the_role_is_not_loading_and_one_outside_it_is_repo
 def test_a_server_names_the_edge_node_for_which_it_keeps_tombstones(shop: Shop) -> None:
     shop.till.close()
     shop.server.bucket("catalog").delete("tea")
-    until(lambda: "edge node 17" in "\n".join(lines(shop.server.status())), "the report names the till")
+    until(lambda: "edge node 17" in "\n".join(lines(shop.server.status())), what="the report names the till")
     status = shop.server.status()
     status["unreachable"] = {status["members"]["n2"]["address"]: {"times": 3, "reason": "refused"}}
     for state, warns in (("up", False), ("down", True)):
@@ -122,7 +122,7 @@ def test_a_refused_first_start_passes_on_the_advice_of_the_server() -> None:
                 crdtsync.open(None, name="hq", role="edge", join=server.address, join_timeout=0.5)
             return "a member is named hq" in refused.value.message and "Check the addresses" not in refused.value.hint
 
-        until(advised, "the refusal has arrived within join_timeout")
+        until(advised, what="the refusal has arrived within join_timeout")
 
 
 def test_a_timeout_names_the_holder_that_is_down() -> None:
@@ -131,7 +131,7 @@ def test_a_timeout_names_the_holder_that_is_down() -> None:
         crdtsync.open(None, buckets=["a"], **member) as first,
         crdtsync.open(None, buckets=["b"], join=first.address, **member) as second,
     ):
-        until(lambda: first.status()["placement"]["patterns"].get("b"), "the second server holds its bucket")
+        until(lambda: first.status()["placement"]["patterns"].get("b"), what="the second server holds its bucket")
         with crdtsync.open(None, role="edge", join=first.address, buckets=["a", "b"], **QUICK) as till:
             address = second.address
             second.close()
@@ -143,4 +143,4 @@ def test_a_timeout_names_the_holder_that_is_down() -> None:
                     return isinstance(error, WaitTimeout) and address in error.message
                 return False
 
-            until(named, "the error names the server")
+            until(named, what="the error names the server")

@@ -9,7 +9,8 @@ import pytest
 import crdtsync
 from tests.cli.conftest import Run
 from tests.cli.running import call
-from tests.security.support import open_node, until
+from tests.security.support import open_node
+from tests.system.integration.waiting import until
 
 
 def test_members_shows_a_dead_member_as_down() -> None:
@@ -20,8 +21,8 @@ def test_members_shows_a_dead_member_as_down() -> None:
             return [(row["state"], row["connection"]) for row in rows]
 
         with open_node(None, name="b", join=a.address):
-            until(lambda: listed() == [("member", "this node"), ("member", "up")], "b is up")
-        until(lambda: listed()[1] == ("member", "down"), "b is down")
+            until(lambda: listed() == [("member", "this node"), ("member", "up")], what="b is up")
+        until(lambda: listed()[1] == ("member", "down"), what="b is down")
         assert call("members", "--node", server.admin_address).out.split()[-1] == "down"
 
 

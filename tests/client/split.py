@@ -11,7 +11,8 @@ import crdtsync
 from crdtsync.errors import WaitTimeout
 from crdtsync.service.directory import endpoints
 from crdtsync.transport.memory import MemoryNetwork, MemoryTransport
-from tests.client.conftest import DEADLINE, until
+from tests.client.conftest import DEADLINE
+from tests.system.integration.waiting import until
 
 QUICK = {"heartbeat_interval": 0.05, "pull_interval": 0.05, "reconnect_max": 0.05, "close_timeout": 0.2}
 
@@ -45,7 +46,7 @@ class Split:
             agreed = all(view["placement"]["members"] == first for view in views)
             return members and agreed and not moving and len(first) == len(views)
 
-        until(settled, "a settled placement")
+        until(settled, what="a settled placement")
 
     def serve(self, *names: str, **settings: Any) -> None:
         """Serve these members, or all, and wait until every member knows their addresses."""
@@ -54,7 +55,7 @@ class Split:
                 crdtsync.serve(self[name], stop_grace=0.1, **settings)
             )
             for node in self.nodes.values():
-                until(lambda: endpoints(node, [name])[0].address == server.address, "the address")  # noqa: B023
+                until(lambda: endpoints(node, [name])[0].address == server.address, what="the address")  # noqa: B023
 
     def connect(self, name: str, **settings: Any) -> crdtsync.Client:
         """Return a client that is given only this member's address."""

@@ -17,9 +17,10 @@ from crdtsync.errors import InvalidValue
 from crdtsync.node import consumers
 from crdtsync.rows import values
 from crdtsync.transport.pb import data_pb2 as pb
-from tests.client.conftest import DEADLINE, QUICK, Served, until
+from tests.client.conftest import DEADLINE, QUICK, Served
 from tests.node.test_consumers import fill, keys_of
 from tests.service.caller import Caller, Refused
+from tests.system.integration.waiting import until
 from tests.test_docs import ROOT, fenced
 
 
@@ -35,7 +36,7 @@ def test_readers_resume_on_another_node_after_a_tombstone_is_collected(stack: Ex
     assert [change.key for change in consumer.next(0) or ()] == names[:4]
     a.server.stop()
     a.node.delete(names[0])
-    until(lambda: b.node.local.store.buckets.floor("default"), "the tombstone to be garbage-collected")
+    until(lambda: b.node.local.store.buckets.floor("default"), what="the tombstone to be garbage-collected")
     assert keys_of(consumer) == [*names[4:], names[0]]
     consumer.commit()
     assert (client.name, consumer.lag()) == ("b", 0)

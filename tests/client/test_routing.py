@@ -14,9 +14,10 @@ import crdtsync
 from crdtsync.errors import BucketNotHeld, Unreachable, WaitTimeout
 from crdtsync.rows.keys import NODES_BUCKET
 from crdtsync.service.directory import advertised, endpoints
-from tests.client.conftest import DEADLINE, QUICK, until
+from tests.client.conftest import DEADLINE, QUICK
 from tests.client.split import Split
 from tests.security.support import client_pair, node_pair, settings, write
+from tests.system.integration.waiting import until
 
 BUCKETS = ["catalog", "east-1", "north-1", "west-1"]
 
@@ -117,7 +118,7 @@ def test_bucket_moves_while_a_client_writes(split: Split) -> None:
 
     def advance() -> None:
         goal = {name: count + 20 for name, count in written.items()}
-        until(lambda: errors or all(written[name] >= goal[name] for name in goal), "more writes")
+        until(lambda: errors or all(written[name] >= goal[name] for name in goal), what="more writes")
 
     threads = [threading.Thread(target=run, args=(work,)) for work in (single, streamed)]
     for thread in threads:
@@ -134,8 +135,8 @@ def test_bucket_moves_while_a_client_writes(split: Split) -> None:
     assert errors == []
     assert {name: bucket.get(name) for name in written} == written
     assert {name: split["c"].bucket("west-1").get(name) for name in written} == written
-    until(lambda: getattr(watcher.next(0.1), "value", None) == written["single"], "the watcher's last change")
-    until(lambda: any(change.value == written["single"] for change in consumer.next(0.1) or ()), "the last batch")
+    until(lambda: getattr(watcher.next(0.1), "value", None) == written["single"], what="the watcher's last change")
+    until(lambda: any(change.value == written["single"] for change in consumer.next(0.1) or ()), what="the last batch")
 
 
 @pytest.mark.long
@@ -185,7 +186,7 @@ def test_advertised_address_must_have_the_holders_certificate(stack: ExitStack, 
             crdtsync.open(None, name=name, listen="127.0.0.1:0", join=seeds, buckets=[name], **QUICK, **tls)
         )
         servers[name] = stack.enter_context(crdtsync.serve(nodes[name], stop_grace=0.1))
-    until(lambda: endpoints(nodes["a"], ["b"])[0].address, "the address")
+    until(lambda: endpoints(nodes["a"], ["b"])[0].address, what="the address")
     tls = settings(write(tmp_path / "app", client_pair("app")))
     with crdtsync.connect(servers["a"].address, timeout=DEADLINE, **tls) as client:
         client.bucket("b").gcounter("n").increment()

@@ -14,7 +14,8 @@ from crdtsync.client.aio.driver import on_grpc_loop
 from crdtsync.client.core.effects import UnaryCall
 from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import InvalidToken, OutcomeUnknown
-from tests.client.conftest import Process, Served, until
+from tests.client.conftest import Process, Served
+from tests.system.integration.waiting import until
 
 
 def move(client: Any, served: Served, target: Served) -> None:
@@ -28,7 +29,7 @@ def move(client: Any, served: Served, target: Served) -> None:
 def reconnect(client: Any) -> None:
     """Wait for the disconnect, then reconnect the channel as a call from another thread would."""
     node = client._caller.nodes.current
-    until(lambda: not node.connected(), "the disconnect to be noticed")
+    until(lambda: not node.connected(), what="the disconnect to be noticed")
     describe = UnaryCall(node, "Describe", b"", 10.0)
     if isinstance(client, AsyncClient):
         asyncio.run(on_grpc_loop(client._conn._take(describe)))

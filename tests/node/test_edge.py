@@ -26,7 +26,7 @@ from crdtsync.errors import (
 )
 from crdtsync.testing import Cluster
 from crdtsync.transport.memory import MemoryNetwork, MemoryTransport
-from tests.security.support import until
+from tests.system.integration.waiting import until
 
 SERVER, NOBODY = "127.0.0.1:7400", "127.0.0.1:7401"  # addresses of the in-memory network
 QUICK = {"heartbeat_interval": 0.1, "reconnect_max": 0.05, "collect_interval": 0.05}
@@ -94,7 +94,7 @@ def test_it_works_offline_across_a_restart(site: Site) -> None:
     server.gcounter("sold").increment(10)
     edge = site.edge()
     server.close()
-    until(lambda: not edge.online, "the link is down")
+    until(lambda: not edge.online, what="the link is down")
     edge.gcounter("sold").increment()
     edge.close()
 
@@ -103,7 +103,7 @@ def test_it_works_offline_across_a_restart(site: Site) -> None:
     assert (edge.get("sold"), edge.pending(), edge.online, edge.health().ready) == (12, 2, False, True)
     before = edge.staleness()
     assert before is not None
-    until(lambda: (edge.staleness() or 0) > before, "the bucket grows stale")
+    until(lambda: (edge.staleness() or 0) > before, what="the bucket grows stale")
     with pytest.raises(Offline, match=f"No server at {SERVER} could be reached"):
         edge.sync_now(0.05)
 
@@ -129,7 +129,7 @@ def test_leave_hands_them_over_and_ends_the_lease(site: Site) -> None:
     edge.gcounter("n").increment(7)
     edge.leave(60)
     assert (server.get("n"), edge.state) == (7, "left")
-    until(lambda: server.status()["edges"]["leased"] == 0, "the lease ends")
+    until(lambda: server.status()["edges"]["leased"] == 0, what="the lease ends")
     with pytest.raises(MembershipMisuse):
         edge.gcounter("n").increment()
 
@@ -188,7 +188,7 @@ def test_buckets_change_while_it_runs() -> None:
         server, edge = cluster[0], cluster.add_edge(buckets="a")
         server.bucket("b").gcounter("n").increment(2)
         cluster.partition(edge)
-        until(lambda: not edge.online, "the link is down")
+        until(lambda: not edge.online, what="the link is down")
         edge.bucket("a").gcounter("n").increment()
         with pytest.raises(WaitTimeout, match="continues when the node is online"):
             edge.set_buckets("b", timeout=0.05)

@@ -11,7 +11,7 @@ import pytest
 import crdtsync
 from tests.node.test_edge import SERVER, site  # noqa: F401
 from tests.platforms.marks import needs
-from tests.security.support import until
+from tests.system.integration.waiting import until
 
 OPEN = """
 import json, os, sys, crdtsync
@@ -127,7 +127,7 @@ def test_close_of_a_member_warns_only_of_writes_that_no_peer_has(site, caplog): 
     member = site.open("b", listen="127.0.0.1:7402", join=SERVER, close_timeout=300.0)
     server.gcounter("n").increment()
     server.close()
-    until(lambda: not member.online, "the link is down")
+    until(lambda: not member.online, what="the link is down")
     assert "stops with" not in caplog.text
     member.set_many(["x", "y"], [1, 2])
     member.close()
@@ -150,7 +150,7 @@ def test_a_silent_peer_costs_close_timeout(server, caplog):
     settings = {"role": "edge", "join": server.address, "close_timeout": 0.2, "connect_timeout": 60.0}
     edge = crdtsync.open(None, **settings)
     server.close()
-    until(lambda: not edge.online, "the link is down")
+    until(lambda: not edge.online, what="the link is down")
     with socket.create_server(("127.0.0.1", int(settings["join"].rpartition(":")[2]))):  # it never answers
         edge.gcounter("n").increment()
         began = time.monotonic()

@@ -12,9 +12,10 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import BucketLoading, BucketNotHeld, BucketReadOnly
-from tests.client.conftest import DEADLINE, until
+from tests.client.conftest import DEADLINE
 from tests.client.split import Split
 from tests.security.support import edge_pair, node_pair, settings, write
+from tests.system.integration.waiting import until
 
 Calls = dict[str, Callable[[], Any]]
 
@@ -159,7 +160,7 @@ def test_keys_expire_in_one_bucket_while_another_is_being_dropped(split: Split) 
     node.bucket("moves").lwwregister("k").set(1, ttl=0.2)
     split.begin("a", "keep")
     node.bucket("keep").lwwregister("k").set(1, ttl=0.2)
-    until(lambda: node.status()["buckets"]["keep"]["expired_keys"] == 1, "the expiry")
+    until(lambda: node.status()["buckets"]["keep"]["expired_keys"] == 1, what="the expiry")
     assert node.bucket("moves").get("k") is None
 
 

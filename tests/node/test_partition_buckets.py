@@ -12,8 +12,9 @@ import crdtsync.backup
 from crdtsync import Node
 from crdtsync.errors import BucketNotHeld, CertificateError, LastHolder
 from tests.node.test_holdings import calls_on, outcomes
-from tests.security.support import DEADLINE, node_pair, until, write
+from tests.security.support import DEADLINE, node_pair, write
 from tests.security.support import open_node as open_member
+from tests.system.integration.waiting import until
 
 P0, P1 = "~partition-default-0", "~partition-default-1"
 
@@ -51,8 +52,8 @@ def test_a_worker_uses_its_nodes_certificate_and_clients_find_its_buckets(tmp_pa
         crdtsync.serve(a) as server,
         crdtsync.serve(worker),
     ):
-        until(lambda: a.holders(P0) == ("a~worker-2",), "a knows the holder")
-        until(lambda: a.bucket("~crdtsync-nodes").get(worker.name), "a knows the worker's address")
+        until(lambda: a.holders(P0) == ("a~worker-2",), what="a knows the holder")
+        until(lambda: a.bucket("~crdtsync-nodes").get(worker.name), what="a knows the worker's address")
         with crdtsync.connect(server.address, **tls) as client:
             client.bucket(P0).pncounter("n").increment(3)
             a.wait_for(client.token(), timeout=DEADLINE)

@@ -19,7 +19,8 @@ from crdtsync.node.refusals import PEERS_KEPT, Refusals
 from crdtsync.node.warnings import node_warnings
 from crdtsync.support.clock import Clock
 from crdtsync.transport import encryption
-from tests.security.support import QUICK, edge_pair, node_pair, settings, until, write
+from tests.security.support import QUICK, edge_pair, node_pair, settings, write
+from tests.system.integration.waiting import until
 
 
 class Nodes(ExitStack):
@@ -60,27 +61,27 @@ def test_an_office_that_has_lost_its_directory(nodes: Nodes, has_tls: bool) -> N
     office.close()
     (nodes.folder / "office").rename(nodes.folder / "kept")
     office = nodes.open("office", has_tls=has_tls)
-    until(lambda: causes(office) == [("cluster", "leeds", "york")], "the office names both sites")
-    until(lambda: causes(sites[0]) == [("cluster", "office")], "a site names the office")
+    until(lambda: causes(office) == [("cluster", "leeds", "york")], what="the office names both sites")
+    until(lambda: causes(sites[0]) == [("cluster", "office")], what="a site names the office")
     [line] = shown(sites[0])
     assert "different clusters" in line and "restore" in line and office.health().ready
     office.close()
     shutil.rmtree(nodes.folder / "office")
     (nodes.folder / "kept").rename(nodes.folder / "office")
     office = nodes.open("office", has_tls=has_tls)
-    until(lambda: not any(map(causes, [office, *sites])), "the warnings end with their cause")
+    until(lambda: not any(map(causes, [office, *sites])), what="the warnings end with their cause")
 
 
 def test_members_with_different_settings(nodes: Nodes) -> None:
     a = nodes.open("a")
     nodes.open("b", join=a.address).close()
     b = nodes.open("b", cluster=ClusterSettings(depth_max=9))
-    until(lambda: (causes(a), causes(b)) == ([("settings", "b")], [("settings", "a")]), "both warn")
+    until(lambda: (causes(a), causes(b)) == ([("settings", "b")], [("settings", "a")]), what="both warn")
     [line] = shown(a)
     assert "a refuses b: cluster.depth_max is 16 here and 9 there" in line
     b.close()
     b = nodes.open("b")
-    until(lambda: not causes(a) and not causes(b), "the warning ends")
+    until(lambda: not causes(a) and not causes(b), what="the warning ends")
 
 
 def test_a_peer_that_distrusts_the_certificate(nodes: Nodes) -> None:
@@ -88,11 +89,11 @@ def test_a_peer_that_distrusts_the_certificate(nodes: Nodes) -> None:
     site = nodes.open("leeds", listen="", join=office.address, has_tls=True)
     office.close()
     office = nodes.open("office", **settings(write(nodes.folder / "other", node_pair("office", "other"), "other")))
-    until(lambda: [peers for _, *peers in causes(site)] == [["office"]], "the site names the office")
+    until(lambda: [peers for _, *peers in causes(site)] == [["office"]], what="the site names the office")
     assert len(shown(site)) == 1 and not causes(office)
     office.close()
     nodes.open("office", has_tls=True)
-    until(lambda: not causes(site), "the warning ends")
+    until(lambda: not causes(site), what="the warning ends")
 
 
 @pytest.mark.usefixtures("patient_joins")
@@ -111,12 +112,12 @@ def test_an_edge_node_is_named_unless_its_role_was_withdrawn(nodes: Nodes) -> No
     till = nodes.open("t1", role="edge", join=server.address, **files)
     server.close()
     server = nodes.open("server", has_tls=True)
-    until(lambda: causes(till) == [("role", "server")], "the edge node warns")
+    until(lambda: causes(till) == [("role", "server")], what="the edge node warns")
     assert len(shown(till)) == 1 and not causes(server)
     server.close()
     shutil.rmtree(nodes.folder / "server")
     server = nodes.open("server", has_tls=True, edge_roles=roles)
-    until(lambda: causes(server) == [("cluster", "t1")], "the server warns")
+    until(lambda: causes(server) == [("cluster", "t1")], what="the server warns")
 
 
 class SteppedClock(Clock):

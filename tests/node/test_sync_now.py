@@ -9,7 +9,7 @@ import pytest
 from crdtsync import Node, SyncProgress
 from crdtsync.errors import Closed, ConfigError, InvalidKey, InvalidValue, MembershipMisuse, Offline
 from crdtsync.testing import Cluster
-from tests.security.support import until
+from tests.system.integration.waiting import until
 
 
 def test_a_node_alone_is_in_step(node: Node) -> None:
@@ -25,13 +25,13 @@ def test_a_partitioned_member_reports_it_and_catches_up() -> None:
         a.sync_now()
         before = a.staleness()
         cluster.partition(a)
-        until(lambda: not a.online, "the link is down")
+        until(lambda: not a.online, what="the link is down")
         for _ in range(3):
             a.gcounter("n").increment()
         b.bucket("other").gcounter("m").increment(5)
         assert (a.pending(), a.pending("default"), a.pending("other")) == (3, 3, 0)
         assert before is not None
-        until(lambda: (a.staleness() or 0) > before + 0.01, "the bucket grows stale")
+        until(lambda: (a.staleness() or 0) > before + 0.01, what="the bucket grows stale")
         with pytest.raises(Offline, match=r"No other member could be reached within 0\.05 s"):
             a.sync_now(0.05)
 

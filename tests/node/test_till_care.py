@@ -14,7 +14,7 @@ import crdtsync
 from crdtsync.errors import BatchTooLarge, Offline
 from tests.node.test_edge import Site, site
 from tests.platforms.marks import needs
-from tests.security.support import until
+from tests.system.integration.waiting import until
 
 __all__ = ["site"]
 YEAR = 365 * 86_400
@@ -90,7 +90,7 @@ def test_the_advised_number_of_records_fits(key: str) -> None:
 def test_a_second_process_sees_the_sync_state(site: Site) -> None:
     server, till = site.server(), site.edge()
     server.close()
-    until(lambda: not till.online, "the link is down")
+    until(lambda: not till.online, what="the link is down")
     keys = [f"sale:{n:02}" for n in range(20)]
 
     async def through_asyncio(address: str) -> tuple[Any, ...]:

@@ -24,7 +24,7 @@ from crdtsync.query import copies, engine, feed, tables
 from tests.lengths import long_share
 from tests.node.test_edge import Site
 from tests.query.conftest import PRODUCTS, column
-from tests.security.support import until
+from tests.system.integration.waiting import until
 
 NAMES = "select name from product order by _key"
 
@@ -187,7 +187,7 @@ def test_a_deleted_record_leaves_the_files_without_a_query(tmp_path: Path, monke
         node.delete("product:A-1")
         # Read by another process: closing the file here would release SQLite's lock on it.
         search = ["grep", "-rq", "Kettle", str(tmp_path / "query")]
-        until(lambda: subprocess.run(search, check=False).returncode == 1, "the record has left the files")
+        until(lambda: subprocess.run(search, check=False).returncode == 1, what="the record has left the files")
 
 
 def test_the_table_that_was_read_longest_ago_makes_room(

@@ -16,7 +16,7 @@ from crdtsync.errors import Closed, CrdtsyncError, QueryError, QueryTimeout, Que
 from crdtsync.query.database import Database
 from crdtsync.query.readers import Reader
 from tests.query.conftest import ENDLESS, PRODUCTS, column
-from tests.security.support import until
+from tests.system.integration.waiting import until
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_a_long_query_holds_up_no_writer_and_ends_with_its_node(tmp_path: Path, 
         node.index("product", "name")
         running = threading.Thread(target=run)
         running.start()
-        until(lambda: node.queries._engine._copies.readers._busy, "the query runs")
+        until(lambda: node.queries._engine._copies.readers._busy, what="the query runs")
         node.map("product:C")["name"] = "Hoe"
         node.sync()
         if not in_memory:  # there, queries take turns

@@ -15,6 +15,7 @@ from tests.cli.running import call
 from tests.redis.commands import FORWARD
 from tests.redis.wire import NULL, OK, Status, Wire, encode, refused
 from tests.security import support
+from tests.system.integration.waiting import until
 
 
 @pytest.fixture
@@ -185,4 +186,4 @@ def test_tls_with_a_token_or_a_certificate(stack, tmp_path, monkeypatch):
         plain("GET a")
     assert wire.pipeline("STRLEN a", "QUIT") == [len(value), OK]
     wire.close()
-    support.until(lambda: node.status()["service"][0]["connections"] == 1, "the end of the other connections")
+    until(lambda: node.status()["service"][0]["connections"] == 1, what="the end of the other connections")

@@ -20,7 +20,8 @@ from crdtsync.security.keypair import Paths, load
 from crdtsync.security.rejections import Rejections
 from crdtsync.transport import encryption
 from tests.security.algorithms import KEYS, authority_with, node_with
-from tests.security.support import DEADLINE, authority, node_pair, open_node, until, write
+from tests.security.support import DEADLINE, authority, node_pair, open_node, write
+from tests.system.integration.waiting import until
 
 
 def grpc_accepts(ca: Pair, pair: Pair) -> bool:
@@ -86,7 +87,7 @@ def test_inspect_reports_the_key(tmp_path: Path) -> None:
 def test_a_reload_keeps_the_usable_certificate(tmp_path: Path) -> None:
     with open_node(write(tmp_path / "a", node_pair("a"))) as a:
         write(tmp_path / "a", node_with("a", "Ed25519", authority("test")))
-        until(lambda: "Ed25519" in a.status()["tls"]["last_error"], "the reload is refused")
+        until(lambda: "Ed25519" in a.status()["tls"]["last_error"], what="the reload is refused")
         with open_node(write(tmp_path / "b", node_pair("b")), join=a.address) as b:
             assert a.health().ready and b.health().ready
 
@@ -107,10 +108,10 @@ def test_a_node_whose_certificate_is_rejected_is_not_ready(tmp_path: Path, monke
     monkeypatch.setattr(encryption, "DIAGNOSIS_INTERVAL", 0.0)
     with open_node(write(tmp_path / "a", node_pair("a"))) as a, open_node(install("test"), join=a.address) as b:
         install("new")
-        until(lambda: not b.health().ready, "b is not ready")
+        until(lambda: not b.health().ready, what="b is not ready")
         assert b.health().alive and a.health().ready
         install("test")
-        until(lambda: b.health().ready, "b is ready again")
+        until(lambda: b.health().ready, what="b is ready again")
 
 
 def test_one_peer_with_another_ca_is_not_enough() -> None:

@@ -10,7 +10,8 @@ import crdtsync
 from crdtsync.devtools.demo.proxy import Proxy
 from crdtsync.errors import JoinError, ListenFailed
 from crdtsync.security.keypair import Paths
-from tests.security.support import agree, closing, node_pair, open_node, settings, until, write
+from tests.security.support import agree, closing, node_pair, open_node, settings, write
+from tests.system.integration.waiting import until
 
 
 @pytest.mark.long
@@ -22,7 +23,7 @@ def test_three_nodes_replicate_over_tls(tmp_path: Path) -> None:
         assert [node.name for node in nodes] == ["n1", "n2", "n 3/ü"]
         for node in nodes:
             node.pncounter("x").increment(1)
-        until(lambda: all(node.pncounter("x").value == 3 for node in nodes), "all nodes have every increment")
+        until(lambda: all(node.pncounter("x").value == 3 for node in nodes), what="all nodes have every increment")
         agree(nodes)
         status = nodes[0].status()
         assert status["encryption"] == "tls"
@@ -37,11 +38,11 @@ def test_links_are_renewed_after_a_certificate_change(tmp_path: Path) -> None:
         nodes.append(open_node(write(tmp_path / "2", node_pair("n2")), join=nodes[0].address))
         before = nodes[0].status()["tls"]["serial"]
         write(tmp_path / "1", node_pair("n1"))
-        until(lambda: nodes[0].status()["counters"].get("links_renewed"), "a link is renewed")
-        until(lambda: all(node.status()["reachable"] for node in nodes), "linked again")
+        until(lambda: nodes[0].status()["counters"].get("links_renewed"), what="a link is renewed")
+        until(lambda: all(node.status()["reachable"] for node in nodes), what="linked again")
         assert nodes[0].status()["tls"]["serial"] != before
         nodes[1].pncounter("x").increment(1)
-        until(lambda: nodes[0].pncounter("x").value == 1, "the write arrives")
+        until(lambda: nodes[0].pncounter("x").value == 1, what="the write arrives")
 
 
 @pytest.mark.long
@@ -51,7 +52,7 @@ def test_links_and_diagnoses_go_through_a_proxy(tmp_path: Path) -> None:
         nodes.append(open_node(write(tmp_path / "1", node_pair("n1")), **via_proxy))
         nodes.append(open_node(write(tmp_path / "2", node_pair("n2")), join=nodes[0].address, **via_proxy))
         nodes[1].pncounter("x").increment(1)
-        until(lambda: nodes[0].pncounter("x").value == 1, "the write arrives")
+        until(lambda: nodes[0].pncounter("x").value == 1, what="the write arrives")
         with pytest.raises(JoinError, match="certificate of node 'n1', which is not signed by an authority"):
             untrusted = write(tmp_path / "3", node_pair("n3", "other"), "other")
             open_node(untrusted, join=nodes[0].address, join_timeout=1.0, **via_proxy)
@@ -75,4 +76,4 @@ def test_relative_certificate_paths_survive_chdir(tmp_path: Path, monkeypatch: p
         before = nodes[0].status()["tls"]["serial"]
         monkeypatch.chdir("/")
         write(tmp_path / "1", node_pair("n1"))
-        until(lambda: nodes[0].status()["tls"]["serial"] != before, "the new certificate is in use")
+        until(lambda: nodes[0].status()["tls"]["serial"] != before, what="the new certificate is in use")

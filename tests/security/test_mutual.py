@@ -28,7 +28,8 @@ from crdtsync.security.keypair import Paths
 from crdtsync.transport.encryption import Encryption
 from crdtsync.transport.grpc import EXCHANGE, INTRODUCE, GrpcTransport
 from crdtsync.transport.outages import WARN_AFTER_ATTEMPTS
-from tests.security.support import DEADLINE, client_pair, closing, node_pair, open_node, operator_pair, until, write
+from tests.security.support import DEADLINE, client_pair, closing, node_pair, open_node, operator_pair, write
+from tests.system.integration.waiting import until
 from tests.transport.support import Owner
 
 JOIN_TIMEOUT = 0.6
@@ -57,7 +58,10 @@ def claim_name(monkeypatch: pytest.MonkeyPatch) -> Any:
 def test_plaintext_node_cannot_join_a_tls_node(tmp_path: Path) -> None:
     with closing([open_node(write(tmp_path, node_pair("n1")), connect_timeout=0.2)]) as (node,):
         assert f"{node.address} uses TLS, but this side uses plaintext" in join_fails(None, node.address)
-        until(lambda: node.status()["counters"].get("tls_handshakes_failed"), "the server counts the failed handshake")
+        until(
+            lambda: node.status()["counters"].get("tls_handshakes_failed"),
+            what="the server counts the failed handshake",
+        )
 
 
 @pytest.mark.long
@@ -85,7 +89,7 @@ def test_dial_failure_reason_is_in_status_and_log(tmp_path: Path, caplog: pytest
             try:
                 for times in range(1, WARN_AFTER_ATTEMPTS + 3):
                     transport.connect(address)
-                    until(lambda times=times: len(owner.failures) == times, "the dial has failed")  # type: ignore[misc]
+                    until(lambda times=times: len(owner.failures) == times, what="the dial has failed")  # type: ignore[misc]
                 reported = transport.stats()["unreachable"][address]
             finally:
                 transport.stop()

@@ -30,7 +30,8 @@ from crdtsync.transport.grpc import GrpcTransport
 from crdtsync.web.metrics.server import MetricsServer
 from crdtsync.web.server import serve_http
 from tests.redis.wire import OK, Wire, refused
-from tests.security.support import QUICK, client_pair, edge_pair, node_pair, settings, until, write
+from tests.security.support import QUICK, client_pair, edge_pair, node_pair, settings, write
+from tests.system.integration.waiting import until
 
 NOBODY = 65534
 ANY_PORT = "127.0.0.1:0"
@@ -251,7 +252,7 @@ def test_a_client_notices_that_another_user_has_taken_the_port_of_its_node(node,
         address = own.address
         client = enter(crdtsync.connect(address, attempts=20))
         client.lwwregister("before").set(1)
-    until(lambda: not client._caller.nodes.current.known, "the client sees the connection end")
+    until(lambda: not client._caller.nodes.current.known, what="the client sees the connection end")
     enter(TakenPort(server.address, listen=address))
     with pytest.raises(errors.Denied, match="belongs to uid 65534"):
         client.lwwregister("secret").set(1)

@@ -16,7 +16,8 @@ from crdtsync.security.credentials import channel_credentials, name_options
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import ANY_NODE
 from crdtsync.transport.grpc import EXCHANGE
-from tests.security.support import agree, closing, node_pair, open_node, until, write
+from tests.security.support import agree, closing, node_pair, open_node, write
+from tests.system.integration.waiting import until
 
 NAMES = ("n1", "n2", "n3")
 
@@ -31,7 +32,7 @@ def start_cluster(directory: Path, nodes: list[crdtsync.Node], **more: Any) -> N
 def wait_until_linked(nodes: list[crdtsync.Node]) -> None:
     until(
         lambda: all(len(node.status()["reachable"]) == len(nodes) - 1 for node in nodes),
-        "every node reaches every other",
+        what="every node reaches every other",
     )
 
 
@@ -59,7 +60,7 @@ def writing(nodes: list[crdtsync.Node]) -> Iterator[list[int]]:
         done.set()
         for thread in threads:
             thread.join()
-    until(lambda: all(node.pncounter("n").value == sum(written) for node in nodes), "every write is everywhere")
+    until(lambda: all(node.pncounter("n").value == sum(written) for node in nodes), what="every write is everywhere")
     agree(nodes)
 
 
@@ -68,7 +69,7 @@ def rotate(directory: Path, nodes: list[crdtsync.Node], issuer: str, *trusted: s
     for node in nodes:
         before = node.status()["counters"].get("tls_reloads", 0)
         write(directory / node.name, node_pair(node.name, issuer), *trusted)
-        until(lambda: node.status()["counters"].get("tls_reloads", 0) > before, f"{node.name} reloads")  # noqa: B023
+        until(lambda: node.status()["counters"].get("tls_reloads", 0) > before, what=f"{node.name} reloads")  # noqa: B023
 
 
 @pytest.mark.long
@@ -77,7 +78,7 @@ def test_certificates_and_cas_are_rotated_under_writes(tmp_path: Path) -> None:
         start_cluster(tmp_path, nodes)
         with writing(nodes) as written:
             rotate(tmp_path, nodes, "test", "test")  # new leaf certificates
-            until(lambda: renewed(nodes) >= 3, "links are renewed")
+            until(lambda: renewed(nodes) >= 3, what="links are renewed")
             rotate(tmp_path, nodes, "test", "test", "next")  # trust the new CA as well
             rotate(tmp_path, nodes, "next", "test", "next")  # switch to its certificates
             wait_until_linked(nodes)
@@ -92,16 +93,16 @@ def test_node_that_keeps_the_old_ca_is_cut_off(tmp_path: Path) -> None:
     with closing([]) as nodes:
         start_cluster(tmp_path, nodes)
         rotate(tmp_path, nodes[:2], "next", "next")
-        until(lambda: nodes[0].status()["reachable"] == ["n2"], "n3 is cut off")
+        until(lambda: nodes[0].status()["reachable"] == ["n2"], what="n3 is cut off")
         wait_until_linked(nodes[:2])
-        until(lambda: nodes[2].status()["unreachable"], "n3 reports the reason")
+        until(lambda: nodes[2].status()["unreachable"], what="n3 reports the reason")
         nodes[0].pncounter("n").increment(1)
-        until(lambda: nodes[1].pncounter("n").value == 1, "the other nodes still replicate")
+        until(lambda: nodes[1].pncounter("n").value == 1, what="the other nodes still replicate")
         assert nodes[2].pncounter("n").value == 0
         reasons = {entry["reason"] for entry in nodes[2].status()["unreachable"].values()}
         assert any("not signed by an authority in our tls_ca" in reason for reason in reasons)
         rotate(tmp_path, nodes[2:], "next", "next")
-        until(lambda: nodes[2].pncounter("n").value == 1, "n3 is back")
+        until(lambda: nodes[2].pncounter("n").value == 1, what="n3 is back")
 
 
 @pytest.mark.long
@@ -109,7 +110,7 @@ def test_links_are_renewed_at_connection_age_max(tmp_path: Path) -> None:
     with closing([]) as nodes:
         start_cluster(tmp_path, nodes, connection_age_max=0.3)
         with writing(nodes):
-            until(lambda: renewed(nodes) >= 9, "links are renewed repeatedly")
+            until(lambda: renewed(nodes) >= 9, what="links are renewed repeatedly")
         assert sum(node.status()["counters"].get("tls_reloads", 0) for node in nodes) == 0
 
 
@@ -135,7 +136,7 @@ def test_open_connection_does_not_outlast_a_ca_rotation(tmp_path: Path) -> None:
             try:
                 call = stream()
                 rotate(tmp_path, nodes, "next", "next")
-                until(refused, "the untrusted connection is closed")
+                until(refused, what="the untrusted connection is closed")
             finally:
                 done.set()
 
@@ -147,9 +148,9 @@ def test_expired_certificate_ends_its_links(tmp_path: Path) -> None:
         short_lived = write(tmp_path / "n2", node_pair("n2", days=2.5 / 86_400))
         nodes.append(open_node(short_lived, join=nodes[0].address))
         wait_until_linked(nodes)
-        until(lambda: nodes[1].status()["tls"]["days_left"] <= 0, "the certificate expires")
-        until(lambda: not nodes[0].status()["reachable"], "its links end")
-        until(lambda: nodes[0].status()["unreachable"], "dialling it fails")
+        until(lambda: nodes[1].status()["tls"]["days_left"] <= 0, what="the certificate expires")
+        until(lambda: not nodes[0].status()["reachable"], what="its links end")
+        until(lambda: nodes[0].status()["unreachable"], what="dialling it fails")
         assert "has expired" in next(iter(nodes[0].status()["unreachable"].values()))["reason"]
         assert nodes[1].status()["counters"]["tls_expiry_warnings"] >= 1
         write(tmp_path / "n2", node_pair("n2"))

@@ -23,7 +23,8 @@ from crdtsync.security.identity import ANY_NODE, NODE, Identity
 from crdtsync.security.issue import issue
 from crdtsync.security.keypair import load
 from crdtsync.transport import resolver
-from tests.security.support import QUICK, authority, client_pair, edge_pair, open_node, settings, until, write
+from tests.security.support import QUICK, authority, client_pair, edge_pair, open_node, settings, write
+from tests.system.integration.waiting import until
 
 ROLES = {"till": {"write": ["*"]}}
 HOST = "hq.example.test"
@@ -159,7 +160,9 @@ def test_a_wrong_password_is_explained_and_not_shown(
         edge: Any = {"role": "edge", "join": server.address, "close_timeout": 0.05}
         crdtsync.open(tmp_path, **edge).close()
         with crdtsync.open(tmp_path, connect_proxy=f"till:hunter2@{proxy.address}", **edge) as node:
-            until(lambda: "password in connect_proxy" in str(node.status()["unreachable"]), "the proxy has refused")
+            until(
+                lambda: "password in connect_proxy" in str(node.status()["unreachable"]), what="the proxy has refused"
+            )
             shown = str(node.status()) + caplog.text
     assert "407" in shown and "hunter2" not in shown
 
