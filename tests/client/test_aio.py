@@ -34,8 +34,9 @@ from crdtsync.errors import (
     WaitTimeout,
 )
 from crdtsync.transport.loop import shared_loop
-from tests.client.conftest import DEADLINE, Served, until
+from tests.client.conftest import DEADLINE, Served
 from tests.handles.conftest import reached
+from tests.system.integration.waiting import until, until_async
 
 
 def run(work: Coroutine[Any, Any, Any]) -> Any:
@@ -176,6 +177,7 @@ def test_batches(served: Served) -> None:
 
 def test_listings_digests_and_tokens_match_the_node(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crdtsync.client.core.rpcs.PAGE_ITEMS", 10)
+
     async def main() -> None:
         async with connected(served) as client:
             for number in range(35):
@@ -244,12 +246,10 @@ def test_cancelling_a_watching_task_releases_the_watcher(served: Served) -> None
         async with connected(served) as client:
             for source in (client, served.node.aio):
                 task = asyncio.create_task(follow(source))
-                while not served.node.status()["watchers"]:
-                    await asyncio.sleep(0.01)
+                await until_async(lambda: served.node.status()["watchers"])
                 task.cancel()
                 await asyncio.gather(task, return_exceptions=True)
-                while served.node.status()["watchers"]:
-                    await asyncio.sleep(0.01)
+                await until_async(lambda: not served.node.status()["watchers"])
 
     run(main())
 
@@ -279,6 +279,7 @@ def test_a_watch_that_is_cancelled_while_its_stream_opens_is_ended(served: Serve
 def test_write_streams(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crdtsync.client.core.batching.BATCH_OPERATIONS", 10)
     monkeypatch.setattr("crdtsync.client.core.batching.WINDOW", 8)
+
     async def main() -> None:
         async with connected(served, backoff_max=0.05) as client:
             await client.map("m").lwwregister("f").set(1)
@@ -324,8 +325,7 @@ def test_pending_calls_end_on_close_or_cancellation(served: Served) -> None:
         changes = client.watch()
         await changes.start()
         watching = asyncio.create_task(changes.next())
-        while served.server.status()["methods"].get("Data.WaitFor", {}).get("running") != 2:
-            await asyncio.sleep(0.005)
+        await until_async(lambda: served.server.status()["methods"].get("Data.WaitFor", {}).get("running") == 2)
         waiting[0].cancel()
         with pytest.raises(asyncio.CancelledError):
             await waiting[0]
@@ -355,8 +355,7 @@ def test_cancelled_write_is_recorded_as_unsettled_before_the_caller_resumes(serv
         async with connected(served) as client:
             served.proxy.blackhole(FROM_TARGET)
             writing = asyncio.create_task(count(client, "mine"))
-            while served.node.gcounter("k").value == 0:
-                await asyncio.sleep(0.001)
+            await until_async(lambda: served.node.gcounter("k").value != 0)
             shared_loop().call_soon_threadsafe(time.sleep, 0.05)
             for _ in range(times):
                 writing.cancel()
@@ -376,7 +375,7 @@ def test_write_cancelled_before_its_response_is_read_stays_unsettled(served: Ser
         async with connected(served) as client:
             writing = asyncio.create_task(count(client, "mine"))
             await asyncio.sleep(0)
-            until(lambda: client.status()["unsettled"], "the response")  # blocks this event loop
+            until(lambda: client.status()["unsettled"], what="the response")  # blocks this event loop
             writing.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await writing

@@ -39,8 +39,9 @@ from crdtsync.errors import (
 )
 from crdtsync.transport.pb import data_pb2 as pb
 from crdtsync.version import __version__
-from tests.client.conftest import DEADLINE, Served, until
+from tests.client.conftest import DEADLINE, Served
 from tests.platforms.marks import needs
+from tests.system.integration.waiting import until
 
 
 @pytest.mark.parametrize("bad", [
@@ -124,7 +125,7 @@ def test_waiting_calls_end_when_the_client_is_closed(served: Served) -> None:
 
     thread = threading.Thread(target=wait)
     thread.start()
-    until(lambda: served.server.status()["methods"].get("Data.WaitFor", {}).get("running"), "the call to wait")
+    until(lambda: served.server.status()["methods"].get("Data.WaitFor", {}).get("running"), what="the call to wait")
     client.close()
     thread.join(30)
     assert isinstance(errors[0], Closed)
@@ -425,7 +426,7 @@ def test_timeouts_too_large_for_their_wire_fields_work(served: Served) -> None:
             later = make_token(served.node.name, {"default": {0: 2}})
             waiting = threading.Thread(target=client.wait_for, args=(later, century))
             waiting.start()
-            until(lambda: served.node.local.store.counters["wait_timeout"] > 2, "waits to time out on the node")
+            until(lambda: served.node.local.store.counters["wait_timeout"] > 2, what="waits to time out on the node")
             assert waiting.is_alive()
             served.node.gcounter("k").increment()
             waiting.join(DEADLINE)

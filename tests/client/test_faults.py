@@ -34,7 +34,8 @@ from crdtsync.errors import (
 )
 from crdtsync.service.workers import Workers
 from crdtsync.transport.pb import data_pb2 as data
-from tests.client.conftest import QUICK, Process, Served, until
+from tests.client.conftest import QUICK, Process, Served
+from tests.system.integration.waiting import until, until_async
 
 
 class CountingWriter:
@@ -86,7 +87,7 @@ def test_repeated_disconnects_lose_no_writes(served: Served) -> None:
         writer = CountingWriter(client)
         for _ in range(15):
             before = writer.done
-            until(lambda before=before: writer.done > before + 2, "writes between two cuts")
+            until(lambda before=before: writer.done > before + 2, what="writes between two cuts")
             served.proxy.cut()
             time.sleep(0.005)
             served.proxy.heal()
@@ -120,7 +121,7 @@ def test_closing_between_attempts_leaves_the_outcome_unknown(served: Served) -> 
             client.gcounter("warm").increment()
             served.proxy.blackhole(FROM_TARGET)
             write = pool.submit(client.gcounter("k").increment)
-            until(lambda: client.status()["counters"].get("retries"), "the first attempt to fail")
+            until(lambda: client.status()["counters"].get("retries"), what="the first attempt to fail")
         with pytest.raises(OutcomeUnknown):
             write.result()
     assert served.node.gcounter("k").value == 1
@@ -131,10 +132,10 @@ def check_writes_across_kills(process: Process, kills: int) -> None:
         writer = CountingWriter(client)
         for _ in range(kills):
             before = writer.done
-            until(lambda before=before: writer.done > before + 20, "writes between two kills")
+            until(lambda before=before: writer.done > before + 20, what="writes between two kills")
             process.kill()
             process.start()
-        until(lambda: not writer.unknown or client.gcounter("account").value, "the node to be back")
+        until(lambda: not writer.unknown or client.gcounter("account").value, what="the node to be back")
         writer.stop()
         assert writer.refused == 0
         writer.settle()
@@ -158,9 +159,9 @@ def test_unknown_writes_can_only_be_settled_by_the_original_node(process: Proces
         crdtsync.connect(proxy.address, timeout=1.0, backoff_max=0.1) as client,
     ):
         writer = CountingWriter(client)
-        until(lambda: writer.done > 20, "writes")
+        until(lambda: writer.done > 20, what="writes")
         proxy.blackhole(FROM_TARGET)
-        until(lambda: writer.unknown, "a write with an unknown outcome")
+        until(lambda: writer.unknown, what="a write with an unknown outcome")
         writer.stop()
         process.kill()
         proxy.heal()
@@ -172,8 +173,8 @@ def test_unknown_writes_can_only_be_settled_by_the_original_node(process: Proces
             writer.settle()
         process.kill()
         process.start()
-        until(writer.is_settled, "the unknown writes to be settled")
-        until(lambda: client.gcounter("account").value == writer.done, "the node to have every write")
+        until(writer.is_settled, what="the unknown writes to be settled")
+        until(lambda: client.gcounter("account").value == writer.done, what="the node to have every write")
 
 
 @pytest.mark.long
@@ -199,7 +200,7 @@ def test_node_identity_is_checked_on_every_new_connection(stack: ExitStack) -> N
         a.proxy.target = b.server.address
         a.proxy.cut()
         a.proxy.heal()
-        until(lambda: not client._caller.nodes.current.known, "the disconnect to be noticed")
+        until(lambda: not client._caller.nodes.current.known, what="the disconnect to be noticed")
         with pytest.raises(InvalidToken, match=r"b at .* cannot catch up with this session"):
             _ = client.flag("f").value
         client.forget()
@@ -213,8 +214,7 @@ def test_node_identity_is_checked_on_every_new_connection(stack: ExitStack) -> N
             a.proxy.target = a.server.address
             a.proxy.cut()
             a.proxy.heal()
-            while client._caller.nodes.current.known:
-                await asyncio.sleep(0.005)
+            await until_async(lambda: not client._caller.nodes.current.known)
             with pytest.raises(InvalidToken, match="a at"):
                 await client.flag("g").value()
 
@@ -245,15 +245,15 @@ def test_increments_during_failovers(cluster: list[Served]) -> None:
         for _ in range(4):
             for served in (a, b):
                 before = writer.done
-                until(lambda before=before: writer.done > before + 5, "writes between two failures")
+                until(lambda before=before: writer.done > before + 5, what="writes between two failures")
                 served.proxy.cut()
                 before = writer.done
-                until(lambda before=before: writer.done > before + 5 or writer.unknown, "writes elsewhere")
+                until(lambda before=before: writer.done > before + 5 or writer.unknown, what="writes elsewhere")
                 served.proxy.heal()
         writer.stop()
         assert writer.refused == 0
-        until(writer.is_settled, "the unknown writes to be settled")
-        until(lambda: a.node.digest() == b.node.digest(), "both nodes to agree")
+        until(writer.is_settled, what="the unknown writes to be settled")
+        until(lambda: a.node.digest() == b.node.digest(), what="both nodes to agree")
         assert a.node.gcounter("account").value == writer.done
 
 
@@ -329,7 +329,7 @@ def test_stream_does_not_fail_over_after_an_unknown_outcome(cluster: list[Served
             stream.flush()
         a.proxy.heal()
         stream.close()
-        until(lambda: a.node.digest() == b.node.digest(), "both nodes to agree")
+        until(lambda: a.node.digest() == b.node.digest(), what="both nodes to agree")
         assert (a.node.gcounter("k").value, stream.answered, client.status()["unsettled"]) == (3, 3, 0)
 
 
@@ -393,7 +393,9 @@ def test_watcher_resumes_on_the_next_node(cluster: list[Served]) -> None:
                     seen[change.key] = change.value
                 there.proxy.cut()
                 a.node.orset(f"during{number}").add(number)
-                until(lambda number=number: client.status()["counters"].get("watch_reconnects", 0) > 0, "a reconnect")
+                until(
+                    lambda number=number: client.status()["counters"].get("watch_reconnects", 0) > 0, what="a reconnect"
+                )
                 there.proxy.heal()
             while not {f"during{number}" for number in range(6)} <= seen.keys():
                 change = changes.next(30.0)
@@ -408,7 +410,7 @@ def test_reconnecting_watcher_ends_when_the_client_closes(served: Served) -> Non
         with crdtsync.connect(served.address, **settings) as client:
             changes = client.watch()
             served.proxy.cut()
-            until(lambda client=client: client.status()["counters"].get("retries", 0) > 1, "a second retry")
+            until(lambda client=client: client.status()["counters"].get("retries", 0) > 1, what="a second retry")
         assert changes.next(30.0) is None
         served.proxy.heal()
 
@@ -417,8 +419,7 @@ def test_reconnecting_watcher_ends_when_the_client_closes(served: Served) -> Non
             changes = client.watch()
             await changes.start()
             served.proxy.cut()
-            while client.status()["counters"].get("retries", 0) < 2:
-                await asyncio.sleep(0.005)
+            await until_async(lambda: client.status()["counters"].get("retries", 0) >= 2)
         assert await changes.next(30.0) is None
 
     asyncio.run(main())
@@ -500,14 +501,14 @@ def test_watch_interrupted_while_starting_is_closed(served: Served, monkeypatch:
     """The caller never received the watcher, so it cannot close it."""
 
     def interrupted(watcher: RemoteWatcher, patience: float) -> None:
-        until(lambda: served.server.status()["watches"] == 1, "the watch")
+        until(lambda: served.server.status()["watches"] == 1, what="the watch")
         raise KeyboardInterrupt
 
     monkeypatch.setattr(RemoteWatcher, "_await_start", interrupted)
     with crdtsync.connect(served.address) as client:
         with pytest.raises(KeyboardInterrupt):
             client.watch()
-        until(lambda: served.server.status()["watches"] == 0, "the watch to end on the node")
+        until(lambda: served.server.status()["watches"] == 0, what="the watch to end on the node")
 
 
 def test_watch_fails_over_from_a_node_at_its_watcher_limit(stack: ExitStack) -> None:
@@ -531,9 +532,11 @@ def test_watcher_with_a_full_queue_ends_when_the_client_closes(served: Served, m
         changes = client.watch()
         for number in range(30):
             served.node.flag(f"f{number}").enable()
-        until(lambda: changes._queue.full(), "a full queue")
+        until(lambda: changes._queue.full(), what="a full queue")
         watching = set(threading.enumerate()) - before
-    until(lambda: not any(thread.is_alive() for thread in watching if "watch" in thread.name), "the thread to exit")
+    until(
+        lambda: not any(thread.is_alive() for thread in watching if "watch" in thread.name), what="the thread to exit"
+    )
 
 
 def test_results_larger_than_one_message_are_paged(stack: ExitStack) -> None:

@@ -24,8 +24,9 @@ from crdtsync.config import ConnectConfig
 from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import CrdtsyncError, FieldTypeError, OutcomeUnknown, StartingOver
 from crdtsync.transport.pb import data_pb2 as pb
-from tests.client.conftest import Served, until
+from tests.client.conftest import Served
 from tests.platforms.marks import needs
+from tests.system.integration.waiting import until
 
 NODE = Node("127.0.0.1:1", ConnectConfig())
 
@@ -49,7 +50,7 @@ def test_consecutive_writes_share_a_stream_that_closes_when_idle(
             client.pncounter("k").increment()
             assert served.node.pncounter("k").value == number
         assert write_calls(served) == {"Data.Apply": IN_A_ROW, "Data.ApplyStream": 1}
-        until(lambda: served.server.status()["running"] == 0, "the end of the stream")
+        until(lambda: served.server.status()["running"] == 0, what="the end of the stream")
         for _ in range(2 * IN_A_ROW):
             client.pncounter("k").increment()
         assert write_calls(served) == {"Data.Apply": 2 * IN_A_ROW, "Data.ApplyStream": 2}
@@ -190,14 +191,14 @@ def test_closing_the_client_ends_its_streams(served: Served) -> None:
 
     thread = threading.Thread(target=write)
     thread.start()
-    until(lambda: served.node.gcounter("k").value == 2 * IN_A_ROW + 1, "the write")
+    until(lambda: served.node.gcounter("k").value == 2 * IN_A_ROW + 1, what="the write")
     client.close()
     thread.join()
     [failure] = failures
     assert isinstance(failure, OutcomeUnknown)
     until(
         lambda: not [t for t in threading.enumerate() if t.name == "crdtsync-stream"],
-        "the threads to exit",
+        what="the threads to exit",
     )
 
 

@@ -15,7 +15,8 @@ from crdtsync.client.sync.bidi_stream import BidiStream
 from crdtsync.client.sync.write_stream import WriteStream
 from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import Closed, CrdtsyncError, OutcomeUnknown, Overloaded, ServerBusy, StartingOver
-from tests.client.conftest import Served, until
+from tests.client.conftest import Served
+from tests.system.integration.waiting import until
 
 BATCHES = 200
 QUICK_RETRIES = {"backoff_min": 0.001, "backoff_max": 0.002}
@@ -126,7 +127,7 @@ def test_batches_that_were_not_applied_fail_over(cluster: list[Served], monkeypa
                     rejector.refusal = lambda: StartingOver("Not now.")
         assert (stream.answered, stream.refused_batches, client.name) == (40, [], "b")
         assert client.gcounter("k").value == 40
-        until(lambda: a.node.digest() == b.node.digest(), "both nodes to agree")
+        until(lambda: a.node.digest() == b.node.digest(), what="both nodes to agree")
         assert len(rejector.values) == 21
 
 
@@ -145,7 +146,7 @@ def test_batch_that_may_have_been_applied_does_not_fail_over(
             stream.gcounter("k").increment()
         stream.close()
         assert (stream.answered, stream.refused_batches, rejector.refused, client.name) == (10, [], 1, "a")
-        until(lambda: a.node.digest() == b.node.digest(), "both nodes to agree")
+        until(lambda: a.node.digest() == b.node.digest(), what="both nodes to agree")
         assert (a.node.gcounter("k").value, len(rejector.values)) == (10, 10)
 
 
@@ -155,7 +156,7 @@ class Interrupted(BaseException):
 
 def lose_connection(served: Served) -> None:
     """Cut the connection after the node has applied the batch, before the response arrives."""
-    until(lambda: served.node.gcounter("k").value == 2, "the batch")
+    until(lambda: served.node.gcounter("k").value == 2, what="the batch")
     served.proxy.cut()
 
 

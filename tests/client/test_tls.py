@@ -12,8 +12,8 @@ import crdtsync
 from crdtsync.devtools.demo.proxy import Proxy
 from crdtsync.errors import CertificateError, Denied
 from crdtsync.security.keypair import Paths
-from tests.client.conftest import until
 from tests.security.support import client_pair, node_pair, reloading_every, settings, write
+from tests.system.integration.waiting import until
 
 Secured = tuple[crdtsync.Node, crdtsync.Server]
 
@@ -88,7 +88,7 @@ def test_client_reconnects_with_rotated_certificates(secured: Secured, tmp_path:
     with Proxy(server.address) as proxy, crdtsync.connect(proxy.address, **settings(paths)) as client:
         client.gcounter("k").increment()
         write(tmp_path / "n1", node_pair("n1", "other"), "other")
-        until(lambda: node.status()["counters"].get("tls_reloads"), "the node to have the new authority")
+        until(lambda: node.status()["counters"].get("tls_reloads"), what="the node to have the new authority")
         write(tmp_path / "c", client_pair("app", "other"), "other")
         proxy.cut()
         proxy.heal()

@@ -26,7 +26,8 @@ from crdtsync.security.issue import Pair
 from crdtsync.security.keypair import Paths
 from tests.cli.running import call
 from tests.security.algorithms import node_with
-from tests.security.support import QUICK, authority, client_pair, node_pair, open_node, operator_pair, until, write
+from tests.security.support import QUICK, authority, client_pair, node_pair, open_node, operator_pair, write
+from tests.system.integration.waiting import until
 
 ANY_PORTS = ("--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0", "--connect-timeout", "60")
 
@@ -255,11 +256,11 @@ def test_the_role_of_the_callers_certificate(folder: Path) -> None:
 def test_a_dead_member_that_blocks_garbage_collection(folder: Path) -> None:
     with open_node(None, name="a", collect_interval=0.05) as a, crdtsync.serve(a, admin="127.0.0.1:0") as server:
         with open_node(None, name="b", join=a.address):
-            until(lambda: a.members()["b"]["state"] == "member", "b has joined")
+            until(lambda: a.members()["b"]["state"] == "member", what="b has joined")
         a.orset("s").add(1)
         a.orset("s").discard(1)
-        until(lambda: a.status()["collection"].get("default", {}).get("waits_for"), "GC waits")
-        until(lambda: a.status()["peers"].get("b", {}).get("state") != "up", "b is down")
+        until(lambda: a.status()["collection"].get("default", {}).get("waits_for"), what="GC waits")
+        until(lambda: a.status()["peers"].get("b", {}).get("state") != "up", what="b is down")
         down, blocked = problems("--node", server.admin_address)
         expect([down], "error members", "has not heard from b")
         expect([blocked], "warning gc", "crdtsync evict b")
@@ -275,7 +276,7 @@ def test_a_first_node_that_has_started_on_an_emptied_directory(folder: Path, nam
             crdtsync.open(folder / "empty", name=name, listen=at, **QUICK) as node,
             crdtsync.serve(node, admin=f"unix:{folder}/empty/admin.sock"),
         ):
-            until(node.warnings, "the other node has dialled")
+            until(node.warnings, what="the other node has dialled")
             expect(problems("--node", folder / "empty"), "error members", "they belong to different clusters")
             assert "has lost its directory" in call("status", "--node", str(folder / "empty")).out
 
@@ -293,7 +294,7 @@ def test_nodes_of_different_clusters(folder: Path) -> None:
 
 def test_skew_old_members_and_storage_errors_in_a_status(folder: Path) -> None:
     with open_node(None, name="a") as a, open_node(None, name="b", join=a.address):
-        until(lambda: a.status()["members"]["b"]["state"] == "member", "b has joined")
+        until(lambda: a.status()["members"]["b"]["state"] == "member", what="b has joined")
         status = a.status()
     status["peers"]["b"] |= {"state": "up", "skew": -90.0, "skew_alarm": True}
     status["members"]["b"]["missing_features"] = ["ledger"]

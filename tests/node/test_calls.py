@@ -15,7 +15,8 @@ from crdtsync import Node, errors
 from crdtsync.node import calls
 from crdtsync.testing import Cluster
 from crdtsync.transport.base import Call
-from tests.security.support import DEADLINE, edge_pair, node_pair, open_node, settings, until, write
+from tests.security.support import DEADLINE, edge_pair, node_pair, open_node, settings, write
+from tests.system.integration.waiting import until
 
 Pair = tuple[Node, Node]
 
@@ -79,7 +80,7 @@ def test_blocked_handlers_delay_no_other_call_are_bounded_and_do_not_hold_up_clo
     with ThreadPoolExecutor(10) as pool:  # more than gRPC's streams of one connection
         for _ in range(10):
             pool.submit(a.call, b.name, "block", b"", timeout=DEADLINE)
-        until(lambda: len(entered) == 10, "all handlers run")
+        until(lambda: len(entered) == 10, what="all handlers run")
         assert a.call(b.name, "echo", b"x", timeout=DEADLINE) == b"x"
         with pytest.raises(errors.DeadlineExceeded, match="may have run"):
             a.call(b.name, "block", b"", timeout=0.05)

@@ -7,7 +7,7 @@ import pytest
 import crdtsync
 from crdtsync.errors import ValueTooLarge, WaitTimeout
 from tests.node.test_edge import NOBODY, SERVER, Site, site
-from tests.security.support import until
+from tests.system.integration.waiting import until
 
 __all__ = ["site"]
 
@@ -30,7 +30,7 @@ def test_a_cluster_goes_on_with_new_buckets(site: Site) -> None:
         server.bucket("c").pncounter("sold").increment()
     other = site.edge("other", buckets=["c"])
     other.bucket("c").pncounter("sold").increment()
-    until(lambda: "c" in other.status()["edge"]["blocked"], "the server has refused the bucket")
+    until(lambda: "c" in other.status()["edge"]["blocked"], what="the server has refused the bucket")
     assert site.open("joiner", listen=NOBODY, join=SERVER, buckets_max=2).buckets() == server.buckets()
 
 

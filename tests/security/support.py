@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from datetime import timedelta
 from functools import cache
@@ -15,6 +14,7 @@ import crdtsync
 from crdtsync.security.identity import CLIENT, EDGE, NODE, OPERATOR, Identity
 from crdtsync.security.issue import Pair, issue, make_authority
 from crdtsync.security.keypair import Paths
+from tests.system.integration.waiting import until
 
 DEADLINE = 20.0  # seconds to wait for a condition
 QUICK = {"heartbeat_interval": 0.1, "pull_interval": 0.1, "reconnect_max": 0.2, "close_timeout": 1.0}
@@ -83,12 +83,5 @@ def open_node(paths: Paths | None, reload_interval: float = 0.05, **more: Any) -
         return crdtsync.open(None, listen="127.0.0.1:0", **QUICK | tls | more)
 
 
-def until(condition: Callable[[], Any], what: str) -> None:
-    end = time.monotonic() + DEADLINE
-    while not condition():
-        assert time.monotonic() < end, f"timed out waiting for: {what}"
-        time.sleep(0.005)
-
-
 def agree(nodes: list[crdtsync.Node]) -> None:
-    until(lambda: len({node.digest() for node in nodes}) == 1, "all nodes have the same state")
+    until(lambda: len({node.digest() for node in nodes}) == 1, what="all nodes have the same state")

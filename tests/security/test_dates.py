@@ -13,17 +13,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 import crdtsync
 from crdtsync.errors import CertificateError, Offline
 from crdtsync.security.issue import Pair
-from tests.security.support import (
-    QUICK,
-    authority,
-    edge_pair,
-    node_pair,
-    open_node,
-    reloading_every,
-    settings,
-    until,
-    write,
-)
+from tests.security.support import QUICK, authority, edge_pair, node_pair, open_node, reloading_every, settings, write
+from tests.system.integration.waiting import until
 
 DAY = 86_400
 ROLES = {"till": {"write": ["shop"]}}
@@ -71,11 +62,11 @@ def test_it_sells_offline_and_links_after_a_renewal(
             till.bucket("shop").pncounter("sold").increment()
             assert till.health().ready
             assert reason in till.status()["tls"]["last_error"]
-            until(lambda: till.status()["unreachable"], "a dial has failed")
+            until(lambda: till.status()["unreachable"], what="a dial has failed")
             with pytest.raises(Offline, match=f"tls_cert.*{reason}"):
                 till.sync_now(timeout=0)
             device.install()
-            until(lambda: server.bucket("shop").get("sold") == 1, "the sale has arrived")
+            until(lambda: server.bucket("shop").get("sold") == 1, what="the sale has arrived")
             assert till.status()["tls"]["last_error"] == ""
 
 
@@ -87,8 +78,8 @@ def test_it_links_when_the_clock_reaches_the_certificates_dates(tmp_path: Path) 
         Path(device.files.tls_cert).write_bytes(redated(device.pair, (2, DAY)))
         with device.open() as till:
             till.bucket("shop").pncounter("sold").increment()
-            until(lambda: server.bucket("shop").get("sold") == 1, "the sale has arrived")
-            until(lambda: not till.status()["tls"]["last_error"], "the error is gone")
+            until(lambda: server.bucket("shop").get("sold") == 1, what="the sale has arrived")
+            until(lambda: not till.status()["tls"]["last_error"], what="the error is gone")
 
 
 def test_a_first_open_still_fails_at_once(tmp_path: Path) -> None:

@@ -25,17 +25,8 @@ from crdtsync.security.identity import CLIENT, NODE, Identity
 from crdtsync.security.inspection import inspect
 from crdtsync.security.issue import Pair, issue, make_authority, read_pair
 from crdtsync.security.keypair import FILE_BYTES_MAX, Paths, load
-from tests.security.support import (
-    agree,
-    authority,
-    client_pair,
-    closing,
-    node_pair,
-    open_node,
-    settings,
-    until,
-    write,
-)
+from tests.security.support import agree, authority, client_pair, closing, node_pair, open_node, settings, write
+from tests.system.integration.waiting import until
 
 
 def test_valid_files_load(tmp_path: Path) -> None:
@@ -299,7 +290,7 @@ def test_files_are_polled_in_the_background(tmp_path: Path) -> None:
     files.start()
     try:
         write(tmp_path, node_pair("n1"))
-        until(lambda: files.counters["tls_reloads"], "the change is seen")
+        until(lambda: files.counters["tls_reloads"], what="the change is seen")
     finally:
         files.stop()
 

@@ -23,7 +23,8 @@ from crdtsync.security.renewal import renew_file
 from crdtsync.security.revocations import NodeCertificate
 from crdtsync.security.selftest import handshake, server_context
 from tests.cli.running import call
-from tests.security.support import agree, authority, issued_ago, node_pair, open_node, until, write
+from tests.security.support import agree, authority, issued_ago, node_pair, open_node, write
+from tests.system.integration.waiting import until
 
 
 def install(folder: Path, ca: Pair, pair: Pair, *, has_key: bool) -> Paths:
@@ -64,7 +65,7 @@ def test_a_running_node_renews_once_it_has_the_key_and_peers_accept_that(tmp_pat
     with open_node(paths) as node:
         assert [(each.cause, each.reason) for each in node.warnings()] == [("certificate", "node")]
         (tmp_path / "n1/ca.key").write_bytes(authority("test").key)
-        until(lambda: not node.warnings(), "the certificate is renewed")
+        until(lambda: not node.warnings(), what="the certificate is renewed")
         with open_node(write(tmp_path / "n2", node_pair("n2")), join=node.address) as peer:
             peer.gcounter("sales").increment()
             agree([node, peer])

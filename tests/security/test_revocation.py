@@ -18,17 +18,8 @@ from crdtsync.redis.server import serve_redis
 from crdtsync.security.keypair import Paths
 from crdtsync.security.revocations import NodeCertificate
 from crdtsync.web.server import serve_http
-from tests.security.support import (
-    QUICK,
-    agree,
-    client_pair,
-    node_pair,
-    open_node,
-    reloading_every,
-    settings,
-    until,
-    write,
-)
+from tests.security.support import QUICK, agree, client_pair, node_pair, open_node, reloading_every, settings, write
+from tests.system.integration.waiting import until
 
 
 def context_of(paths: Paths) -> ssl.SSLContext:
@@ -107,20 +98,20 @@ def test_members_refuse_it_after_a_restart_and_take_a_new_certificate(tmp_path: 
         b, c = start("b", join=[a.address]), start("c", join=[a.address])
         agree([a, b, c])
         a.revoke("b")
-        until(lambda: "was revoked" in " ".join(b.health().reasons), "b knows why it is cut off")
-        until(lambda: c.members()["b"]["state"] == "evicted" and not b.status()["links"], "b has no link")
+        until(lambda: "was revoked" in " ".join(b.health().reasons), what="b knows why it is cut off")
+        until(lambda: c.members()["b"]["state"] == "evicted" and not b.status()["links"], what="b has no link")
 
         address = c.address
         a.close()
         c.close()
         c = start("c", address, join=[b.address])
         c.lwwregister("later").set(1)
-        until(lambda: c.status()["counters"].get("revoked"), "c refuses b's dial")
-        until(lambda: "was revoked" in str(c.status()["unreachable"].get(b.address)), "c does not dial b")
+        until(lambda: c.status()["counters"].get("revoked"), what="c refuses b's dial")
+        until(lambda: "was revoked" in str(c.status()["unreachable"].get(b.address)), what="c does not dial b")
         assert b.lwwregister("later").value is None and not c.status()["links"]
 
         write(tmp_path / "tls" / "b", node_pair("b"))
-        until(lambda: b.lwwregister("later").value == 1 and b.health().ready, "b has joined again")
+        until(lambda: b.lwwregister("later").value == 1 and b.health().ready, what="b has joined again")
 
 
 def test_the_certificate_of_another_authority_counts_as_issued_when_it_begins() -> None:
