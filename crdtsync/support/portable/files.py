@@ -49,7 +49,7 @@ def open_private(path: AnyPath, *, appends: bool = False, readers_of: AnyPath | 
 
 def make_private_folder(path: Path) -> None:
     """Create a folder and its missing parents, all closed to other users.  Those that exist keep their permissions."""
-    if not path.parent.exists() and path.parent != path:  # `parents=True` would leave them to the umask
+    if not path.parent.is_dir() and path.parent != path:  # `parents=True` would leave them to the umask
         make_private_folder(path.parent)
     path.mkdir(0o700, exist_ok=True)
 
