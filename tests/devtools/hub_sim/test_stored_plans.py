@@ -53,8 +53,9 @@ def test_a_restored_hub_that_is_killed_at_once_loses_no_edit(order):
 
 
 @pytest.mark.long
-def test_a_node_that_froze_while_it_sent_a_note_leaves_no_second_one():
-    assert_passes(replace(load("node-freezes-in-a-note"), order=2))
+@pytest.mark.parametrize("order", [2, 25])
+def test_a_node_that_froze_while_it_sent_a_note_leaves_no_second_one(order):
+    assert_passes(replace(load("node-freezes-in-a-note"), order=order))
 
 
 @pytest.mark.long
@@ -188,8 +189,9 @@ def test_a_move_that_only_a_cut_off_node_has_planned_blocks_no_key():
 
 
 @pytest.mark.long
-def test_a_line_that_the_shop_has_removed_goes_however_late_a_restored_hub_dates_its_row():
-    assert_passes(load("found-line-is-dated-after-its-removal"))
+@pytest.mark.parametrize("order", [0, 9])
+def test_a_line_that_the_shop_has_removed_goes_however_late_a_restored_hub_dates_its_row(order):
+    assert_passes(replace(load("found-line-is-dated-after-its-removal"), order=order))
 
 
 @pytest.mark.long
@@ -215,8 +217,9 @@ def test_all_systems_have_the_truth_after_truthful_answers(name):
 
 
 @pytest.mark.long
-def test_a_first_copy_does_not_end_with_the_keys_of_a_page_that_was_put_back():
-    assert_passes(load("page-is-put-back-before-a-move"))
+@pytest.mark.parametrize("order", range(5))
+def test_a_first_copy_does_not_end_with_the_keys_of_a_page_that_was_put_back(order):
+    assert_passes(replace(load("page-is-put-back-before-a-move"), order=order))
 
 
 @pytest.mark.long
