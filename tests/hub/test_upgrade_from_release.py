@@ -23,10 +23,11 @@ from crdtsync.hub.runtime.upgrade import Progress
 from crdtsync.hub.store import state
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
+from tests.cli.running import call
 from tests.hub import test_kills as kills
 from tests.hub.servers.postgres import execute
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite
-from tests.system.integration.released import PEER_RELEASES, unpack_release
+from tests.system.integration.released import PEER_RELEASES, observing_old_nodes, unpack_release
 from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
@@ -133,7 +134,7 @@ class Member:
 
     @contextmanager
     def state(self):
-        with crdtsync.connect(self.serve, timeout=5) as client:
+        with observing_old_nodes(), crdtsync.connect(self.serve, timeout=5) as client:
             yield state.State(client)
 
     def row(self, key, default=None):
@@ -218,7 +219,9 @@ def work_done(member, traffic, copy):
     """All that would show a repeated read or write."""
     with member.state() as store:
         backfills = dict(store.rows.items(state.BACKFILLS))
-    events = [json.loads(line) for line in member.run(NEW, "events", "--limit", 0, "-o", "ndjson").splitlines()]
+    with observing_old_nodes():
+        listed = call("hub", "events", "--limit", "0", "-o", "ndjson", "--node", member.serve)
+    events = [json.loads(line) for line in listed.out.splitlines()]
     return {
         "backfills": backfills,
         "erp events": sum(event["system"] == "erp" for event in events),  # the hub's writes come back as events too

@@ -15,7 +15,7 @@ from crdtsync.hub.store import state
 from tests.hub.five_branches.company import TLS
 from tests.hub.test_upgrade_from_release import NEW, PATIENCE, invocation, unpacked
 from tests.hub.whole_databases.databases import SQLite
-from tests.system.integration.released import PEER_RELEASES
+from tests.system.integration.released import PEER_RELEASES, observing_old_nodes
 from tests.system.integration.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -73,7 +73,8 @@ class Site:
         return words in status and self.log.read_text().count(words) == 1
 
     def state_format(self):
-        with crdtsync.connect(f"unix:{self.folder / self.name}/admin.sock", timeout=PATIENCE) as client:
+        address = f"unix:{self.folder / self.name}/admin.sock"
+        with observing_old_nodes(), crdtsync.connect(address, timeout=PATIENCE) as client:
             return state.State(client).rows.get(state.FORMAT_KEY)
 
 

@@ -100,7 +100,9 @@ def test_what_the_release_did_not_record_is_named(sample_and_copy, release, tmp_
     assert goes_on_alone(source) and goes_on_alone(copy)
 
 
-def test_a_hub_of_the_release_gets_its_inventory_and_a_standby(database, release, tmp_path):
+@pytest.mark.parametrize("version", ["0.4.0", "0.5.0"])  # the first stores no inventory, and the second does
+def test_an_upgraded_hub_and_its_new_standby_know_what_to_remove(database, version, tmp_path, tmp_path_factory):
+    release = releases.unpacked(version, tmp_path_factory)
     office, branch = shops(database, "postgres", "sqlite")
     office.run("CREATE TABLE note (code text PRIMARY KEY)")
     lower_stock(office, branch)

@@ -9,6 +9,7 @@ from tests.cli.running import call
 from tests.hub.sagas.services import LOSE
 from tests.hub.sagas.site import CHECKOUT, COMPENSATED, COMPLETED, shop_database
 from tests.hub.test_upgrade_from_release import NEW, PATIENCE, Member, unpacked
+from tests.system.integration.released import observing_old_nodes
 from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
@@ -28,7 +29,8 @@ def test_the_sagas_of_the_last_release_go_on(tmp_path, tmp_path_factory, service
     services.payments.behave = lambda body: 422 if "compensates" in body else None
 
     def ask(*command):
-        return call("hub", *command, "--node", member.serve, "-o", "json")
+        with observing_old_nodes():
+            return call("hub", *command, "--node", member.serve, "-o", "json")
 
     def counts():
         return {name: count for name, count in json.loads(ask("status").out)["sagas"][0]["states"].items() if count}

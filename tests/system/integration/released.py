@@ -6,8 +6,10 @@ import json
 import os
 import subprocess
 import sys
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -33,6 +35,11 @@ for line in sys.stdin:
 
 class ReleasedError(Exception):
     """An error raised by the released version, as its class name and message."""
+
+
+def observing_old_nodes() -> AbstractContextManager[object]:
+    """Let this process's clients call a node that they would refuse, so that a test can see how far it has come."""
+    return mock.patch("crdtsync.client.core.retry.OLDEST_PEER", "0.1.0")
 
 
 def unpack_release(target: Path, release: str) -> Path:
