@@ -473,7 +473,7 @@ class ReservationElsewhere(EnvironmentFault):
 
 
 class UnsupportedByMember(EnvironmentFault):
-    """A write uses a type or a kind of value that a member of the cluster cannot read."""
+    """A write uses a type that a member of the cluster cannot read."""
 
     hint = "Upgrade that member, or remove it from the cluster."
 

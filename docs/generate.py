@@ -439,7 +439,7 @@ A *backfill* reads or writes all of a flow's existing rows, and a flow's *first 
 WAITS_INTRO = """\
 ## Waits
 
-`waiting_for` is null if the flow is not waiting, or if the flow's node runs release 0.4 or earlier of crdtsync.
+`waiting_for` is null if the flow is not waiting.
 Otherwise it has these fields:
 
 | field | meaning |

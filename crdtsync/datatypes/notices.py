@@ -5,7 +5,7 @@
 - A *fence* is an event without content. Once it is stable, all that the holders wrote before it has arrived.
 
 Revivals and fences are written as tombstones, so garbage collection removes them. All three have the form of deadline
-rows, under a name that is too long for a key. Older releases therefore store and forward them, and do nothing else.
+rows, under a name that is too long for a key.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A topic that is created again starts at offset 0, and a restored or truncated pa
 are stored with the topic's id, where the server reports one, and with a checksum of the last message that was read.
 
 A position is {topic: {partition: [next offset, version]}}.  Under `IDENTITIES` it has
-{topic: {"id": id, "last": {partition: [offset, checksum]}}}, which earlier releases neither write nor mind.  In a
+{topic: {"id": id, "last": {partition: [offset, checksum]}}}, which a position of an earlier release lacks.  In a
 consumer group, it also has the hub's id there, under `HUB`.
 """
 

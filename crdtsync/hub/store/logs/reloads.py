@@ -31,7 +31,7 @@ class Outcome(msgspec.Struct):
 
     @classmethod
     def of_heartbeat(cls, beat: Mapping[str, Any]) -> Outcome | None:
-        """Return None for a partition, and for a hub of release 0.4 or earlier."""
+        """Return None for a partition, and for a heartbeat that release 0.4 or earlier has left."""
         return msgspec.convert(beat["reload"], cls) if "reload" in beat else None
 
 

@@ -18,7 +18,7 @@ RENEW_EARLY_MAX = 60  # seconds before a token expires; at most a quarter of its
 
 @dataclass(frozen=True)
 class Tokens:
-    """The vault stores exactly these fields, and release 0.4 reads no others."""
+    """The vault stores exactly these fields."""
 
     access: str = field(repr=False)
     refresh: str = field(default="", repr=False)
