@@ -30,7 +30,7 @@ NEW, KEY_ONLY, TEXT, NULL = b"NKtn"
 OPERATIONS = {INSERT: "insert", UPDATE: "update", DELETE: "delete"}
 MARK = "crdtsync"  # the prefix of the logical message that announces the hub's own writes
 MOVE_MARK = "crdtsync-move"  # the prefix of the one that names the keys which the hub's rows are about to leave
-NO_KEY = [""]  # in a mark.  No row shows this column, so earlier releases also take it for all rows
+NO_KEY = [""]  # in a mark.  No row shows this column, so it stands for all rows
 
 Limits = tuple[int, int, int]  # of a page: its messages, events and bytes
 
