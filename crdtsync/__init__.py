@@ -100,8 +100,9 @@ __all__ = [
 # Checked here, since the store, the hub and the Redis listener each import a compiled module, in many places.
 if find_spec("crdtsync._native") is None:
     raise ImportError(
-        f"{__path__[0]} has no compiled modules for this Python. In a checkout, build them with `make env` or "
-        "`pip install -e .`. Otherwise install crdtsync again with this Python's pip."
+        f"{__path__[0]} has no compiled modules for this Python. If it is a clone, start Python in another folder to "
+        "use the crdtsync that you have installed, or build the clone with `make env` or `pip install -e .`. "
+        "Otherwise install crdtsync again with this Python's pip."
     )
 
 # The module of each public name. Names not listed here are handles, from crdtsync.handles.

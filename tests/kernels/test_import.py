@@ -22,6 +22,7 @@ def test_an_unbuilt_checkout_says_how_to_build_it(tmp_path):
     # Without -S, an editable installation would lend its own compiled modules.
     error = error_of("-S", "-c", "from crdtsync.hub import Hub", folder=tmp_path)
     assert error.startswith(f"ImportError: {package} has no compiled modules") and "`make env`" in error
+    assert "start Python in another folder" in error
 
 
 def test_an_interpreter_without_the_gil_is_refused():
