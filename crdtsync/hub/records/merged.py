@@ -191,7 +191,7 @@ class Merged(Published):
     def pack(self) -> bytes:
         """The row of an expanded record: the fields of `Published`, the packed `Provenance`, and any traces."""
         provenance = _provenance_of(self) if self.stand_ins else _provenance_of(self)[:-1]
-        if self.taken is None and not self.stand_ins:  # a hub of format 1 refuses the last five fields
+        if self.taken is None and not self.stand_ins:  # the last fields are rarely used, and left out then
             provenance = provenance[:-1] if self.moved or self.withdrawn or self.former else provenance[:-4]
         packed = codec.pack(provenance)
         is_shown = self.exists and not self.withdrawn

@@ -31,7 +31,7 @@ class PostedLine(Struct, array_like=True):
         return bool(self.amount or self.revision)
 
     def row(self) -> tuple[Any, ...]:
-        """A hub of format 1 refuses the last three fields."""
+        """Leave out the last three fields while they are empty, as they usually are."""
         return astuple(self) if self.since or self.named or self.location else astuple(self)[:-3]
 
 
