@@ -52,7 +52,7 @@ class Process:
         """Start the process. Return a future of its node's listen address."""
         with self.log.open("ab") as log:
             child = subprocess.Popen(
-                [sys.executable, "-m", "crdtsync.devtools.demo.worker"],
+                [sys.executable, "-P", "-m", "crdtsync.devtools.demo.worker"],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
