@@ -33,7 +33,8 @@ def main(arguments: list[str], name: str) -> int:
     if options.orders < 1 or (options.order or 0) < 0:
         parser.error("--orders must be at least 1, and --order at least 0")
     if sys.flags.hash_randomization:  # the hub iterates over sets of texts, so a run depends on their hashes
-        return subprocess.call([sys.executable, "-m", __name__, *arguments], env=os.environ | {"PYTHONHASHSEED": "0"})
+        variables = os.environ | {"PYTHONHASHSEED": "0", "PYTHONPATH": os.pathsep.join(sys.path)}
+        return subprocess.call([sys.executable, "-P", "-m", __name__, *arguments], env=variables)
     if options.seeds is not None:
         if options.trace or options.shrink:
             parser.error("--trace and --shrink require --seed or --case")
