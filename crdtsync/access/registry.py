@@ -7,8 +7,8 @@ that is still the number of their revocations. A revocation therefore also cance
 
 The rules of end users and their blocks are facts of their own kinds.
 
-Programs for those releases may give their own users and roles names that start with "login:". So that is refused only
-once `Policy.has_end_users`. A role may thus have both kinds of rules under one name, and changes apply to both.
+A stored policy may have ordinary users and roles whose names start with "login:". So such a name is refused only once
+`Policy.has_end_users`. A role may thus have both kinds of rules under one name, and changes apply to both.
 """
 
 from __future__ import annotations

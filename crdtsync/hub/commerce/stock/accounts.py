@@ -1,8 +1,7 @@
 """The stored accounts of a shop's stock levels; see `account.py`.
 
 A record's accounts in one system share a row.  It is not the link's, because it changes in the batch that posts an
-order, before the links of that page are written.  Only the node that runs the system writes it, and only from format 2
-on: a hub of format 1 would book orders without it.
+order, before the links of that page are written.  Only the node that runs the system writes it.
 """
 
 from __future__ import annotations
