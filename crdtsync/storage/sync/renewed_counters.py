@@ -1,7 +1,7 @@
 """Adds again what a premature expiry has taken from the PN-counters of a key; see `renewed.py`.
 
 Every node at which the key is alive does so, under the same request id. If several did, their traces correct the sum.
-A G-counter could not be corrected, so it gets nothing back.
+Traces correct only PN-counters, so a G-counter, a decimal counter and a bounded counter get nothing back.
 """
 
 from __future__ import annotations
