@@ -86,7 +86,7 @@ class AuditLog:
         self._begun = f"{chain.BEGUN}{chain.chain_id(node.name, ACTIONS)}/"
         self._own_notes, self._numbers = f"{self._begun}{secrets.token_hex(8)}/", count()
         self._ended: dict[int, str] = {}  # by the identity of a queued entry, the note that it replaces
-        self._has_recovered = False
+        self._has_recovered = node.config.is_edge  # which does not hold the bucket, and so has left no notes
 
     # -- recording
 

@@ -162,3 +162,12 @@ def test_every_node_has_the_entries_of_all_in_time_order() -> None:
             assert [entry["target"] for entry in log.tail(3)] == ["1", "2", "3"]
             assert [entry["node"] for entry in log.tail(target="1")] == ["node1"]
             assert [report["problems"] for report in log.verify()] == [[], []]
+
+
+def test_an_edge_node_stops_serving_without_a_warning_about_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    with (
+        crdtsync.open(None, listen="127.0.0.1:0") as server,
+        crdtsync.open(None, role="edge", join=server.address) as edge,
+    ):
+        crdtsync.serve(edge, serve="127.0.0.1:0").stop()
+    assert "audit" not in caplog.text
