@@ -102,6 +102,9 @@ def test_every_sale_counts_once_while_the_sites_are_upgraded(version, first, tmp
     office.start(release)
     until(lambda: office.is_healthy(release), PATIENCE)
     token = office.run(release, "hub", "invite", "branch", "--node", "office", "--address", address).strip()
+    if version not in PEER_RELEASES:
+        refused = branch.command(NEW, "start", "refused", "--invite", token, "--database", branch.database.url)
+        assert refused.returncode and "The office runs a release before 0.7.0" in refused.stderr
     branch.start(release, "--invite", token, "--database", branch.database.url)
     agree()
     sell_at_both()
