@@ -595,7 +595,7 @@ cdef class Writer:
         cdef uint64_t last
         cdef Py_ssize_t offset
         cdef int file, failure = 0
-        cdef double began
+        cdef int64_t began  # ns
         cdef object interrupt = None, early = None
         if self.forks != FORKS or tail is None:
             return False
@@ -614,7 +614,7 @@ cdef class Writer:
             self.core.wal.syncer = PyThread_get_thread_ident()
         finally:
             self.lock.leave()
-        began = _monotonic()
+        began = PyTime_PerfCounterRaw()
         with nogil:
             if sync_data(file):
                 failure = errno
@@ -643,7 +643,7 @@ cdef class Writer:
                 try:  # this runs Python code, and with it the handler of any signal that arrived during the sync
                     if self.lock.waiting or not self.appended.up or self.core.config.durability == "os":
                         self.core.wal.sync_ended()
-                    self.core.wal.sync_times.add(_monotonic() - began)
+                    self.core.wal.sync_times.add((PyTime_PerfCounterRaw() - began) / 1e9)
                     break
                 except BaseException as raised:
                     if interrupt is not None:
