@@ -5,8 +5,7 @@ from __future__ import annotations
 import contextlib
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -16,6 +15,7 @@ import pytest
 import crdtsync
 from crdtsync.devtools.demo.proxy import Proxy
 from crdtsync.devtools.ports import free_address
+from tests.system.integration.waiting import until
 from tests.transport.conftest import closed_address  # noqa: F401
 
 DEADLINE = 30.0  # seconds to wait for a condition
@@ -27,14 +27,6 @@ with crdtsync.open(path, name=name) as node, crdtsync.serve(node, serve=address,
     print("ready", flush=True)
     sys.stdin.read()
 """
-
-
-def until(condition: Callable[[], Any], what: str) -> None:
-    """Wait for a condition."""
-    end = time.monotonic() + DEADLINE
-    while not condition():
-        assert time.monotonic() < end, f"timed out waiting for: {what}"
-        time.sleep(0.005)
 
 
 class Served:
@@ -64,7 +56,7 @@ def cluster(stack: ExitStack) -> list[Served]:
     """Two nodes of one cluster, each behind a proxy."""
     first = Served(stack, name="a", listen="127.0.0.1:0", **QUICK)
     second = Served(stack, name="b", listen="127.0.0.1:0", join=(first.node.address,), **QUICK)
-    until(lambda: first.node.status()["cluster"] == second.node.status()["cluster"], "one cluster")
+    until(lambda: first.node.status()["cluster"] == second.node.status()["cluster"], what="one cluster")
     return [first, second]
 
 
