@@ -19,6 +19,7 @@ def settle(*hubs):
     That is so after a round in which each stream has reached the round's start, no task is left with a step to take,
     and nothing was stored but reports.  Work that only a timer starts is not awaited, such as a retry, a poll, a
     verification, a takeover or a look at a schema.  Nor is a task that the test has stalled, or a wait for that.
+    It fails for a hub that keeps repeating a write, and for one with partitions, whose tasks wait within their steps.
     """
     hubs = [hub for hub in hubs if _workers(hub)]  # the node of a stopped one may be closed
     deadline = clock.monotonic() + PATIENCE

@@ -11,6 +11,7 @@ from crdtsync.hub.stages.outbound.ordered.transaction import Transaction
 from tests.hub.changes.support import hub_file, put_statuses, sent, statuses
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, until
+from tests.hub.idleness import settle
 
 TWO_TABLES = """
 [entities.a]
@@ -63,9 +64,9 @@ def test_a_transaction_that_comes_while_a_turn_begins_arrives_whole(hub, tmp_pat
             "CREATE TABLE a (id integer PRIMARY KEY, n integer); CREATE TABLE b (id integer PRIMARY KEY, n integer)",
         )
     run("source.db", "INSERT INTO a VALUES (1, 0); INSERT INTO b VALUES (1, 0)")
-    ready(hub(TWO_TABLES))
+    running = ready(hub(TWO_TABLES))
     until(lambda: copied() == (0, 0))
-    clock.sleep(1)
+    settle(running)
     stop_reviews(monkeypatch)
     write, commits, late = Transaction.write, [], ["UPDATE a SET n = 2; UPDATE b SET n = 2"]
 

@@ -4,8 +4,8 @@ import pytest
 
 from crdtsync.hub.operations import actions
 from tests.hub.changes.support import HOOK, hub_file, sent
-from tests.hub.clock import clock
 from tests.hub.helpers import ready
+from tests.hub.idleness import settle
 
 
 @pytest.fixture
@@ -14,9 +14,9 @@ def running(hub, systems):
     return ready(hub(hub_file('purpose = "marketing"').replace("[entities.item.fields]", entity)))
 
 
-def change(systems, **values):
+def change(running, systems, **values):
     systems["erp"].put("K", **values)
-    clock.sleep(0.1)
+    settle(running)
 
 
 def names(running, systems):
@@ -26,7 +26,7 @@ def names(running, systems):
 
 def test_a_withdrawal_is_one_deletion_without_values_and_a_new_consent_a_creation(running, systems):
     for name, agreed in ("a", False), ("b", True), ("c", False), ("d", False), ("e", True):
-        change(systems, name=name, agreed=agreed)
+        change(running, systems, name=name, agreed=agreed)
     assert names(running, systems) == ["b", None, "e"]
     writes = systems["hook"].writes
     assert [write.transition.kind for write in writes] == ["create", "delete", "create"]
@@ -34,19 +34,19 @@ def test_a_withdrawal_is_one_deletion_without_values_and_a_new_consent_a_creatio
 
 
 def test_the_deletion_of_a_record_that_was_never_sent_does_not_name_it(running, systems):
-    change(systems, name="a", agreed=False)
+    change(running, systems, name="a", agreed=False)
     systems["erp"].delete("K")
     assert names(running, systems) == []
 
 
 @pytest.mark.parametrize("obstacle", ["outage", "pause"])
 def test_a_change_that_has_waited_is_not_sent_after_a_withdrawal(running, systems, obstacle):
-    change(systems, name="a", agreed=True)
+    change(running, systems, name="a", agreed=True)
     systems["hook"].down = obstacle == "outage"
     if obstacle == "pause":
         actions.pause(running.pipeline.state, HOOK)
-    change(systems, name="b")
-    change(systems, agreed=False)
+    change(running, systems, name="b")
+    change(running, systems, agreed=False)
     systems["hook"].down = False
     actions.resume(running.pipeline.state, HOOK)
     assert names(running, systems) == ["a", None]

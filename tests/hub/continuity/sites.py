@@ -2,7 +2,7 @@
 
 import time
 from collections import Counter
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 from unittest import mock
 
@@ -11,7 +11,8 @@ from crdtsync.hub.runtime.plan import plan
 from crdtsync.hub.stages.kept import pages
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
-from tests.hub.helpers import rows
+from tests.hub.helpers import rows, until
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.databases import init, status_of
 
 REAL_SLEEP = time.sleep
@@ -62,13 +63,9 @@ def ids(database, table="customer"):
     return dict(database.rows(f"SELECT name, id FROM {table}") or ())
 
 
-def wait_for(condition):
-    """Return whether it has come true.  Each look costs some connections, so there are few."""
-    for _ in range(40 if clock.virtual else 200):
-        clock.sleep(0.5)
-        if condition():
-            return True
-    return False
+def wait_for(condition, what=""):
+    """Each look costs some connections, so there are few."""
+    until(condition, 20 if clock.virtual else 100, every=0.5, what=what)
 
 
 class Sites:
@@ -126,9 +123,9 @@ class Sites:
         paused = [state.PAUSED + flow.name for flow in flows if flow.system != source]
         for key in paused:
             store.rows.put(key, {"by": "a test", "time": clock.time()})
-        clock.sleep(1)
+        settle(self.running)
         yield
-        clock.sleep(2)
+        settle(self.running)
         self.stop()
         store.rows.delete_all(paused)
 
@@ -139,23 +136,28 @@ class Sites:
         def found():
             return [{table: contents(database, table) for table in expected} for database in databases]
 
-        wait_for(lambda: found() == wanted)
-        differences = {
-            (self.all.index(database), table): (
-                Counter(has[table]) - Counter(rows),
-                Counter(rows) - Counter(has[table]),
-            )
-            for database, has in zip(databases, found(), strict=True)
-            for table, rows in wanted[0].items()
-            if has[table] != rows
-        }
-        assert not differences, (differences, self.trouble())
+        def differences():
+            return {
+                (self.all.index(database), table): (
+                    Counter(has[table]) - Counter(rows),
+                    Counter(rows) - Counter(has[table]),
+                )
+                for database, has in zip(databases, found(), strict=True)
+                for table, rows in wanted[0].items()
+                if has[table] != rows
+            }
+
+        settle(self.running)
+        wait_for(lambda: not differences(), lambda: (differences(), self.trouble()))
 
     def settle(self, *databases, tables=TABLES):
         """Wait until they have the source's rows, and the hub has noted that."""
-        wait_for(
-            lambda: all(contents(each, name) == contents(self.source, name) for each in databases for name in tables)
-        )
+        with suppress(AssertionError):  # `have` says what differs
+            wait_for(
+                lambda: all(
+                    contents(each, name) == contents(self.source, name) for each in databases for name in tables
+                )
+            )
         self.have([self.source, *databases], **{table: contents(self.source, table) for table in tables})
         self.rest()
 
@@ -164,10 +166,11 @@ class Sites:
             found = status_of(self.running)
             return all(flow["phase"] == "following" for flow in found["flows"]) and not self.trouble()
 
-        assert wait_for(is_at_rest), (
-            self.trouble(),
-            [(f["name"], f["phase"]) for f in status_of(self.running)["flows"]],
-        )
+        def phases():
+            return [(flow["name"], flow["phase"]) for flow in status_of(self.running)["flows"]]
+
+        settle(self.running)
+        wait_for(is_at_rest, lambda: (self.trouble(), phases()))
 
     def trouble(self):
         found = [*rows(self.running, state.DEAD_LETTERS), *rows(self.running, state.OPEN_CONFLICTS)]

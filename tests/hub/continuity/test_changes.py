@@ -16,9 +16,10 @@ from crdtsync.hub.stages.outbound.moves import Mover
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from tests.hub.clock import clock
-from tests.hub.continuity.sites import TABLES, customer, delete, ids, invoice, update, visit, wait_for
+from tests.hub.continuity.sites import TABLES, contents, customer, delete, ids, invoice, update, visit, wait_for
 from tests.hub.file_edits import with_flow_keys
 from tests.hub.helpers import rows
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.databases import status_of
 
 pytestmark = pytest.mark.long
@@ -58,7 +59,7 @@ def test_a_copy_becomes_two_way_while_changes_are_due_and_both_sides_insert(site
     assert "Nowhere" in both.saved_rows()
 
     branch.run(update("customer", "Di", city="Linz"), delete("invoice", "first"), delete("visit", "twice"))
-    assert wait_for(lambda: office.run("SELECT city FROM customer WHERE name = 'Di'") == [("Linz",)])
+    wait_for(lambda: office.run("SELECT city FROM customer WHERE name = 'Di'") == [("Linz",)])
     both.have(both.all, invoice=[("third", 0, "Di")], visit=[])
 
 
@@ -114,7 +115,7 @@ def test_a_row_whose_key_changes_during_a_verification_does_not_count_as_missing
 
     with mock.patch.object(Comparison, "absent", after_a_change_of_key):
         verify_own(both.running.pipeline.state, "branch", wait=0)
-        assert wait_for(lambda: found)
+        wait_for(lambda: found)
     assert found == [[]]
 
 
@@ -123,7 +124,7 @@ def test_a_question_about_missing_rows_lapses_when_their_database_becomes_a_copy
     both.stop()
     branch.run("DROP TABLE colour", "CREATE TABLE colour (name varchar(40) PRIMARY KEY, shade integer)")
     both.start(branch, tables=["colour"])
-    assert wait_for(lambda: rows(both.running, state.OPEN_CONFLICTS))
+    wait_for(lambda: rows(both.running, state.OPEN_CONFLICTS))
     both.start(branch, two_way=False, tables=["colour"])
     both.settle(branch, tables=["colour"])
 
@@ -197,9 +198,9 @@ def test_an_update_that_overtakes_the_backfill_edits_only_its_own_column(sites):
     text = both.text(branch, tables=ONLY_CUSTOMERS)
     clock.stall("scan/branch")
     both.run(text)
-    clock.sleep(1)
+    settle(both.running)
     branch.run(update("customer", "Ada", name="Ada L"), update("customer", "Bo", name="Bob"), delete("customer", "Cy"))
-    clock.sleep(1)
+    settle(both.running)
     clock.stall()
     both.have(both.all, customer=[("Ada L", "Rome"), ("Bob", "Bern")])
 
@@ -213,9 +214,9 @@ def test_an_update_that_overtakes_the_backfill_tells_the_null_of_json_from_that_
     text = both.text(branch, tables=ONLY_CUSTOMERS)
     clock.stall("scan/branch")
     both.run(text)
-    clock.sleep(1)
+    settle(both.running)
     branch.run(update("customer", "Ada", extra="null"), "UPDATE customer SET extra = NULL WHERE name = 'Bo'")
-    clock.sleep(1)
+    settle(both.running)
     clock.stall()
     query, expected = "SELECT extra FROM customer ORDER BY name", [("null",), (None,), (None,)]
     wait_for(lambda: office.run(query) == expected)
@@ -247,7 +248,7 @@ def test_a_table_returns_after_writes_on_both_sides(sites):
     office.run(invoice("third", "Bo"), update("invoice", "second", total=2), delete("colour", "red"))
     branch.run(invoice("fourth", "Cy"), delete("invoice", "second"), update("invoice", "first", total=1))
     both.rest()
-    clock.sleep(2)
+    settle(both.running)
 
     text = both.text(branch)
     assert not both.plan(text)["questions"]
@@ -267,9 +268,9 @@ def test_a_person_decides_about_a_value_that_both_sides_have_edited_while_it_was
     both.start(branch, tables=["colour"])
     office.run(update("customer", "Ada", city="Rome"))
     branch.run(update("customer", "Ada", city="Bern"))
-    clock.sleep(2)
+    settle(both.running)
     both.start(branch, tables=["customer", "colour"])
-    assert wait_for(lambda: rows(both.running, state.OPEN_CONFLICTS))
+    wait_for(lambda: rows(both.running, state.OPEN_CONFLICTS))
     (conflict,) = rows(both.running, state.OPEN_CONFLICTS)
     assert {side["value"] for side in conflict["sides"]} == {"Rome", "Bern"}
 
@@ -285,7 +286,7 @@ def test_the_rows_that_a_trigger_has_made_on_both_sides_are_not_doubled_when_the
     def insert(*names):
         for database, name in zip(both, names, strict=True):
             database.run(customer(name))
-        assert wait_for(lambda: all(ids(each).keys() >= set(names) for each in both))
+        wait_for(lambda: all(ids(each).keys() >= set(names) for each in both))
         both.rest()
 
     def audits():
@@ -309,7 +310,7 @@ def test_a_column_returns_after_writes_on_both_sides(sites):
     both.run(with_flow_keys(text, 'map = { name = "name" }'))
     office.run(update("customer", "Ada", city="Rome"), customer("Di", "Riga"))
     branch.run(update("customer", "Bo", city="Bern"), customer("Ed", "Graz"))
-    assert wait_for(lambda: len(ids(office)) == len(ids(branch)) == 5)
+    wait_for(lambda: len(ids(office)) == len(ids(branch)) == 5)
     both.run(text)
     both.have(both.all, customer=[("Ada", "Rome"), ("Bo", "Bern"), CY, ("Di", "Riga"), ("Ed", "Graz")])
 
@@ -338,7 +339,7 @@ def test_the_default_that_the_hubs_insert_has_caused_loses_when_its_column_retur
     insert = "INSERT INTO customer (name, tier, points, score) VALUES "
     branch.run(insert + "('Di', 'gold', 7, 8), ('Ed', NULL, 5, NULL), ('Flo', 'plain', 5, 2)")
     office.run(insert + "('Gus', 'gold', 7, 8), ('Hal', NULL, 5, NULL)")
-    assert wait_for(lambda: len(ids(office)) == len(ids(branch)) == 8)
+    wait_for(lambda: len(ids(office)) == len(ids(branch)) == 8)
     office.run(update("customer", "Flo", tier="tin"))
     both.rest()
 
@@ -368,7 +369,7 @@ def test_a_write_whose_echo_was_read_without_its_column_is_no_edit_when_the_colu
     text = leave_out_of_customers(both, in_source=in_source)
     office.run(update("customer", "Ada", city="Riga"))
     branch.run(update("customer", "Bo", city="Bern"))
-    clock.sleep(2)
+    settle(both.running)
 
     both.run(text)
     both.have(both.all, customer=[("Ada", "Riga"), ("Bo", "Bern"), ("Cy", "Rome")])
@@ -379,18 +380,18 @@ def test_the_default_of_a_new_column_still_fills_a_row_that_the_copy_has_inserte
     both, office, branch = copied(sites, two_way=True, tables=ONLY_CUSTOMERS)
     text = leave_out_of_customers(both, in_source=True)
     branch.run(customer("Di"))
-    assert wait_for(lambda: "Di" in ids(office))
+    wait_for(lambda: "Di" in ids(office))
     office.run("ALTER TABLE customer ADD tier varchar(9) DEFAULT 'plain'")
     branch.run("ALTER TABLE customer ADD tier varchar(9)")
     both.run(text)
-    assert wait_for(lambda: all(each.run("SELECT DISTINCT tier FROM customer") == [("plain",)] for each in both))
+    wait_for(lambda: all(each.run("SELECT DISTINCT tier FROM customer") == [("plain",)] for each in both))
 
 
 def test_a_column_that_is_left_out_on_purpose_is_no_warning(sites):
     both, office, branch = copied(sites, two_way=True, tables=ONLY_CUSTOMERS)
     both.run(with_flow_keys((both.folder / "hub.toml").read_text(), 'map = { name = "name" }'))
     office.run(customer("Di"))
-    assert wait_for(lambda: "Di" in ids(branch))
+    wait_for(lambda: "Di" in ids(branch))
     clock.sleep(5)
     assert not status_of(both.running)["warnings"]
 
@@ -435,7 +436,7 @@ def test_a_database_with_local_ids_leaves_those_of_postgres_equal(sites):
     three.settle(branch, till)
     for place, database in enumerate(three):
         database.run(customer(f"Own {place}"), invoice(f"own {place}", f"Own {place}"))
-    assert wait_for(lambda: all(len(ids(each, "invoice")) == 6 for each in three))
+    wait_for(lambda: all(len(ids(each, "invoice")) == 6 for each in three))
     three.settle(branch, till)
     assert (ids(office), ids(office, "invoice")) == (ids(branch), ids(branch, "invoice"))
     assert len(ids(office)) == 9 and ids(office)["Own 0"] < 100 < ids(office)["Own 1"]
@@ -443,7 +444,7 @@ def test_a_database_with_local_ids_leaves_those_of_postgres_equal(sites):
     three.start(branch)
     office.run(customer("Last 0"))
     branch.run(customer("Last 1"))
-    assert wait_for(lambda: len(ids(office)) == len(ids(branch)) == 11)
+    wait_for(lambda: len(ids(office)) == len(ids(branch)) == 11)
     assert ids(office) == ids(branch)
 
 
@@ -461,9 +462,9 @@ def test_a_replace_in_a_former_copy_counts_before_the_backfill_has_reached_its_r
     both, office, branch = copied(sites, tables=["colour"])
     clock.stall("scan/branch")
     both.run(both.text(branch, tables=["colour"]))
-    clock.sleep(1)
+    settle(both.running)
     branch.run("REPLACE INTO colour VALUES ('red', NULL)")
-    clock.sleep(1)
+    settle(both.running)
     clock.stall()
     clock.sleep(5)
     for site in (office, branch):
@@ -500,7 +501,7 @@ def test_a_change_of_a_key_that_is_due_outlasts_a_change_of_direction(sites, was
         with mock.patch.object(Mover, "_confirm", side_effect=lost):
             clock.stall("stream/branch")
             office.run(*RED_TO_PINK)
-            both.have([branch], colour=[("pink", 2), ("blue", 1)])
+            wait_for(lambda: contents(branch, "colour") == [("blue", 1), ("pink", 2)])  # the hub keeps trying
             both.stop()
             clock.stall()
     else:
@@ -535,7 +536,7 @@ def test_a_key_changes_before_the_backfill_has_reached_its_row_in_a_former_copy(
     colours, walls = office.run("SELECT * FROM colour"), office.run("SELECT * FROM wall")
     clock.stall("scan/branch")
     both.start(branch, tables=["colour", "wall"])
-    clock.sleep(2)
+    settle(both.running)
     clock.stall()
     both.have(both.all, colour=colours)
     both.rest()
@@ -554,9 +555,9 @@ def test_an_update_that_overtakes_the_backfill_undoes_no_change_from_before_a_ch
     text = both.text(branch, tables=["colour"])
     clock.stall("scan/branch")
     both.run(text)
-    clock.sleep(1)
+    settle(both.running)
     branch.run(update("colour", "red", stock=7))
-    clock.sleep(1)
+    settle(both.running)
     clock.stall()
     both.rest()
     for site in both:

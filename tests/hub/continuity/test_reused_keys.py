@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.hub.clock import clock
 from tests.hub.continuity.sites import TABLES, delete, update
 from tests.hub.continuity.test_changes import copied
 from tests.hub.file_edits import with_flow_keys
+from tests.hub.idleness import settle
 
 pytestmark = pytest.mark.long
 
@@ -33,7 +33,7 @@ def test_a_row_stays_that_has_taken_the_key_of_a_record_which_its_table_never_go
     both, office, branch = copied(sites, two_way=True, tables=BOTH_TABLES)
     with both.undelivered():
         office.run("INSERT INTO colour VALUES ('green', 2)")
-        clock.sleep(2)
+        settle(both.running)
         office.run(delete("colour", "green"))
     both.start(branch, tables=["customer"])
     both.rest()

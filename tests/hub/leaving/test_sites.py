@@ -14,6 +14,7 @@ from crdtsync.hub.runtime.removal.sites import SiteRemoval
 from crdtsync.web.metrics.hub import HubCollector
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.leaving.removing import edit, schema
 from tests.hub.whole_databases.databases import SQLite, has, init, status_of
 
@@ -145,7 +146,7 @@ def test_a_sale_that_has_arrived_counts_although_its_site_goes_before_the_merge(
     sites = chain(2)
     sites.office.stop()
     sites.sell(1, 7)
-    clock.sleep(3)
+    settle(*sites.hubs)
     sites.cluster.partition(["node1"])
     edit(sites.office, lambda editor: (editor.remove_flows_of("node1"), editor.remove_system("node1")))
     hub(crdtsync.hub.load(sites.file), node=sites.office.node)

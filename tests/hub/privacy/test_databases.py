@@ -9,8 +9,8 @@ from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.why import why
 from crdtsync.hub.runtime.plan import plan
 from crdtsync.hub.stages.kept import pages
-from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.kept.support import reasons, take_back
 from tests.hub.plan.planning import counted
 from tests.hub.privacy.shop import CONSENT, REGIONS
@@ -121,7 +121,7 @@ def test_rows_that_a_person_has_kept_stay_in_a_two_way_target(shop):
     site.questions(0)
     site.crm.run("UPDATE customer SET note = 'edited'")
     has(site.erp, "SELECT count(*) FROM customer WHERE note = 'edited'", [(12,)])
-    clock.sleep(1)
+    settle(site.running)
     site.delivers(*range(1, 13))
 
 

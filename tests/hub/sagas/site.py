@@ -6,6 +6,7 @@ from crdtsync.hub.operations.sagas import decide
 from crdtsync.hub.operations.status import status
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.databases import SQLite, init
 
 ORDERS = "CREATE TABLE orders (id INTEGER PRIMARY KEY, status TEXT, cents INTEGER, email TEXT)"
@@ -71,12 +72,12 @@ class Site:
             self.hub.stop()
         self.write(sagas)
         self.hub = self.run_on(self.node)
-        clock.sleep(2)
+        settle(self.hub)
 
     def reload(self, sagas):
         self.write(sagas)
         changes = self.hub.reload()
-        clock.sleep(2)
+        settle(self.hub)
         return changes
 
     def place(self, *ids, status="placed"):
@@ -85,7 +86,7 @@ class Site:
     def edit(self, id, change):
         """And let the hub see it."""
         self.erp.run(f"UPDATE orders SET {change} WHERE id = {id}")
-        clock.sleep(2)
+        settle(self.hub)
 
     def saga(self, id):
         return self.store.bucket.get(f"checkout:{id}") or {}
