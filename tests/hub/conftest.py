@@ -91,7 +91,7 @@ def hub(tmp_path, request):
     Stop it and call again, with a text or its `config`, to restart.  `node=` takes another node.
 
     The test's first hub decides the clock.  It is virtual, and the node is in memory, unless the file needs threads or
-    the test has the marker `threads`.  Wait only with `helpers.until` and `clock.sleep`, and read only `clock.time`.
+    the test has the marker `threads`.  Wait only with `until`, `settle` and `clock.sleep`, and read only `clock.time`.
     """
     running, own = [], []
 
