@@ -54,6 +54,7 @@ PROGRESS = ROOT + "progress/"  # + system: how far its first copy is, until that
 PAUSED = ROOT + "paused/"  # + flow
 OPEN_CONFLICTS = ROOT + "open/"  # + id
 CLOSED_CONFLICTS = ROOT + "conflicts/"  # + id
+LAST_CLOSED = ROOT + "last-closed"  # the id of the last conflict that has held a field back, and is closed
 DEAD_LETTERS = ROOT + "dead/"  # + id
 DOCUMENTS = ROOT + "documents/"  # + digest of flow and document: the movements that an order has posted
 WENT_BACK = ROOT + "went-back/"  # + flow that reads: when it last lost writes whose ids new rows may take

@@ -141,6 +141,7 @@ class Conflicts:
             outcome = {"status": status, "value": value, "closed": self.store.clock.time(), "by": by, "reason": reason}
             record.rows[state.OPEN_CONFLICTS + row["id"]] = None
             record.rows[state.CLOSED_CONFLICTS + row["id"]] = row | outcome
+            record.rows[state.LAST_CLOSED] = row["id"]
         if record.merged.open_conflict(name):
             record.merged.conflicts[name].kind, record.merged_changed = "", True
 

@@ -35,6 +35,7 @@ from crdtsync.hub.stages.outbound.replication import Replication
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.weights import fitting, fitting_one_call
 from crdtsync.hub.stages.outbound.writer import Writer
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.runs import Runs
 from crdtsync.hub.store.pii import masked
 from crdtsync.hub.tasks.lifecycle import conditions
@@ -195,7 +196,7 @@ class Delivery:
         if self._old_files is not None:
             self._old_files.begin_turn()
         due, self._requested = self._requested, Due()
-        due.began = self._pipeline.clock.time()
+        due.began, due.last_closed = self._pipeline.clock.time(), self._pipeline.state.rows.get(state.LAST_CLOSED)
         self.dues.take_requests(due)
         self.failures.replayed = due.replayed
         return due

@@ -113,6 +113,8 @@ class Cascades:
             reached = f"rows that wait for the verification of {unverified}"
         elif uncopied := [each for each in self._reached(flow) if each.route.two_way and not each.first_copy.is_done]:
             reached = f"rows that wait for the first copy of {uncopied[0].flow.name}"
+        elif parts[flow].due.last_closed != self._pipeline.state.rows.get(state.LAST_CLOSED):
+            reached = "rows whose conflicts may have been answered just now"  # they are neither open nor in this turn
         else:  # a write that is repeated sends the record as it is now, without the other changes since the turn began
             reached = "rows whose changes have yet to be written"
             deletions = [
