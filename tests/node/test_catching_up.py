@@ -23,7 +23,7 @@ def start_west(site):  # noqa: F811
 
 
 def withhold_rows(monkeypatch):
-    monkeypatch.setattr(Replica, "_read", lambda *given: None)
+    monkeypatch.setattr(Replica, "push", lambda *given, **named: None)
     monkeypatch.setattr(Replica, "takes", lambda *given: False)
 
 

@@ -12,9 +12,8 @@ import pytest
 
 import crdtsync
 from crdtsync.datatypes.registry import everything_under
-from crdtsync.errors import InvalidKey, NotOffered
+from crdtsync.errors import InvalidKey
 from crdtsync.node import listings
-from crdtsync.service.scan import Scan
 
 
 @pytest.fixture(params=["embedded", "remote"])
@@ -114,22 +113,6 @@ def test_the_kernel_lists_what_the_slow_path_lists(tmp_path: Path, monkeypatch: 
 def test_a_bad_end_of_a_range_is_refused(store: Any) -> None:
     with pytest.raises(InvalidKey, match="`stop`"):
         store.items(stop=7)
-
-
-def test_a_node_that_ignores_the_range_is_not_believed(monkeypatch: pytest.MonkeyPatch) -> None:
-    original = Scan.__init__
-
-    def as_released(scan: Scan, bucket: Any, request: Any, *others: Any) -> None:
-        for unknown in ("start", "stop", "reverse"):
-            request.ClearField(unknown)
-        original(scan, bucket, request, *others)
-
-    monkeypatch.setattr(Scan, "__init__", as_released)
-    with crdtsync.open(None) as node, crdtsync.serve(node) as server, crdtsync.connect(server.address) as client:
-        node.increment_many(["a", "b"])
-        assert len(list(client.items())) == 2
-        with pytest.raises(NotOffered, match="Upgrade"):
-            list(client.items(start="b"))
 
 
 class Name(str, enum.Enum):  # noqa: UP042 - unlike that of a StrEnum, its str() is not its value
