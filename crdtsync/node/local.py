@@ -35,7 +35,7 @@ from crdtsync.rows.txn import BoundedTxn
 from crdtsync.storage.deadlines import Unexpired
 from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request, WriteOutcome
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
-from crdtsync.support.portable import boot_id
+from crdtsync.support.portable.host import boot_mark
 
 if TYPE_CHECKING:
     from crdtsync.replication.engine import Engine
@@ -59,7 +59,7 @@ class LocalReplica:
         self.clock = clock
         self.batch_bytes_max = config.cluster.batch_bytes_max
         # A power cut can take a write and its id from the log although a peer has the write, and sends it back.
-        boot = boot_id() if config.listen or config.join else ""
+        boot = boot_mark() if config.listen or config.join else ""
         self.request_scope = store.core.store_id ^ zlib.crc32(boot.encode())  # in which generated ids are known
         self.buckets: dict[str, OperationRunner] = {}
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)

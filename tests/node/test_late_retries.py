@@ -136,7 +136,7 @@ def test_after_a_power_cut_only_a_node_without_peers_takes_a_generated_id(tmp_pa
         before_restart, before_power_cut = generated(node, 1), generated(node, 2)
     with crdtsync.open(tmp_path, **settings) as node:
         sell(node, before_restart)
-    monkeypatch.setattr("crdtsync.node.local.boot_id", lambda: "another boot")
+    monkeypatch.setattr("crdtsync.node.local.boot_mark", lambda: "another boot")
     with crdtsync.open(tmp_path, **settings) as node, crdtsync.serve(node) as server:
         with crdtsync.connect(server.address) as client:
             for writer in (node, client):

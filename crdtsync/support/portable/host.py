@@ -45,6 +45,15 @@ def boot_id() -> str:
     return _read_proc("sys/kernel/random/boot_id").decode("ascii", "replace").strip()
 
 
+def boot_mark() -> str:
+    """Return a text that changes whenever the machine boots.  Without a boot id, it also changes with the clock."""
+    if sys.platform == "linux":
+        return boot_id()
+    import psutil
+
+    return str(round(psutil.boot_time(), -1))  # on Windows it varies by a second
+
+
 def command_line() -> list[bytes]:
     """Return the interpreter's arguments.  psutil and `sys.orig_argv` decode them, which in Big5 changes some bytes."""
     return _read_proc("self/cmdline").split(b"\0")[1:-1] or [os.fsencode(each) for each in sys.orig_argv[1:]]
