@@ -59,7 +59,7 @@ def test_a_table_that_has_taken_the_dropped_name_gets_the_ids_for_its_own_entity
     trial.source.run("ALTER TABLE memo RENAME TO note")
     clock.sleep(20)
     make_two_way(trial)
-    clock.sleep(5)
+    trial.hub.settle()
     assert_inserts_of_all_sites_are_kept(trial, "note")
 
 
@@ -74,7 +74,7 @@ def test_no_copy_becomes_two_way_while_the_entity_could_go_on_with_its_ids(start
     if answers:
         (question,) = trial.hub.conflicts()
         trial.hub.resolve(question, "source")
-        clock.sleep(5)
+        trial.hub.settle()
     else:
         document = commands.read_file(trial)
         document["flows"][0]["known_tables"] = ["item", "marker", "note"]

@@ -90,7 +90,7 @@ def test_an_edit_in_a_lost_log_needs_no_question_about_a_row_that_was_replaced_l
     )
     source, copy = trial.sites
     copy.run("REPLACE INTO item VALUES ('a', 1, 2)")
-    clock.sleep(3)
+    trial.hub.settle()
     trial.hub.stop()
     source.run("UPDATE item SET price = 3")
     backups.remove_log(source, "source")
@@ -139,7 +139,7 @@ def test_a_row_that_only_a_copy_has_is_new_when_that_becomes_two_way(start, name
     trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1)", starts_two_way=False)
     source, copy = trial.sites
     source.run("DELETE FROM item")
-    clock.sleep(3)
+    trial.hub.settle()
     copy.run(f"INSERT INTO item VALUES ('{name}', 2)")
     commands.edit_with_init(trial, "--to", "copy", "--two-way")
     if not asks_about_clashes:
@@ -166,7 +166,7 @@ def test_a_deleted_row_that_a_copy_has_got_back_is_not_new_when_that_becomes_two
     trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1)", starts_two_way=False)
     source, copy = trial.sites
     source.run("DELETE FROM item")
-    clock.sleep(3)
+    trial.hub.settle()
     copy.run("INSERT INTO item VALUES ('lamp', 1)")
     make_two_way(trial)
     assert rows_of(trial, "SELECT * FROM item") == [[], []]
@@ -180,7 +180,7 @@ def test_an_edit_in_a_gap_follows_an_equal_edit_that_was_never_sent(start):
         site.run("UPDATE item SET price = NULL")
         clock.sleep(1)
     trial.hub.start()
-    clock.sleep(5)
+    trial.hub.settle()
     trial.hub.command("verify")
     source.run(ITEMS.replace("item", "new"))
     for statement in "INSERT INTO new SELECT * FROM item", "DROP TABLE item", "ALTER TABLE new RENAME TO item":
@@ -204,7 +204,7 @@ def test_an_edit_in_a_gap_follows_an_unsent_edit_from_before_the_log_was_last_re
     trial = start(ITEMS, f"INSERT INTO item VALUES ('lamp', {price})")
     for statement in statements:
         trial.sites[1].run(statement)
-    clock.sleep(3)
+    trial.hub.settle()
     rebuild_and_edit(trial.source)
     assert rows_of(trial, "SELECT price FROM item") == [[(3,)], [(3,)]]
     assert not trial.hub.conflicts()
@@ -275,9 +275,9 @@ def rebuild_after_a_repeated_null(start, selection):
     trial = start(f"CREATE TABLE item ({columns})", "INSERT INTO item VALUES ('lamp', 1, 1)")
     source, copy = trial.sites
     source.run("UPDATE item SET price = NULL")
-    clock.sleep(3)
+    trial.hub.settle()
     copy.run("REPLACE INTO item VALUES ('lamp', NULL, 2)")
-    clock.sleep(3)
+    trial.hub.settle()
     trial.hub.stop()
     for statement in rebuilt("item", columns, selection):
         source.run(statement)
@@ -462,7 +462,7 @@ def test_a_new_row_under_a_freed_key_keeps_its_null_in_spite_of_a_default(start,
         "CREATE TABLE item (name text PRIMARY KEY, price int DEFAULT 5)", "INSERT INTO item VALUES ('lamp', 1)"
     )
     trial.source.run(freeing)
-    clock.sleep(3)
+    trial.hub.settle()
     trial.sites[writer].run("INSERT INTO item VALUES ('lamp', NULL)")
     assert rows_of(trial, "SELECT price FROM item WHERE name = 'lamp'") == [[(None,)]] * 2
 
@@ -609,6 +609,6 @@ def test_a_reload_that_reads_many_copies_again_keeps_its_heartbeat(start):
         commands.edit_with_init(trial, "--to", commands.system_of(trial, trial.sites[1]), direction)
         clock.sleep(1.01 - clock.time() % 1)  # so that the wait for the next second is long
         commands.reload(trial)
-        clock.sleep(3)
+        trial.hub.settle()
     trial.sites[1].run("INSERT INTO item0 VALUES ('lamp')")
     assert rows_of(trial, "SELECT * FROM item0") == [[("lamp",)]] * 2

@@ -65,7 +65,7 @@ def test_a_row_that_a_copy_has_made_under_the_id_of_a_deleted_one_is_new(start, 
     trial = start(*TABLE)
     source, copy = trial.sites
     add(trial.sites[creator], "deleted")
-    clock.sleep(3)
+    trial.hub.settle()
     make_one_way(trial, keeps_triggers=keeps_triggers)
     source.run("DELETE FROM shelf WHERE name = 'deleted'")
     clock.sleep(SETTLING_SECONDS)
@@ -81,7 +81,7 @@ def test_an_edited_row_whose_deletion_has_not_reached_the_copy_is_not_new(start,
     trial = start(*TABLE)
     source, copy = trial.sites
     add(source, "deleted")
-    clock.sleep(3)
+    trial.hub.settle()
     make_one_way(trial, keeps_triggers=False)
     if is_refused:
         copy.run("CREATE TRIGGER keep BEFORE DELETE ON shelf BEGIN SELECT RAISE(ABORT, 'in use'); END")

@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from tests.hub.clock import clock
 from tests.hub.randomised import backups, dialects
 from tests.hub.randomised.column_types import AMOUNT, TAG
 from tests.hub.randomised.dice import Dice
@@ -42,7 +41,7 @@ def lose_log_after_repeat(trial, statements, unlogged=()):
 
     run_in_both(statements)
     trial.start_hub()
-    clock.sleep(3)
+    trial.hub.settle()
     assert [each["kind"] for each in trial.hub.conflicts()] == ["repeat"]
     run_in_both(unlogged)
     for site in trial.sites:

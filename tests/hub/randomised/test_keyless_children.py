@@ -213,7 +213,7 @@ def test_a_new_key_does_not_wait_for_a_deletion_that_the_childrens_flow_leaves_o
     document["flows"].append({**document["flows"][1], "entity": "remark", "deletes": False})
     commands.write_file(trial, document)
     commands.reload(trial)
-    clock.sleep(3)
+    trial.hub.settle()
     copy.run("CREATE TRIGGER closed BEFORE INSERT ON remark BEGIN SELECT raise(ABORT, 'It is closed.'); END")
     source.run("INSERT INTO remark VALUES ('desk', 'refused')")
     clock.virtual.run_until(trial.dead_letters, 10)

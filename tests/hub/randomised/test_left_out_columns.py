@@ -29,7 +29,7 @@ def test_an_edit_follows_a_write_whose_column_was_left_out_before_its_echo(start
         document["entities"]["item"]["fields"] = {"stock": {"merge": "sum", "start": "shared"}}
         commands.write_file(trial, document)
         commands.reload(trial)
-    clock.sleep(3)
+    trial.hub.settle()
     text = trial.hub.file.read_text()
     source.run(statement)
     clock.virtual.run_until(lambda: copy.run("SELECT stock FROM item") == [(2,)], 5)

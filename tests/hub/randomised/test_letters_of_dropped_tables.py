@@ -22,7 +22,7 @@ def drop_after_refusal(start, refusing, asks):
     site, other = trial.sites[refusing], trial.sites[1 - refusing]
     other.run("PRAGMA ignore_check_constraints = ON")
     other.run("UPDATE note SET body = 'bad' WHERE name = 'b'")
-    clock.sleep(3)
+    trial.hub.settle()
     assert letters(trial) == [("delivery", site.name, "b", {"body": "bad"})]
     trial.source.run("DROP TABLE note")
     clock.sleep(25)
@@ -51,5 +51,4 @@ def test_a_kept_copy_has_its_letters_until_a_person_drops_it(start):
     clock.sleep(10)
     assert [kind for kind, *_ in letters(trial)] == ["delivery"]
     trial.sites[1].run("DROP TABLE note")
-    clock.sleep(30)
-    assert not letters(trial)
+    clock.until(lambda: not letters(trial), 30, every=1)

@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.hub.clock import clock
 from tests.hub.randomised import commands, dialects
 from tests.hub.randomised.column_types import AMOUNT, TAG
 from tests.hub.randomised.dice import Dice
@@ -44,7 +43,7 @@ def add_again_after(trial, *statements):
     for statement in statements:
         trial.oracle.run(statement)
         trial.source.run(statement)
-    clock.sleep(5)
+    trial.hub.settle()
     commands.edit_with_init(trial, "--tables", "line")
     commands.reload(trial)
 

@@ -22,7 +22,7 @@ def test_a_conflict_that_was_settled_earlier_is_no_lost_edit(start, edits_again)
     source, copy = trial.sites
     source.run("UPDATE item SET price = 2")
     copy.run("UPDATE item SET price = 3")
-    clock.sleep(3)
+    trial.hub.settle()
     ((price,),) = source.run("SELECT price FROM item")
     widen_key(source)
     if edits_again:

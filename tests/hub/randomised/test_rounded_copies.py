@@ -49,7 +49,7 @@ def test_a_true_rounding_stays_in_the_copy_and_is_written_once(start):
     commands.write_file(trial, document)
     copy.run(f"INSERT INTO item VALUES ('lamp', {exact})")
     trial.start_hub()
-    clock.sleep(3)
+    trial.hub.settle()
     copy.run("CREATE TABLE writes (name text)")
     copy.run("CREATE TRIGGER count_writes AFTER UPDATE ON item BEGIN INSERT INTO writes VALUES (new.name); END")
     make_two_way(trial)

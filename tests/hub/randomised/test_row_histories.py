@@ -69,7 +69,8 @@ def test_the_question_about_a_restore_covers_a_row_that_blocks_a_change_of_key(s
     (question,) = trial.hub.conflicts()
     trial.hub.resolve(question, answer)
     if answer == "source":  # two rows want one key
-        clock.sleep(SETTLING_SECONDS)
+        clock.until(trial.dead_letters, SETTLING_SECONDS)
+        trial.hub.settle()
         (letter,) = trial.dead_letters()
         assert "Delete that row" in letter["reason"]
         source.run("DELETE FROM item WHERE id = 2")
@@ -87,7 +88,7 @@ def test_an_edit_in_a_lost_log_follows_an_equal_value_that_the_log_has_shown_lat
         site.run(statement)
         clock.sleep(1)
     trial.start_hub()
-    clock.sleep(3)
+    trial.hub.settle()
     trial.hub.stop()
     source.run("UPDATE item SET price = 5")
     backups.remove_log(source, "source")

@@ -35,7 +35,7 @@ def test_two_rows_under_a_new_natural_key_are_not_merged_when_the_copy_becomes_t
     trial = start("CREATE TABLE item (name text, price int)", "INSERT INTO item VALUES ('a', 1)", starts_two_way=False)
     rebuild(trial, "name text PRIMARY KEY, price int")
     make_two_way(trial)
-    clock.sleep(5)
+    trial.hub.settle()
     for price, site in enumerate(trial.sites):
         site.run(f"INSERT INTO item VALUES ('b', {price})")
     assert rows_of(trial, "SELECT price FROM item WHERE name = 'b'") == [[(0,)], [(1,)]]
@@ -46,7 +46,7 @@ def test_a_table_that_has_got_a_key_can_have_a_counter(start):
     rebuild(trial, NUMBERED)
     commands.edit_with_init(trial, "--counters", "item.price")
     commands.reload(trial)
-    clock.sleep(5)
+    trial.hub.settle()
     for site in trial.sites:
         site.run("UPDATE item SET price = price + 1")
     assert rows_of(trial, "SELECT price FROM item") == [[(3,)]] * 2
@@ -66,7 +66,7 @@ def test_a_successor_stays_out_once_it_is_taken_out_of_the_file(start):
     trial = start(ITEMS, "INSERT INTO item VALUES ('a', 1)", starts_two_way=False)
     rebuild(trial, NUMBERED)
     make_two_way(trial)
-    clock.sleep(5)
+    trial.hub.settle()
     document = commands.read_file(trial)
     del document["entities"]["item_2"]
     commands.write_file(trial, document)

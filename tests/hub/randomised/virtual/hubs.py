@@ -10,6 +10,7 @@ from crdtsync.devtools.hub_sim.machine import SimulatedDisk
 from crdtsync.errors import ConfigError
 from tests.hub.careless.hub import Hub
 from tests.hub.clock import clock
+from tests.hub.idleness import settle
 
 log = logging.getLogger("crdtsync.hub")
 READY_SECONDS_MAX = 0.3
@@ -106,6 +107,9 @@ class VirtualHub(Hub):
             self.stop()
         else:  # a process works for a moment before it says that it is ready
             clock.sleep(self._running.node.time_source.random.uniform(0, READY_SECONDS_MAX))
+
+    def settle(self):
+        settle(self._running)
 
     def start_node(self):
         """Without its hub, it only replicates."""
