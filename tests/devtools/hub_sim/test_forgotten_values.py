@@ -112,7 +112,7 @@ def test_a_successor_without_the_log_asks_about_a_row_that_it_does_not_know(open
 def test_a_node_that_freezes_just_before_it_takes_its_roles_listens_again(open_site):
     site = open_site("a", "b")
     site.hubs["a"].stop()
-    site.time.sleep(3)
+    assert site.time.run_until(lambda: site.hubs["b"].roles, 20)
     node = site.cluster.node("a")
     woken = run(node, site.hubs["a"].config, scheduler=site.time)
     site.time.sleep(0.01)

@@ -15,8 +15,8 @@ from tests.lengths import first_few
 
 def choose_the_shop(time, hub):
     """Without its log, the ERP's row may have been edited there, so the hub asks."""
-    time.sleep(8)
     store = hub.pipeline.state
+    assert time.run_until(lambda: views.incident(store) or any(views.conflict_log(store, status="open")), 20, every=0.1)
     question = views.incident(store) or next(views.conflict_log(store, status="open"))
     actions.resolve(store, question["id"], side="woo", by="anna", reason="Checked")
 

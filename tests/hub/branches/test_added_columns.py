@@ -6,6 +6,7 @@ from crdtsync.hub.recovery.gaps import Gaps
 from crdtsync.hub.safety.verification.verifier import Verifier
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 
 pytestmark = pytest.mark.long
 
@@ -28,7 +29,7 @@ def test_a_default_that_an_echo_shows_first_loses_to_an_offline_edit(chain, monk
         clock.sleep(5)
         shops.run("york", "update products set name = 'Coffee'")
         until(lambda: shops.run("office", "select distinct name from products") == [("Coffee",)])
-        clock.sleep(2)
+        settle(*shops.hubs.values())
     shops.run("york", "alter table products add colour text")
     shops.cluster.heal()
     shops.agree()

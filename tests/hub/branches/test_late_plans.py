@@ -78,8 +78,7 @@ def test_a_move_without_an_echo_holds_up_other_rows_only_for_a_while(shops):
     clock.stall("stream/leeds")
     rename(shops, "office")
     order = shops.check_out("office")
-    clock.sleep(10)
-    assert shops.has("leeds", order)
+    clock.until(lambda: shops.has("leeds", order), 10)
     clock.stall()
     shops.assert_right()
 

@@ -466,7 +466,7 @@ def test_a_replace_in_a_former_copy_counts_before_the_backfill_has_reached_its_r
     branch.run("REPLACE INTO colour VALUES ('red', NULL)")
     settle(both.running)
     clock.stall()
-    clock.sleep(5)
+    settle(both.running)
     for site in (office, branch):
         assert site.run("SELECT shade FROM colour WHERE name = 'red'") == [(None,)]
     assert not both.trouble()

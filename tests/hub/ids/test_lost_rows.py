@@ -6,6 +6,7 @@ from crdtsync.hub.operations import actions
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
+from tests.hub.idleness import settle
 from tests.hub.ids.databases import ENTITIES, Database, hub_file, letters, until_all, until_names
 from tests.hub.ids.test_failures import TABLES, copy
 from tests.hub.ids.test_first_pairs import questions
@@ -90,7 +91,7 @@ def test_a_dump_from_after_the_restore_keeps_its_row_under_a_lost_id(hub, office
     till.order("Dev", "jam")
     running = hub(hub_file(office, till, tables=TABLES))
     clock.stall("stream/office")
-    clock.sleep(3)
+    settle(running)
     clock.stall()
     answer_both_tables(running, "hub")
     until_names([office, till], "Ada", *LOST, "Dev")

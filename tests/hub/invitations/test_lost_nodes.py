@@ -9,6 +9,7 @@ from crdtsync.hub.recovery.lost_time import RESTORED
 from crdtsync.hub.rules.identity import known
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.invitations.business import Business, after_trade, first_sales, sell, trade
 from tests.hub.whole_databases.databases import has
 
@@ -59,7 +60,7 @@ def a_mark(business):
 def a_delivery(business):
     business.site.stop()
     sell(business.erp, "delivered")
-    clock.sleep(2)
+    settle(business.office)
     business.cluster.partition(["leeds"])
     business.start_site()
     until(lambda: business.till.rows("SELECT 1 FROM orders WHERE note = 'delivered'"), 60)

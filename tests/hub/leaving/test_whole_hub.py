@@ -14,6 +14,7 @@ from crdtsync.hub.connectors.sqlite import SQLite
 from crdtsync.hub.operations import Rejected, actions
 from crdtsync.hub.operations.pending import Drain
 from tests.cli.running import call
+from tests.hub import idleness
 from tests.hub.clock import clock
 from tests.hub.file_edits import without_guards
 from tests.hub.helpers import until
@@ -58,7 +59,7 @@ def test_what_is_pending_arrives_once_and_no_hub_puts_anything_back(pair, start)
 def test_changes_that_cannot_be_delivered_stop_it_unless_they_are_given_up(pair):
     office, branch, before, running = pair
     actions.pause(running.pipeline.state, branch.path.stem, by="test")
-    clock.sleep(1)
+    idleness.settle(running)
     sell(office, 8)
     with pytest.raises(Rejected, match=r"Nothing was removed.* It is paused"):
         remove(running)
@@ -103,7 +104,7 @@ def test_a_flow_with_a_schedule_does_not_wait_for_its_next_run(database, write_f
     (tmp_path / "hub.toml").write_text(text.replace('direction = "out"', 'direction = "out"\nschedule = "0 3 1 1 *"'))
     running = start()
     has(branch, STOCK, [(100,)])
-    clock.sleep(5)
+    until(lambda: {each["schedule"]["state"] for each in status_of(running)["flows"] if each["schedule"]} == {"done"})
     office.run("UPDATE product SET stock = 7")
     remove(running)
     assert branch.run(STOCK) == [(7,)]

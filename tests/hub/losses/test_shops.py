@@ -167,11 +167,11 @@ def test_a_shipment_with_the_id_of_one_that_the_erp_has_lost_is_another_shipment
 
     business.start(orders_file.SCHEMA, ORDERS)
     business.site.sell({"A": 1, "B": 1})
-    business.time.sleep(5)
+    business.until(lambda: len(business.skus()) == 2)
     backup, lines, store = business.erp.back_up(), business.erp.rows("order_lines"), business.hubs["a"].pipeline.state
     id = ship("Lost", lines[0])
     business.erp.restore(backup)
-    business.time.sleep(10)
+    business.until(lambda: views.incident(store))
     actions.resolve(store, views.incident(store)["id"], side="hub", by="ada", reason="It has shipped", wait=0)
     business.time.sleep(10)
     assert ship("New", lines[1]) == id

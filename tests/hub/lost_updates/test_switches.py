@@ -10,6 +10,7 @@ from crdtsync.hub.runtime import counters
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.lost_updates.sites import LWW, SUM, Sites
 from tests.lengths import first_few
 
@@ -79,7 +80,7 @@ def test_a_standby_takes_over_a_counter_that_an_answer_has_made(virtual_cluster,
     nodes, sites = list(virtual_cluster(2)), Sites(tmp_path, hub)
     first = sites.copied(node=nodes[0]).running
     sites.start(node=nodes[1])
-    clock.sleep(3)
+    settle(first, sites.running)
     sites.sell(a=1, b=2)
     sites.answer(side="yes")
     first.stop()

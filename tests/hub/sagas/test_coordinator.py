@@ -336,8 +336,7 @@ def test_no_run_starts_from_half_a_transaction(checkout, keys):
     boundaries.begin("erp"), boundaries.keep_open("erp", 1)
     assert checkout.order().shown() == ""
     boundaries.end("erp", was_kept=True)
-    clock.sleep(0.5)
-    assert checkout.shown() == "running pay"
+    clock.until(lambda: checkout.shown() == "running pay", 0.5)
 
 
 @pytest.mark.parametrize(

@@ -75,7 +75,7 @@ def test_a_deleted_order_is_compensated(site, services):
 def test_a_deletion_refunds_nothing_that_was_shipped(site, services):
     stuck_at(site, services.shipping, "ship")
     site.erp.run("DELETE FROM orders")
-    clock.sleep(5)
+    settle(site.hub)
     recover(services.shipping)
     assert site.reaches(1, "completed", seconds=40)["reason"] == ""
     assert services.effects(1) == COMPLETED

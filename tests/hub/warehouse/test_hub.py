@@ -94,7 +94,7 @@ def test_a_history_begins_with_the_rows_that_exist_and_has_every_version(hub, wr
     shop.run("ALTER TABLE customer ADD COLUMN city TEXT")
     clock.sleep(10)
     shop.run("UPDATE customer SET city = 'London' WHERE id = 1", "DELETE FROM customer WHERE id = 2")
-    clock.sleep(3)
+    until(lambda: lake.frame("customer")["_deleted"].any())
     versions = lake.frame("customer").sort("id", "_valid_from")
     assert versions.select("city", "_current").rows()[:2] == [(None, False), ("London", True)]
     assert versions["_deleted"].to_list() == [False] * 8 + [True]

@@ -9,6 +9,7 @@ from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.tasks.lifecycle import conditions
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.whole_databases.copying import TWO_WAYS, become_equal, is_in_step
 from tests.hub.whole_databases.databases import has, status_of
 
@@ -37,17 +38,17 @@ def test_a_row_from_before_the_column_gets_its_default(database, connect, monkey
 def test_a_default_that_an_echo_shows_first_fills_the_null_of_the_copy(database, connect, monkeypatch, kind):
     source, target = database(kind), database("sqlite", "copy")
     source.run("CREATE TABLE item (sku text PRIMARY KEY, name text)", "INSERT INTO item VALUES ('a', 'old')")
-    connect(source, target, options=TWO_WAYS)
+    running = connect(source, target, options=TWO_WAYS)
     become_equal(source, target)
     with monkeypatch.context() as patch:
         patch.setattr(Verifier, "_is_ready", lambda _, schedule: bool(schedule.flow.table_like))
         patch.setattr(Gaps, "holds_writes", lambda *_: False)  # as until the stream has noticed the migration
         source.run(ADD_COLOUR)
         has(target, COLOURS, [("a", None)])
-        clock.sleep(2)
+        settle(running)
         target.run("UPDATE item SET name = 'new'")
         has(source, "SELECT name FROM item", [("new",)])
-        clock.sleep(2)
+        settle(running)
     for each in (source, target):
         has(each, COLOURS, [("a", "red")])
 
@@ -57,9 +58,9 @@ def test_an_edit_of_a_null_that_both_had_opens_no_conflict(database, connect):
     source.run("CREATE TABLE item (sku text PRIMARY KEY, name text)", "INSERT INTO item VALUES ('a', NULL)")
     running = connect(source, target, options=TWO_WAYS)
     become_equal(source, target)
-    clock.sleep(5)
+    settle(running)
     target.run("UPDATE item SET name = 'mistake'", "UPDATE item SET name = NULL")
-    clock.sleep(5)
+    settle(running)
     source.run("ALTER TABLE item ADD colour text", "UPDATE item SET name = 'new'")
     has(target, "SELECT name FROM item", [("new",)])
     assert status_of(running)["open_conflicts"] == 0

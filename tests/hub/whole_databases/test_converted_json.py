@@ -7,6 +7,7 @@ from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.rules.migrations.values import converted
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.idleness import settle
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
 from tests.hub.whole_databases.test_lossy_migrations import ends_well, retype, start_with
@@ -66,7 +67,7 @@ def test_sqlite_triggers_from_before_the_conversion_record_documents(site, caplo
     clock.stall("stream/branch")
     site.start()
     until(lambda: "gave the column 'about'" in caplog.text, 60)
-    clock.sleep(1)
+    settle(site.running)
     target.run("""INSERT INTO item VALUES (3, '{"a": 1}', 0), (4, '"2"', 0)""")
     clock.stall()
     for each in (source, target):
