@@ -145,12 +145,11 @@ class RecordingTxn:
     def __init__(self, txn: Txn, changes: list[Change]) -> None:
         self.txn, self.changes, self.is_edge = txn, changes, txn.is_edge
         self.get, self.scan, self.next_event, self.stamp = txn.get, txn.scan, txn.next_event, txn.stamp
-        self.remove_later, self.actor = txn.remove_later, txn.actor
+        self.remove_later = txn.remove_later
         self.node, self.now_us, self.sync_before_publishing = txn.node, txn.now_us, txn.sync_before_publishing
 
-    @property
-    def next(self) -> int:
-        return self.txn.next
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.txn, name)
 
     def put(self, rowkey: bytes, image: bytes) -> None:
         self.changes.append((rowkey, self.txn.get(rowkey), image))

@@ -47,8 +47,8 @@ def boot_id() -> str:
 
 def boot_mark() -> str:
     """Return a text that changes whenever the machine boots.  Without a boot id, it also changes with the clock."""
-    if sys.platform == "linux":
-        return boot_id()
+    if found := boot_id():
+        return found
     import psutil
 
     return str(round(psutil.boot_time(), -1))  # on Windows it varies by a second
