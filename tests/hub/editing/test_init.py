@@ -4,6 +4,7 @@ import re
 import tomllib
 
 import pytest
+from msgspec.structs import replace
 
 import crdtsync.hub
 from crdtsync.cli.commands.hub.finding import Migrations
@@ -120,7 +121,8 @@ def test_one_way_turns_only_what_is_named_and_keeps_the_ids(site):
     assert [site.directions(name)["person"] for name in ("office", "branch", "depot")] == ["both", "both", "out"]
     site.init("--one-way")
     assert [set(site.directions(name).values()) for name in ("office", "branch")] == [{"in"}, {"out"}]
-    assert site.config.entities == two_way[0]
+    with_one_source = {name: replace(each, key_clash="merge", ask_above=None) for name, each in two_way[0].items()}
+    assert site.config.entities == with_one_source
     site.init("--two-way")
     assert meaning(site.config) == two_way
 
