@@ -270,7 +270,7 @@ def test_a_watch_that_is_cancelled_while_its_stream_opens_is_ended(served: Serve
 
             monkeypatch.setattr(AsyncDriver, "_begin", begin_and_cancel)
             assert await watcher.next() is None
-            await asyncio.to_thread(until, calls[0].cancelled, "the end of the stream")
+            await asyncio.to_thread(until, calls[0].cancelled, what="the end of the stream")
 
     run(main())
 

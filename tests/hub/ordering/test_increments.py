@@ -1,6 +1,5 @@
 """A counter gets each amount once, however often its batch has to write the row."""
 
-from dataclasses import fields
 
 import pytest
 
@@ -70,7 +69,7 @@ def test_a_batch_on_which_the_connector_chokes_halfway(sell, monkeypatch, caplog
     assert "TypeError" in caplog.text and "dead letter" not in caplog.text
 
 
-def test_nodes_send_each_other_the_later_fields_only_if_they_are_in_use():
+def test_nodes_send_each_other_increments_and_untouched_fields():
     plain, adding = Write("1", {}, {}, {}), Write("2", {}, {}, {"n": 3}, increments={"n": 1})
 
     class Seat:
@@ -78,7 +77,5 @@ def test_nodes_send_each_other_the_later_fields_only_if_they_are_in_use():
             return Request("write", "flow", [plain, adding])
 
     message = remote._use_seat(Seat(), "begin")
-    assert fields(Write)[len(message[2][0]) - 1].name == "only_existing"
     assert remote._request(*message).writes == [plain, adding]
-    assert fields(Result)[len(remote._row_of_result(Result())) - 1].name == "overtaken"
     assert remote._result(*remote._row_of_result(Result("stale", left_alone=["a"]))).left_alone == ["a"]

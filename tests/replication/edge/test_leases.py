@@ -51,7 +51,8 @@ def test_what_a_device_cannot_decide_is_held_and_shown_by_its_server() -> None:
 
     def warned() -> list[str]:
         placement = {"under_replicated": {}, "lost": {}, "setting_problem": ""}
-        return list(placement_report.warnings({"placement": placement, "edges": server.engine.status()["edges"]}))
+        status = {"placement": placement, "edge": None, "edges": server.engine.status()["edges"]}
+        return list(placement_report.warnings(status))
 
     assert total(server, "b") == 0 and "edge node d holds writes back" in warned()[0]
     fleet.run(1)

@@ -206,7 +206,7 @@ def test_push_beyond_the_actor_limit_is_rejected(lone: Node, guest: Liar) -> Non
 
 
 def test_push_beyond_the_bucket_limit_is_rejected(lone: Node, guest: Liar) -> None:
-    for number in range(3):
+    for number in range(lone.local.config.bucket_names_max - 1):
         assert isinstance(guest.push(target={Liar.ACTOR: 1}, bucket=f"b{number}"), m.Credit)
     with assert_rejected(lone, "too_many_buckets"):
         answer = guest.push(target={Liar.ACTOR: 1}, bucket="one too many")
