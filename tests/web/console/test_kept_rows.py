@@ -18,6 +18,7 @@ def test_an_overwritten_row_is_put_back_alone(browser, tmp_path):
         db = SQLite(tmp_path / f"{name}.db")
         db.run("CREATE TABLE item (id int PRIMARY KEY, name)", f"INSERT INTO item VALUES (1, '{name}'), (2, '{name}')")
         text += f'\n[systems.{name}]\ntype = "sqlite"\npath = "{name}.db"{flow(name, direction)}'
+    text += '\nexisting = "overwrite"'
     with (
         crdtsync.open(None) as node,
         crdtsync.hub.run(node, crdtsync.hub.parse(text, tmp_path / "hub.toml")) as hub,
