@@ -14,6 +14,7 @@ import random
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -51,6 +52,7 @@ SERVICE, METHOD = "crdtsync.v1.Replication", "Exchange"
 EXCHANGE, INTRODUCE = f"/{SERVICE}/{METHOD}", f"/{SERVICE}/Introduce"
 UNIMPLEMENTED = "UNIMPLEMENTED: "
 DENIED = "PERMISSION_DENIED: "
+STATUS_TIMEOUT = 0.5  # seconds; a stream that goes on without headers is of an old release, which the handshake refuses
 LOOP_TIMEOUT = 30.0  # seconds; opening a port takes milliseconds, and stopping at most twice DRAIN_TIMEOUT
 
 _running: weakref.WeakSet[GrpcTransport] = weakref.WeakSet()
@@ -380,7 +382,11 @@ class GrpcTransport(BaseTransport):
         """Wait for the peer to accept the stream. Return "" on success, otherwise the reason."""
         try:
             async with asyncio.timeout(self._config.connect_timeout):
-                await call.initial_metadata()
+                if not await call.initial_metadata():  # a refusal has no headers, and its status can come just later
+                    ended = asyncio.Event()
+                    call.add_done_callback(lambda _: ended.set())
+                    with suppress(TimeoutError):
+                        await asyncio.wait_for(ended.wait(), 0 if call.done() else STATUS_TIMEOUT)
                 if not call.done():
                     return ""
                 return f"{(await call.code()).name}: {await call.details()}"
