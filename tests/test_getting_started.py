@@ -171,7 +171,7 @@ def test_the_whole_page(reader):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("source", ["clone", "url"])
 def test_install(tmp_path, source):
-    """Of the last commit. It needs no network: the dependencies are those that the tests run with."""
+    """It installs the last commit. It needs no network, since it borrows the dependencies of the tests."""
     if not (ROOT / ".git").exists():
         pytest.skip("this is no clone")
     # A new repository, since pip's partial clone of a shallow one, as CI makes them, may start git without end.

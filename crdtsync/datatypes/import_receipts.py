@@ -1,8 +1,8 @@
 """The receipts of imports: system rows that say how many of a file's amounts have been added to their counters.
 
 A receipt is stored as that of a sender of `uploads`, so members of every release replicate it. Its operations take the
-key or field of the file's first counter as their place. So a user who may import it may use its receipt, and nobody
-else. files/dump/receipts.py has the importer's side.
+key or field of the file's first counter as their place. So a user who may import the file may use its receipt,
+and nobody else. files/dump/receipts.py has the importer's side.
 """
 
 from __future__ import annotations

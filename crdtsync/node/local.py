@@ -58,9 +58,10 @@ class LocalReplica:
         self.config = config
         self.clock = clock
         self.batch_bytes_max = config.cluster.batch_bytes_max
-        # A power cut can take a write and its id from the log although a peer has the write, and sends it back.
+        # Clients repeat a generated request id only while `request_scope` stays the same. With peers, a reboot changes
+        # it: a power cut can take a write and its id from the log, and a peer then sends the write back without the id.
         boot = boot_mark() if config.listen or config.join else ""
-        self.request_scope = store.core.store_id ^ zlib.crc32(boot.encode())  # in which generated ids are known
+        self.request_scope = store.core.store_id ^ zlib.crc32(boot.encode())
         self.buckets: dict[str, OperationRunner] = {}
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)
         self.holdings: Holdings = Holdings(self)

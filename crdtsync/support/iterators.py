@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 
 class ClosingIterator(ABC, Generic[T]):
-    """For `for` and `with`. The end of a `with` block closes it."""
+    """Makes a class with `next` and `close` an iterator, and a context manager that closes it on exit."""
 
     @abstractmethod
     def next(self) -> T | None:
@@ -34,7 +34,7 @@ class ClosingIterator(ABC, Generic[T]):
 
 
 class AsyncClosingIterator(ABC, Generic[T]):
-    """For `async for` and `async with`. The end of an `async with` block closes it."""
+    """Does the same as `ClosingIterator`, for `async for` and `async with`."""
 
     @abstractmethod
     async def next(self) -> T | None:

@@ -255,7 +255,7 @@ def test_an_undo_would_cascade(firm):
 
 @pytest.mark.parametrize(("system", "emptying"), [("erp", "DELETE FROM"), ("shop", "DELETE FROM"), ("erp", "TRUNCATE")])
 def test_a_reload_in_one_transaction_asks_nothing(firm, system, emptying):
-    """In MariaDB, TRUNCATE ends a transaction."""
+    """The shop has no case with TRUNCATE, because that statement ends a transaction in MariaDB."""
     copy, load = "CREATE TEMPORARY TABLE loaded AS SELECT * FROM invoice", "INSERT INTO invoice SELECT * FROM loaded"
     firm.databases[system].run(copy, "BEGIN", f"{emptying} invoice", load, "COMMIT")
     firm.trade("afterwards")

@@ -36,7 +36,7 @@ Requests = list[tuple[str, dict[str, Any]]]  # entries of a flow's queue, with t
 @dataclass
 class Due:
     began: float = 0  # the time of its turn
-    last_closed: str | None = None  # `state.LAST_CLOSED` at that time
+    last_closed: str | None = None  # the id of the last conflict that was closed before its turn
     keys: list[str] = field(default_factory=list)
     forced: list[str] = field(default_factory=list)  # that an operator or a verification has asked for
     replayed: dict[str, int] = field(default_factory=dict)  # by key, the attempts that its dead letter had
