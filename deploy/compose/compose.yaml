@@ -3,6 +3,18 @@
 #   docker compose build
 #   docker compose up --wait                         # add --profile monitoring before `up` for Prometheus
 #   docker compose exec n1 crdtsync status
+#
+# Prometheus, with the alert rules, is then at http://127.0.0.1:9090.
+#
+# Fetch the certificate that your browser and curl must trust:
+#   docker compose cp n1:/etc/crdtsync/tls/ca.crt .
+# Issue a client's certificate, into the same folder as ca.crt:
+#   docker compose run --rm certificates "crdtsync tls client shop --ca ca --out /etc/crdtsync/tls"
+# Renew the nodes' certificates, which are valid for a year:
+#   docker compose run --rm certificates "rm /etc/crdtsync/tls/ca.crt"
+#   docker compose run --rm certificates
+# Delete everything, including the data:
+#   docker compose --profile monitoring down --volumes
 name: crdtsync
 
 x-restricted: &restricted

@@ -17,6 +17,7 @@ tls:
   secretName: ""
 
 # More settings, as the text of a TOML file: --set-file config=node.toml. The chart's own settings override them.
+# Those are the nodes' names, their addresses, `join`, `bootstrap_expect` and TLS.
 config: ""
 
 hub:
@@ -29,10 +30,11 @@ hub:
   # Processes in each pod that share the hub's partitions. Request a core for each in `resources`.
   workers: 1
   # Gives the pods a service account that may keep Leases. That happens by itself if the hub file has
-  # coordination = "kubernetes"; set it where that value comes from a variable.
+  # coordination = "kubernetes"; set it where that value comes from a variable. The account's Role covers all Leases in
+  # the namespace, so two releases in one namespace need different values of `name` in [hub.leases].
   leases: false
 
-# These cannot be changed after installation.
+# These cannot be changed after installation. To enlarge the disks later, edit each volume claim.
 persistence:
   size: 10Gi
   storageClassName: ""  # empty: the cluster's default. It must not be a network file system.
@@ -43,6 +45,8 @@ service:
   redis: false
   annotations: {}
   # ClientIP or None. Empty: ClientIP, except for a LoadBalancer, since the default controller on AWS refuses that.
+  # Sessions must be sticky, because only one node knows a console login, or a request id that the client library has
+  # generated. So set ClientIP for a LoadBalancer, or on AWS use the load balancer's own sticky sessions.
   sessionAffinity: ""
 
 # An existing ServiceAccount for the pods, such as one with an IAM role for SQS.
@@ -62,6 +66,7 @@ monitoring:
     enabled: false
     interval: 10s
   # The text of a rule file: --set-file monitoring.rules=deploy/alerts.rules.yml. Empty: no PrometheusRule.
+  # Set it in one release only.
   rules: ""
   # Labels by which your Prometheus selects both.
   labels: {}
