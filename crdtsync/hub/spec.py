@@ -72,8 +72,6 @@ class Retention(Table):
     """How many of those events it keeps at most."""
     conflicts: Seconds = Seconds(30 * 86_400)
     """How long it keeps closed conflicts. Open ones are never removed."""
-    dead_letters: Seconds = Seconds(0)
-    """Only 0 is accepted, since dead letters stay until you replay or drop them. Default: `0`."""
     metrics: Seconds = Seconds(30 * 86_400)
     """How long it keeps the rows of the view `sync_metrics`."""
     event_ids: Seconds = Seconds(2 * 86_400)

@@ -33,7 +33,7 @@ def sweep(pipeline, days_later, monkeypatch):
 
 def test_logs_expire_and_open_conflicts_and_dead_letters_stay(hub, systems, monkeypatch):
     systems["erp"].put("A", "products", name="Kettle", list_price="25", on_hand=-1)
-    running = hub('[hub.retention]\ndead_letters = 0\nmovements = "999d"\n' + TWO_WAY)
+    running = hub('[hub.retention]\nmovements = "999d"\n' + TWO_WAY)
     store = running.pipeline.state
     until(lambda: systems["shop"].get("A", None, "products"), 10)
     systems["shop"].put("A", "products", price=1)

@@ -176,12 +176,6 @@ def _settings(config: HubConfig) -> Findings:
     yield from _attempt(("hub", "pii_key" if hub.pii_key else "pii_key_file"), Cipher.of, config)
     yield from _attempt(("hub", "tracing"), destination, hub.tracing)
     yield from ((("hub", *keys), message) for keys, message in lease_mistakes(hub))
-    if hub.retention.dead_letters:
-        message = (
-            "A dead letter cannot expire, since its change would be lost. Remove `dead_letters`, and drop the letters "
-            "that you do not need with `crdtsync hub dlq drop`."
-        )
-        yield ("hub", "retention", "dead_letters"), message
     yield from alert_problems(config)
     for index, level in enumerate(hub.escalation):
         keys = ("hub", "escalation", index, "url")

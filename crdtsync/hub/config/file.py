@@ -76,6 +76,12 @@ FILLED_IN = (
     "starts_sagas",
     "takes_column_types",
 )
+REMOVED: dict[Keys, str] = {
+    ("hub", "retention", "dead_letters"): (
+        "Dead letters no longer expire, since their changes would be lost. Remove `dead_letters`, and drop the letters "
+        "that you do not need with `crdtsync hub dlq drop`."
+    )
+}
 DEPTH_MAX = 100  # of tables and lists
 DECLARED_TWICE = "Merge the two sections. If a block was added twice, delete the second copy, with any [[flows]] in it."
 TOO_DEEP = (
@@ -316,8 +322,8 @@ class _Reader:
             message = message.replace("Object missing required field", "Add the missing key").rstrip(".")
             if message.startswith("Invalid enum value") and (choices := choices_at(kind, inner)):
                 message += f". Use one of {', '.join(repr(choice) for choice in choices if choice != '')}"
-            prefix = f"`{at.lstrip('.')}`: " if at else ""
-            raise self.fail((*keys, *inner, *named), f"{prefix}{message}.") from None
+            prefix, place = f"`{at.lstrip('.')}`: " if at else "", (*keys, *inner, *named)
+            raise self.fail(place, REMOVED.get(place) or f"{prefix}{message}.") from None
 
     def split(self, table: dict[str, Any], ours: type[T], theirs: type[Table], keys: Keys) -> tuple[T, Table]:
         """A table that has keys of the hub and keys of a connector."""

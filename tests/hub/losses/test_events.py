@@ -99,6 +99,7 @@ def test_the_brake_holds_a_burst_of_rows_that_leave_the_filter(site, side, left)
     ("settings", "placement", "level", "words"),
     [
         ('[hub.retention]\ndead_letters = "7d"', "", "error", "Remove `dead_letters`"),
+        ("[hub.retention]\ndead_letters = 0", "", "error", "Remove `dead_letters`"),
         ("", 'nodes = ["a", "b"]\nquorum = false', "warning", "both sides of a partition write to erp"),
     ],
 )
