@@ -8,6 +8,11 @@ from crdtsync.hub.connector import Connector, Problem
 from crdtsync.hub.spec import Entity, Findings, Flow, HubConfig
 
 ADVICE = "Remove one of the two."
+SEPARATE_HUBS = (
+    "Separate hubs in one group miss a record's changes when its Kafka partition moves. Give the entity `partitions`, "
+    "so that this hub's workers share the topics, or remove `join_group`. If no message changes or deletes the record "
+    'of another, write join_group = "independent_messages".'
+)
 TYING_KEYS = ("movements", "each", "lines", "table_like", "create_table")  # of a flow
 
 
@@ -26,10 +31,19 @@ def problems(config: HubConfig) -> Findings:
         if twin := next((other for other in partitioned if _read_the_same(flow, other)), None):
             message = f"{twin.name} reads the same events. Only one of the two can have an entity with `partitions`."
             yield ("flows", index, "resource"), message
+    yield from _groups_of_hubs(config, {flow.system for flow in partitioned if flow.inbound})
     listing = [name for name, system in config.systems.items() if len(set(system.nodes)) > 1]
     if partitioned and listing and config.hub.coordination == "majority":
         message = 'On several nodes, partitions need leases. Set coordination = "etcd" or "kubernetes" in [hub].'
         yield ("systems", listing[0], "nodes"), message
+
+
+def _groups_of_hubs(config: HubConfig, divided: set[str]) -> Findings:
+    """Without partitions, the other members of a consumer group can only be hubs, which share no records."""
+    for name, system in config.systems.items():
+        if system.type in ("kafka", "debezium") and name not in divided | config.without_settings.keys():
+            if system.settings.join_group is True and any(flow.inbound for flow in config.flows_of(name)):
+                yield ("systems", name, "join_group"), SEPARATE_HUBS
 
 
 def _read_the_same(flow: Flow, other: Flow) -> bool:

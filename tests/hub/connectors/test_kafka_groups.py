@@ -14,7 +14,7 @@ from itertools import count
 
 import pytest
 
-import crdtsync
+import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.kafka.claims import HUBS_MAX, Claims, Range
@@ -27,6 +27,7 @@ from tests.system.integration.waiting import until
 
 # ruff: noqa: F811
 
+JOIN = 'join_group = "independent_messages"'
 PARTITIONS = 4  # as in every topic of the mock cluster
 SECONDS = 120
 
@@ -56,6 +57,15 @@ def test_a_group_needs_a_name(connect):
         connect(text("127.0.0.1:1", flow("in", "topic"), settings="join_group = true"))
 
 
+@pytest.mark.parametrize("kind", ["kafka", "debezium"])
+def test_separate_hubs_share_only_messages_that_are_declared_independent(kind):
+    settings = 'group = "g"\njoin_group = true\n' + 'topics = ["topic"]' * (kind == "debezium")
+    file = text("127.0.0.1:1", flow("in", "topic"), settings=settings).replace('"kafka"', f'"{kind}"')
+    with pytest.raises(ConfigError, match="Separate hubs in one group miss"):
+        crdtsync.hub.parse(file)
+    assert crdtsync.hub.parse(file.replace("join_group = true", JOIN)).systems
+
+
 class Group:
     """A topic, and the hub file of its readers."""
 
@@ -66,7 +76,7 @@ class Group:
     def file(self, settings="", **properties):
         properties = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 300, **properties}
         table = ", ".join(f'"{name}" = {value}' for name, value in properties.items())
-        settings += f'\ngroup = "{self.name}"\njoin_group = true\nproperties = {{ {table} }}'
+        settings += f'\ngroup = "{self.name}"\n{JOIN}\nproperties = {{ {table} }}'
         return text(self.address, flow("in", self.topic, RETRY_SOON), settings=settings)
 
     def send(self, rounds=1):
@@ -168,14 +178,14 @@ def test_a_broker_that_drops_the_metadata_is_refused(tansu_group, connect):
 @pytest.mark.long
 def test_a_group_can_use_the_protocol_in_which_the_broker_assigns_partitions(mock_group, connect):
     mock_group.send()
-    settings = 'group = "g"\njoin_group = true\nproperties = { "group.protocol" = "consumer" }'
+    settings = JOIN + '\ngroup = "g"\nproperties = { "group.protocol" = "consumer" }'
     hub = Hub(connect, text(mock_group.address, flow("in", "topic", RETRY_SOON), settings=settings)).start()
     run(lambda: mock_group.is_divided_among(hub), hub)
 
 
 def test_a_group_that_does_not_answer_is_reported(connect):
     source = connect(
-        text("127.0.0.1:1", flow("in", "topic"), settings='join_group = true\ngroup = "g"\ntimeout = "1ms"')
+        text("127.0.0.1:1", flow("in", "topic"), settings=JOIN + '\ngroup = "g"\ntimeout = "1ms"')
     )
     with closing(Member(source.settings, source.folder)) as member, pytest.raises(Unavailable, match="does not answer"):
         member.join(["topic"])

@@ -57,10 +57,10 @@ class ClientSettings(Table, kw_only=True):
         str, about("The consumer's `group.id`. Unless you set `join_group`, it matters only for Kafka's ACLs.")
     ] = DEFAULT_GROUP
     join_group: Annotated[
-        bool,
+        bool | Literal["independent_messages"],
         about(
-            "Joins the [consumer group](#consumer-groups), so that the worker processes of one hub, or several "
-            "hubs, share the topics' partitions."
+            "Joins the [consumer group](#consumer-groups). With `true`, the worker processes of this hub share the "
+            'topics\' partitions. With `"independent_messages"`, separate hubs can share them.'
         ),
     ] = False
     start: Annotated[
