@@ -522,6 +522,7 @@ class Flow(Table):
     deletions of the other systems."""
     reads_files: bool = False  # its columns are those of files, whose values no database has checked
     takes_column_types: bool = False  # a field without a `type` has that of its column; see `config/implied.py`
+    merges_equal_keys: bool = False  # the file itself gives its entity key_clash = "merge"
 
     def tolerates(self, name: str) -> bool:
         """Return whether the system may have another value in a field than the record."""
@@ -675,7 +676,8 @@ class Entity(Table):
     key_clash: Literal["merge", "conflict"] = "merge"
     """What happens if two databases insert different rows under a key that the application has chosen. With
     `"conflict"`, a person decides, and with `"merge"`, the rows become one record. See
-    docs/guide/hub-applications.md#numbers-and-trees. Default: `"conflict"` if the hub reads the entity from several
+    docs/guide/hub-applications.md#numbers-and-trees. Writing `"merge"` also allows a source's key that has no unique
+    index. See docs/evaluate/conflicts.md#keys. Default: `"conflict"` if the hub reads the entity from several
     databases."""
     writer: str = ""
     """The only system that is supposed to write the table. See docs/guide/hub-applications.md#numbers-and-trees."""

@@ -75,6 +75,7 @@ FILLED_IN = (
     "is_saga",
     "starts_sagas",
     "takes_column_types",
+    "merges_equal_keys",
 )
 REMOVED: dict[Keys, str] = {
     ("hub", "retention", "dead_letters"): (

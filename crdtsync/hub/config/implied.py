@@ -58,6 +58,8 @@ def watch_clashes(config: HubConfig, written: Mapping[str, Row]) -> None:
 
     `written` has the file's keys of each entity.  Only a connector that marks the hub's writes shows whose row it is.
     """
+    for flow in config.flows:
+        flow.merges_equal_keys = written.get(flow.entity, {}).get("key_clash") == "merge"
     invited = config.sites.names if config.sites else []  # before one joins, a person confirms the rows that it loses
     readers = (flow for flow in config.flows if flow.inbound and not (flow.movements or flow.is_keyless))
     exact = (flow for flow in readers if connector_class(config.systems[flow.system].type).marks_own_writes)

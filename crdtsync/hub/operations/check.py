@@ -37,6 +37,7 @@ from crdtsync.hub.rules.identity.checks import identify
 from crdtsync.hub.rules.ids.checks import problems as id_problems
 from crdtsync.hub.rules.ids.interleaving.preview import remarks
 from crdtsync.hub.rules.ids.ranges.preview import Preview
+from crdtsync.hub.rules.migrations.shared_keys import hold_for_shared_key
 from crdtsync.hub.rules.privacy.columns import refused_blanks
 from crdtsync.hub.rules.subsets.shape import Shaper, Unusable, origins
 from crdtsync.hub.rules.triggers.advice import foresee
@@ -258,7 +259,16 @@ def _connected(connector: Connector) -> Iterator[Problem]:
             continue
         if problem.key != "table_like" or problem.message not in said:
             said.add(problem.message)
-            yield problem
+            yield _as_error_if_held(connector, problem)
+
+
+def _as_error_if_held(connector: Connector, problem: Problem) -> Problem:
+    """A connector only warns of a source's key without a unique index, since the file may allow it."""
+    flow = problem.flow
+    if flow is None or problem.key != "key" or not (problem.warning and connector.can("catalogue")):
+        return problem
+    table = (catalogue := connector.catalogue()).table(flow.resource)
+    return replace(problem, warning=not (table and hold_for_shared_key(flow, table, catalogue)))
 
 
 def _missing_privilege(config: HubConfig, connector: Connector) -> list[Problem]:

@@ -15,25 +15,17 @@ def _key(flow: Flow) -> str:
     return state.GENERATED + state.digest(flow.entity, flow.link)
 
 
-def note_generated_keys(store: State, connector: Connector) -> list[Flow]:
-    """Ask a database about the tables that the hub reads.  Call it before their events are applied.
-
-    Returns the flows whose key several rows may share.  `rules/adapting/` tells such rows apart for its own flows.
-    """
+def note_generated_keys(store: State, connector: Connector) -> None:
+    """Ask a database about the tables that the hub reads.  Call it before their events are applied."""
     if not connector.can("catalogue"):
-        return []
-    flows, ambiguous = [flow for flow in connector.flows if flow.inbound and not flow.movements], []
+        return
+    flows = [flow for flow in connector.flows if flow.inbound and not flow.movements]
     tables = tables_named(connector.catalogue(), (flow.resource for flow in flows))
     for flow in flows:
         if (table := tables[flow.resource]) is not None:
-            columns = {name.lower() for name in key_columns(flow)}
             is_generated = any(column.generated and column.name in key_columns(flow) for column in table.columns)
             if is_generated != store.rows.get(_key(flow)):
                 store.rows.put(_key(flow), is_generated)
-            is_unique = any(columns.issuperset(map(str.lower, key)) for key in table.keys)
-            if not (is_unique or flow.is_keyless or flow.is_outbox or flow.adapt):
-                ambiguous.append(flow)
-    return ambiguous
 
 
 def has_generated_key(store: State, flow: Flow) -> bool:

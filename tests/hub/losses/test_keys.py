@@ -158,11 +158,3 @@ def test_a_changed_key_doubles_no_record_before_a_person_has_agreed(site):
     site.start(flow("erp", "in", 'key = "name"') + flow("copy", "out"))
     assert "Their rows would become second records." in site.question()["why"]
     assert (site.record("Lamp"), rows(copy)) == (None, [("1", "Lamp", 10)])
-
-
-@pytest.mark.parametrize("constraint", ["", "UNIQUE"])
-def test_the_status_names_a_key_that_rows_may_share(site, constraint):
-    site.database("erp", f"CREATE TABLE items (number INTEGER PRIMARY KEY, id TEXT {constraint}, name TEXT)")
-    site.database("copy", "CREATE TABLE items (id TEXT PRIMARY KEY, number INTEGER, name TEXT)")
-    site.start(flow("erp", "in") + flow("copy", "out"))
-    assert ["has no unique index on the flow's key" in each for each in site.status()] == [True] * (not constraint)

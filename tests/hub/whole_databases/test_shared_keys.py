@@ -1,16 +1,19 @@
-"""A source's key has no unique index, and one of its rows gets another key."""
+"""A source's key has no unique index, so several rows could be one record."""
 
 import pytest
 
-from tests.hub.helpers import flow, ready, until
+from crdtsync.hub.operations.check import check
+from crdtsync.hub.operations.status import status
+from tests.hub.helpers import flow, until
 from tests.hub.whole_databases.databases import SQLite
 
 pytestmark = pytest.mark.parametrize(
     "kind",
-    ["sqlite", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("postgres", "postgres-full", "mariadb"))],
+    ["sqlite", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("postgres", "mariadb"))],
 )
 
 SOURCE = "CREATE TABLE items (number integer PRIMARY KEY, sku varchar(9), name varchar(9))"
+INSERT = "INSERT INTO items VALUES (1, 'A', 'Lamp'), (2, 'A', 'Desk')"
 COPY = "CREATE TABLE items (sku varchar(9) PRIMARY KEY, name varchar(9), remark varchar(20))"
 KEYS = 'resource = "items"\nkey = "sku"\nmap = { name = "name" }\n'
 ROWS = "SELECT sku, name, remark FROM items ORDER BY sku"
@@ -26,40 +29,46 @@ def settings(kind, database):
     )
 
 
-def start(database, hub, tmp_path, kind, names):
-    """The copy's row has the last of the `names`, and a remark of its own."""
-    erp = database(kind.removesuffix("-full"))
-    copy = SQLite(tmp_path / "copy.db")
-    erp.run(SOURCE, *["ALTER TABLE items REPLICA IDENTITY FULL"] * (kind == "postgres-full"))
+def prepare(database, tmp_path, kind, entity="", reader=""):
+    """Returns the source, the copy and the hub file."""
+    erp, copy = database(kind), SQLite(tmp_path / "copy.db")
+    erp.run(SOURCE, INSERT)
     copy.run(COPY)
     systems = f"[systems.erp]\n{settings(kind, erp)}\n[systems.copy]\n{settings('sqlite', copy)}\n"
-    running = ready(hub("[entities.item]\n" + systems + flow("erp", "in", KEYS) + flow("copy", "out", KEYS)))
-    erp.run(*(f"INSERT INTO items VALUES ({number}, 'A', '{name}')" for number, name in enumerate(names)))
-    until(lambda: copy.run(ROWS) == [("A", names[-1], None)])
-    copy.run("UPDATE items SET remark = 'Oak'")
-    return erp, copy, running
+    text = f"[entities.item]\n{entity}\n{systems}" + flow("erp", "in", KEYS + reader) + flow("copy", "out", KEYS)
+    return erp, copy, text
 
 
-def rows_once_moved(copy):
-    until(lambda: any(sku == "B" for sku, _, _ in copy.run(ROWS)))
-    return copy.run(ROWS)
+def level_of_key(tmp_path, text):
+    (file := tmp_path / "checked.toml").write_text(text)
+    (level,) = [each["level"] for each in check(file) if "is not unique" in each["message"]]
+    return level
 
 
-def test_the_copys_row_stays_if_the_other_row_changes_its_key(database, hub, tmp_path, kind):
-    erp, copy, _ = start(database, hub, tmp_path, kind, ["Lamp", "Desk"])
-    erp.run("UPDATE items SET sku = 'B' WHERE name = 'Lamp'")
-    assert rows_once_moved(copy) == [("A", "Desk", "Oak"), ("B", "Lamp", None)]
+@pytest.mark.parametrize("reader", ["", "where = \"name != 'Bed'\""], ids=["all rows", "filtered"])
+def test_the_table_waits_until_its_key_is_unique(database, hub, tmp_path, kind, reader):
+    erp, copy, text = prepare(database, tmp_path, kind, reader=reader)
+    assert level_of_key(tmp_path, text) == "error"
+    running = hub(text)
+    until(lambda: "Make sku unique" in " ".join(status(running.pipeline.state)["problems"]))
+    assert copy.run(ROWS) == []
+    erp.run("UPDATE items SET sku = 'B' WHERE name = 'Lamp'", "CREATE UNIQUE INDEX skus ON items (sku)")
+    until(lambda: copy.run(ROWS) == [("A", "Desk", None), ("B", "Lamp", None)], 60)
+    until(lambda: not status(running.pipeline.state)["problems"])
 
 
-def test_the_copys_row_moves_with_the_row_whose_values_it_has(database, hub, tmp_path, kind):
-    erp, copy, _ = start(database, hub, tmp_path, kind, ["Lamp", "Desk"])
-    erp.run("UPDATE items SET sku = 'B' WHERE name = 'Desk'")
-    assert rows_once_moved(copy)[-1] == ("B", "Desk", "Oak")
+def test_a_filter_chooses_among_the_rows_that_a_wider_index_tells_apart(database, hub, tmp_path, kind):
+    erp, copy, text = prepare(database, tmp_path, kind, reader="where = \"name == 'Lamp'\"")
+    erp.run("CREATE UNIQUE INDEX skus ON items (sku, name)")
+    assert level_of_key(tmp_path, text) == "warning"
+    hub(text)
+    until(lambda: copy.run(ROWS) == [("A", "Lamp", None)])
 
 
-def test_an_only_row_moves_although_its_values_change_and_its_key_is_used_again(database, hub, tmp_path, kind):
-    erp, copy, running = start(database, hub, tmp_path, kind, ["Desk"])
-    running.stop()
-    erp.run("UPDATE items SET sku = 'B', name = 'Old desk'", "INSERT INTO items VALUES (7, 'A', 'Lamp')")
-    with hub(running.config):
-        until(lambda: copy.run(ROWS) == [("A", "Lamp", None), ("B", "Old desk", "Oak")])
+def test_the_file_can_accept_that_such_rows_are_one_record(database, hub, tmp_path, kind):
+    erp, copy, text = prepare(database, tmp_path, kind, entity='key_clash = "merge"')
+    assert level_of_key(tmp_path, text) == "warning"
+    hub(text)
+    until(lambda: len(copy.run(ROWS)) == 1)
+    erp.run("UPDATE items SET name = 'Bed' WHERE number = 1")
+    until(lambda: copy.run(ROWS) == [("A", "Bed", None)])

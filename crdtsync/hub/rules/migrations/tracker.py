@@ -48,6 +48,7 @@ from crdtsync.hub.rules.migrations.models import (
     store_models,
 )
 from crdtsync.hub.rules.migrations.reading import Reading
+from crdtsync.hub.rules.migrations.shared_keys import hold_for_shared_key
 from crdtsync.hub.rules.migrations.values import logged_as_altered
 from crdtsync.hub.rules.presence import is_down
 from crdtsync.hub.spec import Alteration, Flow, HubConfig, Naming
@@ -59,6 +60,7 @@ from crdtsync.hub.tasks.lifecycle.conditions import Reason
 log = logging.getLogger("crdtsync.hub")
 
 SETTLE_SECONDS = 2.0  # for which another table may yet take the name of one that was renamed, before the hub follows
+INDEX_SECONDS = 15.0  # between two looks for a unique index, whose creation a stream may not report
 DROPPED_MAX = 200  # columns that a model remembers
 
 
@@ -110,6 +112,7 @@ class Tracker:
         self.held: dict[str, Hold] = {}  # by flow that reads
         self._questions: list[Question] = []  # those that were open at the last look
         self._ask_at = math.inf  # when the doubts without a question get one
+        self._looked_at = 0.0
         self._columns: dict[str, frozenset[str]] = {}  # by resource
         self._dropped: dict[str, frozenset[str]] = {}  # likewise
         self._conversions = _conversions(config, self._flows)
@@ -136,6 +139,9 @@ class Tracker:
     def is_look_due(self) -> bool:
         """Return whether a person has answered since the last look or is to be asked now, or a hold can end."""
         if self.held and any(self._keyless_copies.has_ended(self.held.get(each.name), each) for each in self._flows):
+            return True
+        awaits_index = any(each.condition == conditions.SHARED_KEY.name for each in self.held.values())
+        if awaits_index and self._store.clock.monotonic() > self._looked_at + INDEX_SECONDS:
             return True
         has_answers = any(not questions.is_open(self._store, each) for each in self._questions)
         return has_answers or self._store.clock.time() >= self._ask_at
@@ -332,6 +338,7 @@ class Tracker:
             look = _Look(before, now, flows, holds, list(namings))
             self._compare(look)
             self._hold_for_references(look)
+            self._hold_for_shared_keys(look, catalogue)
             self._changing = frozenset(each.entity for each in look.namings if each not in namings)
             if not waits_for_swap or self._is_settled(look):
                 self._store_result(look, mark, has_new_names=look.namings != namings)
@@ -383,6 +390,14 @@ class Tracker:
             if not (follows and flow.all_columns and column in models[flow.name].added_at):
                 hold = Hold(conditions.REFERENCE.name, flow.resource, f"{advice} Then run: crdtsync hub reload")
                 look.held.setdefault(flow.entity, hold)
+
+    def _hold_for_shared_keys(self, look: _Look, catalogue: Catalogue) -> None:
+        self._looked_at = self._store.clock.monotonic()
+        for name, flows in look.flows.items():
+            if (model := look.now.get(name)) is not None and not model.is_missing:
+                for flow in flows:
+                    if hold := hold_for_shared_key(flow, model.table, catalogue):
+                        look.held.setdefault(flow.entity, hold)
 
     def _note_origins(self, look: _Look) -> None:
         """A table that was left out stays out if it was renamed to make room for another."""

@@ -11,13 +11,12 @@ from functools import partial
 from typing import Any, Literal
 
 from crdtsync.hub.config.mirrors import has_mirror
-from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.kit.known_rows import known_rows
 from crdtsync.hub.kit.migrations import Migrating, on_migration
 from crdtsync.hub.kit.waiting import haste, takes_look
-from crdtsync.hub.mapping.pages import LeftBehind, Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.generated_keys import note_generated_keys
 from crdtsync.hub.recovery.held_spans import SpanHold
 from crdtsync.hub.recovery.read_ahead import ReadAhead
@@ -32,7 +31,6 @@ from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.lost_deliveries import with_lost_deliveries
 from crdtsync.hub.stages.inbound.outdated_cascades import OutdatedCascades
 from crdtsync.hub.stages.inbound.rereads import read_again
-from crdtsync.hub.stages.inbound.shared_keys import rows_left_behind
 from crdtsync.hub.stages.inbound.transactions import WholeTransactions
 from crdtsync.hub.stages.partitions.dispatcher import Dispatcher
 from crdtsync.hub.store import state
@@ -48,7 +46,7 @@ POLL_SPACING = 0.5  # s at least between polls on demand
 LOOK_PAUSE_MAX = 60.0  # s between two looks at the end of an idle log
 HASTE = 10  # a pass at full speed waits for a look once or twice in each table
 NOTES_MAX = 20  # of a stream, in the status
-KEYS_SECONDS = 15.0  # between two looks at the tables, while the status warns of a missing unique index
+WARNINGS_SECONDS = 15.0  # between two updates of the warnings about a system's tables, while it has any
 
 Method = Literal["stream", "poll"]
 
@@ -76,8 +74,7 @@ class PageReader:
         self._is_unreplicated = False  # the stream has brought events since a standby last confirmed
         self.read_until = 0.0  # every change that the system made before this time has come through the stream
         self._whole_until = 0.0  # the same, as of the last page behind which not even a gap could be waiting
-        self._keys_checked_at = 0.0
-        self._with_shared_keys: list[Route] = []  # their tables have no unique index on the key
+        self._warned_at = 0.0
         self._is_behind = False  # the last page has reported a backlog
         self._calm_at = -math.inf  # when the stream last had no reason to look.  A backlog's age counts from then
         self.restarts = backfills.restarts
@@ -169,8 +166,7 @@ class PageReader:
                 try:
                     own = self._own_part(page, until, worker) if method == "stream" else page
                     self._strays.look_at(own.events)
-                    left_behind = rows_left_behind(worker.connector, self._with_shared_keys, own.events)
-                    position = yield from self._apply(method, self._with_hidden_changes(own), position, left_behind)
+                    position = yield from self._apply(method, self._with_hidden_changes(own), position)
                 except Exception:
                     if keeps_pages:
                         self._unstored = page
@@ -184,7 +180,7 @@ class PageReader:
                 if method == "stream":
                     self._note_progress(worker, page, until)
                     self.restarts.note_streamed(restarts)
-                    self._recheck_keys(worker)
+                    self._renew_warnings(worker)
                 # A poll without a new position starts again after a failure, and may fail at the same later page.
                 if method == "stream" or page.position is not None or not worker.failures:
                     worker.succeeded()
@@ -262,28 +258,19 @@ class PageReader:
         """Call it before the first page of a connection.  Returns the stored position."""
         if method == "stream" and worker.connector.can("transaction"):
             self._transactions = WholeTransactions(self._pipeline, self._system, self._intake)
-        self._check_keys(worker)
+        note_generated_keys(self._store, worker.connector)
+        self._warn(worker)
         if (position := self._store.rows.get(self._position_key(method))) is None and method == "stream":
             self._intake.gaps.note_missing_position()
         return position
 
-    def _check_keys(self, worker: Worker) -> None:
-        self._keys_checked_at = self._pipeline.clock.monotonic()
-        ambiguous, routes = note_generated_keys(self._store, worker.connector), self._pipeline.routes.values()
-        moved = {route.flow.entity for route in routes if route.moves_rows and route.flow.system != self._system}
-        names = {flow.name for flow in ambiguous if self._pipeline.config.partition is None}
-        self._with_shared_keys = [route for route in self._intake.routes if route.flow.name in names]
-        worker.details["warnings"] = [
-            f"{flow.name}: {flow.resource} has no unique index on the flow's key. If rows share a key and one "
-            "changes it, other systems can move the wrong row. `crdtsync hub check` shows how to add the index."
-            for flow in ambiguous
-            if flow.entity in moved and not (flow.where or flow.transform)  # those may choose among such rows
-        ] + worker.context.tracker(self._system).warnings()
+    def _warn(self, worker: Worker) -> None:
+        self._warned_at = self._pipeline.clock.monotonic()
+        worker.details["warnings"] = worker.context.tracker(self._system).warnings()
 
-    def _recheck_keys(self, worker: Worker) -> None:
-        """A dump creates a table's indexes after its rows, and no event says so."""
-        if worker.details.get("warnings") and self._pipeline.clock.monotonic() > self._keys_checked_at + KEYS_SECONDS:
-            self._check_keys(worker)
+    def _renew_warnings(self, worker: Worker) -> None:
+        if worker.details.get("warnings") and self._pipeline.clock.monotonic() > self._warned_at + WARNINGS_SECONDS:
+            self._warn(worker)
 
     def _position_key(self, method: Method) -> str:
         return f"{state.POSITIONS}{self._system}/{method}"
@@ -297,7 +284,7 @@ class PageReader:
             page = dataclasses.replace(page, gaps=[*page.gaps, *gaps])
         return page
 
-    def _apply(self, method: Method, page: Page, position: Any, left_behind: LeftBehind | None = None) -> Steps[Any]:
+    def _apply(self, method: Method, page: Page, position: Any) -> Steps[Any]:
         """Returns the stored position."""
         if page.gaps or page.rescan:
             self._note_gaps(page)
@@ -305,7 +292,7 @@ class PageReader:
             page = dataclasses.replace(page, events=events)
         key, moved = self._position_key(method), page.position is not None and page.position != position
         follows_failure = self.read_until < self._intake.gaps.taken_over_at
-        origin = Origin(method, self._pipeline.clock.time(), follows_failure=follows_failure, left_behind=left_behind)
+        origin = Origin(method, self._pipeline.clock.time(), follows_failure=follows_failure)
         rows = {key: page.position} if moved else None
         if method == "stream" and self._transactions is not None:
             self._pipeline.applications.note_events(self._system, page.events)

@@ -273,6 +273,9 @@ NEW_COPY = _define("new copy", "The table {subject} is about to be copied again.
 KEY = _define(
     "key", "The flow's key is no longer unique among the rows of {subject}.", Awaited.PERSON, None, Phase.NEEDS_PERSON
 )
+SHARED_KEY = _define(
+    "shared key", "Several rows of {subject} can have the flow's key.", Awaited.PERSON, None, Phase.NEEDS_PERSON
+)
 REFERENCE = _define(
     "reference",
     "The hub file does not list a foreign key of the table {subject}.",
