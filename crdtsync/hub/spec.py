@@ -777,6 +777,9 @@ class Saga(Table):
     key_lifetime: Seconds = Seconds(86_400)
     """How long the saga's services remember an idempotency key, the id by which they recognise a repeated call. The hub
     does not repeat a call after that time, because the service might carry it out twice."""
+    fixed_keys: bool = False
+    """Declares that a record of the entity never gets another key. A saga needs this if a source would report a new key
+    as a deletion and a creation. See docs/guide/hub-sagas.md#a-deletion-and-a-creation."""
 
     @property
     def systems(self) -> list[str]:

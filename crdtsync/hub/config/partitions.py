@@ -40,10 +40,10 @@ def problems(config: HubConfig) -> Findings:
 
 def _groups_of_hubs(config: HubConfig, divided: set[str]) -> Findings:
     """Without partitions, the other members of a consumer group can only be hubs, which share no records."""
+    read = {flow.system for flow in config.flows if flow.inbound} - divided - config.without_settings.keys()
     for name, system in config.systems.items():
-        if system.type in ("kafka", "debezium") and name not in divided | config.without_settings.keys():
-            if system.settings.join_group is True and any(flow.inbound for flow in config.flows_of(name)):
-                yield ("systems", name, "join_group"), SEPARATE_HUBS
+        if name in read and system.type in ("kafka", "debezium") and system.settings.join_group is True:
+            yield ("systems", name, "join_group"), SEPARATE_HUBS
 
 
 def _read_the_same(flow: Flow, other: Flow) -> bool:

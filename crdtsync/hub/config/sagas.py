@@ -115,6 +115,10 @@ def problems(config: HubConfig) -> Findings:
 def _saga(config: HubConfig, saga: Saga) -> Findings:
     if reason := _unfit_entity(config, saga.entity):
         yield ("entity",), reason
+    readers = (flow for flow in config.flows_about(saga.entity) if flow.inbound and not flow.movements)
+    for flow in (each for each in readers if not (saga.fixed_keys or each.dry_run or _follows_rows(config, each))):
+        reason = f"{flow.name} reads a changed key as a deletion and a creation, which would start a second saga."
+        yield ("entity",), f"{reason} Choose a key that never changes, and add fixed_keys = true to the saga."
     for key in ("where", "cancel_when"):
         try:
             if condition := getattr(saga, key):
@@ -126,6 +130,12 @@ def _saga(config: HubConfig, saga: Saga) -> Findings:
             yield (key,), f'`{key}` must be above 0, such as "15min".'
     for index, step in enumerate(saga.steps):
         yield from ((("steps", index, *keys), message) for keys, message in _step(config, saga, index, step))
+
+
+def _follows_rows(config: HubConfig, flow: Flow) -> bool:
+    """Return whether the flow's events show which row has got another key, or the system never changes one."""
+    connector = connector_class(config.systems[flow.system].type)
+    return not flow.is_outbox and (connector.marks_own_writes or connector.is_shop or connector.has_own_ids(flow))
 
 
 def _unfit_entity(config: HubConfig, name: str) -> str:

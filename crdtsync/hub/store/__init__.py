@@ -11,5 +11,6 @@
 | `sites`          | the registry of invited sites                                    |
 | `successors`     | tells a site that a table is copied again                        |
 | `feeds`          | wakes a task when rows change                                    |
+| `former_keys`    | the earlier keys of a row whose record was not renamed           |
 | `first_copies`   | says whether a source has been read, and a target has its copy   |
 """

@@ -21,7 +21,8 @@ from crdtsync.hub.store import state
 from crdtsync.hub.tasks.steps import Signal
 from tests.hub.clock import clock
 from tests.hub.helpers import flow
-from tests.hub.sagas.site import SAGA, step
+from tests.hub.sagas.site import SAGA as OF_A_DATABASE
+from tests.hub.sagas.site import step
 from tests.hub.scripted import PII_KEY, at_each_sync, deletion, fail_once, row, system
 
 SOURCE = (
@@ -32,6 +33,7 @@ SOURCE = (
 )
 PAY, SHIP = step("pay", "shop", "POST charges", "POST refunds"), step("ship", "shop", "POST shipments")
 CANCEL_WHEN = "cancel_when = \"status == 'cancelled'\"\n"
+SAGA = OF_A_DATABASE + "fixed_keys = true\n"
 CHECKOUT = SAGA + CANCEL_WHEN + PAY + SHIP
 HASTY = SAGA.replace("60s", "1s") + PAY + SHIP
 
@@ -293,13 +295,6 @@ def test_old_records_start_nothing_at_the_first_start_or_under_a_wider_where(che
 def test_a_new_record_that_comes_while_the_hub_restarts_is_not_taken_for_an_old_one(checkout):
     checkout.start().stop()
     assert checkout.order().start().shown() == "running pay"
-
-
-@pytest.mark.parametrize(("cents", "shown"), [(5, "held"), (6, "running pay")])
-def test_a_new_record_with_the_values_of_one_that_was_just_deleted_is_held(checkout, cents, shown):
-    checkout.start().order(cents=5).answer(OK, OK)
-    checkout.read(row("0", "orders", status="placed", cents=cents), deletion("1", "orders"))
-    assert checkout.shown("0") == shown
 
 
 def test_a_name_that_no_record_has_holds_the_first_run_until_a_person_accepts_it(checkout):

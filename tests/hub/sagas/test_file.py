@@ -65,3 +65,19 @@ def test_no_step_gets_personal_fields_that_are_bound_to_regions():
     assert [flow.name for flow in parse(text).flows_of("payments")] == ["payments.checkout.calls"]
     with pytest.raises(ConfigError, match="subject to `regions`"):
         parse(text.replace(PAY, PAY + "pii = true\n"))
+
+
+@pytest.mark.parametrize(
+    ("system", "options"),
+    [
+        ('type = "debezium", webhook_token = "0123456789abcdef"', ""),
+        ('type = "kafka", bootstrap_servers = "127.0.0.1:1"', ""),
+        ('type = "postgres", dsn = "postgresql://127.0.0.1:1/erp"', 'mode = "outbox"'),
+    ],
+    ids=["debezium", "kafka", "outbox"],
+)
+def test_a_source_that_reports_no_change_of_key_needs_fixed_keys(system, options):
+    text = FILE.replace('type = "sqlite", path = "erp.db"', system).replace('"in"', f'"in"\n{options}')
+    with pytest.raises(ConfigError, match="a changed key as a deletion and a creation"):
+        parse(text)
+    assert parse(text.replace("timeout =", "fixed_keys = true\ntimeout =")).sagas

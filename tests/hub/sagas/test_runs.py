@@ -47,7 +47,7 @@ def calls_to_the_end(run):
 def test_every_step_that_may_have_been_done_is_compensated_or_named(step, event, calls, state, kept):
     getattr(run := run_at(step), event)("Why.")
     assert (calls_to_the_end(run), run.state, run.kept) == (calls, state, list(kept))
-    assert (run.is_taken_back, bool(run.reason)) == (state == "compensated" and not kept, state != "completed")
+    assert bool(run.reason) == (state != "completed")
 
 
 def failed_twice():

@@ -7,7 +7,7 @@ import pytest
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations import Rejected, actions
 from crdtsync.hub.stages.sagas import pruning
-from crdtsync.hub.stages.sagas.storage import DELETIONS, SagaRows
+from crdtsync.hub.stages.sagas.storage import SagaRows
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.idleness import settle
@@ -130,46 +130,14 @@ def test_a_held_order_that_gets_another_key_stays_held(site, services):
     assert "Records that checkout holds for a person: 1." in " ".join(site.status()["warnings"])
 
 
-def test_an_order_that_is_deleted_and_created_under_another_key_is_held(site, services):
+def test_a_new_order_with_the_values_of_a_deleted_one_starts_its_saga(site, services):
     site.start()
     site.place(1)
     site.reaches(1, "completed")
     site.erp.run("DELETE FROM orders")
     site.place(2)
-    site.erp.run("INSERT INTO orders VALUES (3, 'placed', 700, 'bob@example.com')")
-    assert "has the values of 1" in site.reaches(2, "held")["reason"]
-    site.reaches(3, "completed")
-    assert set(services.payments.done) == {"1", "3"}
-
-
-def test_an_order_under_another_key_is_held_after_a_restart_between_its_deletion_and_its_creation(site, services):
-    site.start()
-    site.place(1)
-    site.reaches(1, "completed")
-    site.erp.run("DELETE FROM orders")
-    settle(site.hub)
-    site.start()
-    site.place(2)
-    assert "has the values of 1" in site.reaches(2, "held")["reason"]
-    assert set(services.payments.done) == {"1"}
-
-
-@pytest.mark.parametrize("type", ["TEXT", "DATETIME"])
-def test_an_order_under_another_key_is_held_although_its_time_of_change_is_new(site, services, type):
-    def place(id, created, changed):
-        times = f"'2026-03-01 {created}:00', '2026-03-01 {changed}:00'"
-        site.erp.run(f"INSERT INTO orders VALUES ({id}, 'placed', 500, 'ada@example.com', {times})")
-
-    site.erp.run(f"ALTER TABLE orders ADD inserted_at {type}", f"ALTER TABLE orders ADD changed_at {type}")
-    site.start()
-    place(1, "09:00", "09:00")
-    site.reaches(1, "completed")
-    site.erp.run("DELETE FROM orders")
-    place(2, "09:00", "09:30")
-    place(3, "09:30", "09:30")
-    assert "has the values of 1" in site.reaches(2, "held")["reason"]
-    site.reaches(3, "completed")
-    assert set(services.payments.done) == {"1", "3"}
+    site.reaches(2, "completed")
+    assert site.letters() == []
 
 
 def test_the_saga_of_a_deleted_order_is_pruned_and_does_not_start_again(site, services, monkeypatch):
@@ -183,9 +151,7 @@ def test_the_saga_of_a_deleted_order_is_pruned_and_does_not_start_again(site, se
     settle(site.hub)
     site.start()
     assert site.counts() == {"completed": 2}
-    assert [key for _, (key, _) in site.store.rows.items(DELETIONS)] == ["1"]
     clock.sleep(40)
-    assert list(site.store.rows.items(DELETIONS)) == []
     assert (site.counts(), site.saga(1)) == ({"completed": 1}, {})
     assert list(SagaRows(site.store, "checkout").keys()) == ["2"]
     site.place(1)

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Literal
 
 from crdtsync.hub.config.mirrors import has_mirror
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.kit.known_rows import known_rows

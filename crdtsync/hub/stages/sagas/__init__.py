@@ -10,7 +10,6 @@ and stores the answers for the coordinator.  A record is *held* if a person has 
 | `storage`       | the rows of runs, answers and requests                                            |
 | `triggers`      | whether a record starts a run, is too old for that, or needs a person             |
 | `known_fields`  | the names in the conditions and in `fields` that no record has had                |
-| `lookalikes`    | new records that may be deleted ones under another key                            |
 | `related`       | the records that the steps get besides their own                                  |
 | `bodies`        | gives a call's values the same form at each start                                 |
 | `cancellations` | whether a run's record is cancelled, and whether the hub would know               |

@@ -30,14 +30,14 @@ from crdtsync.hub.stages.sagas.bodies import canonical, has_stable_decimals
 from crdtsync.hub.stages.sagas.cancellations import Cancellations
 from crdtsync.hub.stages.sagas.census import Census
 from crdtsync.hub.stages.sagas.known_fields import KnownFields
-from crdtsync.hub.stages.sagas.lookalikes import Lookalikes
-from crdtsync.hub.stages.sagas.pruning import Pruner
+from crdtsync.hub.stages.sagas.pruning import FormerKeysPruner, Pruner
 from crdtsync.hub.stages.sagas.related import RelatedRecords
 from crdtsync.hub.stages.sagas.runs import CANCELLED, DELETED, Call, Run
 from crdtsync.hub.stages.sagas.storage import SENT, Answer, Request, SagaRows, latest
 from crdtsync.hub.stages.sagas.triggers import Trigger, Verdict
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
+from crdtsync.hub.store.former_keys import former_keys
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
@@ -53,6 +53,7 @@ VALUES_BYTES_MAX = 64_000  # of a record that starts a run, with its related one
 LOOK_SECONDS = 0.5  # between two looks at the deadlines, and two reports
 LINGER = 0.005  # s for which changes gather after the task has been idle
 CAME_BACK = "This record has begun to match again while its saga was being compensated."
+HAD_ANOTHER_KEY = "This record has had the key {key}, so it may have been dealt with. Look at the saga of that key."
 FORGOTTEN = (
     "The record was forgotten while the step {step} had no answer, so that cannot be repeated. Ask {system} whether it "
     "was done. If so, drop this letter."
@@ -72,8 +73,8 @@ class Coordinator:
         self._epoch, self._census = self._rows.take_epoch(), Census(pipeline.clock, self._saga.timeout)
         self._flows = [flow for flow in pipeline.config.flows_about(saga) if flow.is_saga]
         self._known_fields = KnownFields(pipeline.config, pipeline.state, saga)
-        self._lookalikes = Lookalikes(pipeline, saga)
         self._pruner = Pruner(self._rows, pipeline.clock)
+        self._former_keys_pruner = FormerKeysPruner(pipeline.state)
         self._related, self._cancellations = RelatedRecords(pipeline, saga), Cancellations(pipeline, saga)
         keeps_decimals = has_stable_decimals(pipeline.config, [self._saga.entity, *self._related.entities])
         self._canonical = partial(canonical, keeps_decimals=keeps_decimals)
@@ -164,7 +165,7 @@ class Coordinator:
         return why_writes_wait(self._pipeline, self._worker.context.witnesses, self._flows[0])
 
     def _prune(self) -> None:
-        self._lookalikes.prune(self._clock.time())
+        self._former_keys_pruner.prune()
         expired = self._pruner.take() if self._census.is_complete else {}
         if not (expired := {key: run for key, run in expired.items() if not self._record(key).exists}):
             return
@@ -316,9 +317,10 @@ class Coordinator:
             if not is_whole or (found := self._whole_records(keys)) is None:
                 return False
             self._follow_renames(found)
+            self._hold_replacements(found)
             self._known_fields.note(found.values())
-            for key in sorted(found, key=lambda key: found[key].exists):  # the deleted ones first, for their lookalikes
-                self._review(key, found[key])
+            for key, record in found.items():
+                self._review(key, record)
         return True
 
     def _reason_to_wait(self) -> Reason | None:
@@ -349,6 +351,13 @@ class Coordinator:
             if earlier := [run for span in change_log.spans(entity, key)[1:] if (run := self._run_of(span.key))]:
                 self._carry_out(key, found[key], Verdict(hold=earlier[0].hold))
 
+    def _hold_replacements(self, found: dict[str, Merged]) -> None:
+        """The hub has deleted the record under its row's old key, which may have compensated its run."""
+        for key in [key for key, record in found.items() if record.exists and self._run_of(key) is None]:
+            formers = former_keys(self._store.rows.get, self._saga.entity, key)
+            if (former := next((each for each in formers if self._run_of(each)), None)) is not None:
+                self._carry_out(key, found[key], Verdict(hold=HAD_ANOTHER_KEY.format(key=former)))
+
     def _review(self, key: str, record: Merged, hold: str = "") -> None:
         """Follow a record's change.  With `hold`, it is held for that reason where it would start a run."""
         run, error = self._run_of(key), ""
@@ -373,14 +382,12 @@ class Coordinator:
             self._end_hold(key, run)
         if key not in self._runs and self._trigger.marks_as_old(record):
             self._runs[key] = Run(matches=False, deleted_at=record.deleted_at)
-        if (run := self._runs.get(key)) is not None:
-            run.fingerprint = self._lookalikes.fingerprint(record) if matches and not error else ""
 
     def _note_match(self, key: str, record: Merged, run: Run | None, error: str, hold: str) -> None:
         """Handle a record that has begun to match, or for which `where` has failed with `error`."""
         verdict = self._trigger.judge(record, run)
         if verdict.starts:
-            hold = error or hold or self._known_fields.problem or self._lookalikes.reason_to_hold(record)
+            hold = error or hold or self._known_fields.problem
             verdict = Verdict(starts=not hold, hold=hold)
         if verdict.hold or not error:  # an old record that counted as a match could never begin to match
             self._carry_out(key, record, verdict)
@@ -394,8 +401,6 @@ class Coordinator:
                 run.cancel(DELETED)
             elif record.moved is None and not run.is_gone:
                 self._cancel(run, DELETED)
-        if run.fingerprint and record.moved is None and not run.is_taken_back:
-            self._lookalikes.note_deleted(key, run.fingerprint, record.deleted_at)
         run.is_gone, run.matches, run.deleted_at = True, False, record.deleted_at
         self._end_hold(key, run)
 
@@ -458,7 +463,7 @@ class Coordinator:
         digest = state.digest(self._trigger.stored.salt + salt, self._name, key, number, record.deleted_at)
         id = str(uuid.uuid5(uuid.NAMESPACE_OID, digest))
         run = self._runs[key] = Run("running", id, number, saga.steps, deleted_at=record.deleted_at)
-        run.fingerprint, run.decisions = before.fingerprint, before.decisions
+        run.decisions = before.decisions
         run.related, run.cancel_when, run.notes_sending = related, saga.cancel_when, True
         run.values, run.personal = codec.pack(values), cipher.seal(personal, id) if cipher and personal else ""
         run.started = self._clock.time()

@@ -49,7 +49,7 @@ class KnownFields:
             self._known, self._missing = known, self._used - known
 
 
-def key_fields(config: HubConfig, entity: str) -> set[str]:
+def _key_fields(config: HubConfig, entity: str) -> set[str]:
     """Return the sources' names for the parts of the key.  A record may or may not have them as fields."""
     paths = (path for flow in config.flows_about(entity) if flow.inbound for path in flow.key_paths)
     return {name for path in paths if path for name in expressions.roots(path)}
@@ -60,5 +60,5 @@ def _used_names(config: HubConfig, name: str) -> set[str]:
     saga = config.sagas[name]
     texts = [text for text in (saga.where, saga.cancel_when) if text and not expressions.FUNCTION.fullmatch(text)]
     in_conditions = {name for text in texts for name in expressions.roots(text)} - {"null"}
-    in_fields = set(saga.fields) - key_fields(config, saga.entity)
+    in_fields = set(saga.fields) - _key_fields(config, saga.entity)
     return (in_conditions | in_fields) - config.entities[saga.entity].fields.keys()

@@ -11,7 +11,9 @@ from itertools import islice
 
 from crdtsync.hub.stages.sagas.runs import Run
 from crdtsync.hub.stages.sagas.storage import SagaRows
+from crdtsync.hub.store.former_keys import FORMER_KEYS
 from crdtsync.hub.store.links.edit import NEVER
+from crdtsync.hub.store.state import State
 from crdtsync.support.clock import Clock
 
 DAY = 86_400.0
@@ -42,6 +44,22 @@ class Pruner:
         else:
             self._after = keys[-1]
         return {key: run for key in keys if (run := self._rows.run(key)) and _has_expired(run, now)}
+
+
+class FormerKeysPruner:
+    """A coordinator needs a record's former keys only until it has first looked at the record."""
+
+    def __init__(self, store: State) -> None:
+        self._store, self._after, self._next_sweep = store, "", 0.0
+
+    def prune(self) -> None:
+        """Remove the old rows of the next slice.  It goes through all of them once a day."""
+        rows, now = self._store.rows, self._store.clock.time()
+        if now < self._next_sweep:
+            return
+        keys = list(islice(rows.bucket.keys(FORMER_KEYS, self._after), SLICE))
+        rows.delete_all(key for key in keys if rows.get(key, (None, now))[1] < now - KEPT_SECONDS)
+        self._after, self._next_sweep = ("", now + DAY) if len(keys) < SLICE else (keys[-1], 0)
 
 
 def _has_expired(run: Run, now: float) -> bool:

@@ -88,7 +88,6 @@ class Run(Struct, omit_defaults=True):
     matches: bool = True  # it has matched `where` when it was last looked at
     deleted_at: float = NEVER  # its last deletion before the run
     is_gone: bool = False  # it was deleted or renamed, so a record with its key may be another
-    fingerprint: str = ""  # of its values, while it matches; see `lookalikes.py`
     hold: str = ""  # why a person has to say whether a further run starts
     epoch: tuple[int, str] = (0, "")  # of the coordinator that has stored it; see `storage.py`
 
@@ -112,11 +111,6 @@ class Run(Struct, omit_defaults=True):
     def known_since(self) -> float:
         """A restore after this time may have lost some of the run's calls."""
         return max(self.started, self.retried_at)
-
-    @property
-    def is_taken_back(self) -> bool:
-        """Whether none of its steps is in effect."""
-        return self.state == "compensated" and not self.kept
 
     @property
     def call(self) -> Call | None:

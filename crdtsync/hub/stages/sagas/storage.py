@@ -28,7 +28,6 @@ RELATED = state.ROOT + "saga-related/"  # see `related.py`
 EPOCHS = state.ROOT + "saga-epochs/"  # + saga: [number, node] of its latest coordinator
 TRIGGERS = state.ROOT + "saga-triggers/"  # + saga: see `triggers.py`
 FIELDS = state.ROOT + "saga-fields/"  # + saga: see `known_fields.py`
-DELETIONS = state.ROOT + "saga-deletions/"  # + saga/fingerprint: [key, time]; see `lookalikes.py`
 OUTLINES = state.ROOT + "saga-outlines/"  # + saga: see `changes.py`
 
 
