@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import describe
+from crdtsync.hub.records.key_requests import open_request
 from crdtsync.hub.records.merged import HELD
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.state import State
@@ -19,6 +20,7 @@ class HeldRow(NamedTuple):
     key: str
     values: dict[str, Any]  # by which the operator recognises it
     previews: dict[str, dict[str, Any] | None]  # by side, the fields that are in dispute, or None if it deletes the row
+    new_keys: tuple[str, ...] = ()  # that systems have given it since
 
     @property
     def record(self) -> str:
@@ -30,7 +32,13 @@ def held_rows(state: State, question: Mapping[str, Any]) -> Iterator[HeldRow]:
         for row in views.conflict_log(state, status="open", entity=entity):
             if row["kind"] == HELD and row["key"]:
                 previews = {side["system"]: _preview(side) for side in row["sides"]}
-                yield HeldRow(row["id"], entity, row["key"], known_values(state, entity, row["key"]), previews)
+                values, new_keys = known_values(state, entity, row["key"]), _new_keys(state, entity, row["key"])
+                yield HeldRow(row["id"], entity, row["key"], values, previews, new_keys)
+
+
+def _new_keys(state: State, entity: str, key: str) -> tuple[str, ...]:
+    requests = (open_request(Work(state), flow.links, key) for flow in describe(state).flows_about(entity))
+    return tuple(each.to for each in requests if each is not None)
 
 
 def _preview(side: Mapping[str, Any]) -> dict[str, Any] | None:

@@ -50,6 +50,7 @@ class Layout(Struct, frozen=True):
     own_link: str = ""  # at a branch, the prefix of the link that the compiled routines change
     local_writers: frozenset[str] = frozenset()  # the `writers` that are not `elsewhere`
     shares_renames: bool = False  # it has branches, which can all follow a rename; see `logs/site_renames.py`
+    postpones_renames: bool = False  # some node will be able to carry out a rename that waits for a held row
     answers_requests: bool = False  # it is the office, and writes all rows that a rename changes but the branches'
     own_systems: frozenset[str] = frozenset()  # that this node runs, if the hub has ever had branches
 

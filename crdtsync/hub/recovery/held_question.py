@@ -22,7 +22,9 @@ from crdtsync.hub.recovery.verdicts import Verdict
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.merge.rename_requests import RenameRequests
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.site_renames import REQUESTS
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -46,21 +48,49 @@ class HeldQuestion:
         self._pipeline, self._store, self._rows = pipeline, pipeline.state, pipeline.state.rows
         self._steps: Iterator[None] | None = None
         self._is_counted = False  # the question has the present numbers
+        self._renames, self._are_renames_due = RenameRequests(pipeline.routes), True
 
     def note_answer(self) -> None:
-        self._is_counted = False
+        """Call it under the lock under which the answer was carried out; see `_rename_around`."""
+        self._is_counted, self._are_renames_due = False, True
+        if self._entities():
+            self._take_renames()
+
+    def note_rename_requests(self) -> None:
+        self._are_renames_due = True
 
     def step(self) -> bool | None:
         """Return True after some work, False if rows wait for a comparison, and None if there is nothing to do."""
+        if self._are_renames_due and self._take_renames():
+            return True
         if self._steps is None:
             if not (self._entities() or self._rows.get(QUESTION)):
-                return None
+                return False if self._are_renames_due else None
             self._steps = self._round()
         for _ in self._steps:
             return True
         self._steps = None
         is_found = any(held_rows.has_any(self._store, FOUND, entity) for entity in self._entities())
-        return False if is_found or not self._is_counted else None
+        return False if is_found or self._are_renames_due or not self._is_counted else None
+
+    def _take_renames(self) -> bool:
+        """Carry out the changes of key that no held row blocks any more.  Return whether more can follow at once."""
+        pipeline = self._pipeline
+        if next(iter(self._store.bucket.keys(REQUESTS)), None) is None:
+            self._are_renames_due = False
+            return False
+        with pipeline.work() as work:
+            if not pipeline.merging or pipeline.unread_moves.holds_up():
+                return False
+            self._are_renames_due = self._renames.take(work, pipeline.boundaries.unfinished_elsewhere())
+        return self._renames.has_more
+
+    def _rename_around(self, entity: str, keys: list[str]) -> None:
+        """Call it before the lock is released, so that a row's deletion and its key's next row arrive together."""
+        pipeline = self._pipeline
+        with pipeline.work() as work:
+            if not pipeline.unread_moves.holds_up():
+                self._renames.take_around(work, entity, keys, pipeline.boundaries.unfinished_elsewhere())
 
     def _entities(self) -> list[str]:
         return [entity for entity, _ in self._rows.items(UNDECIDED)]
@@ -76,6 +106,7 @@ class HeldQuestion:
             for entity in self._entities():
                 if not (held_rows.has_any(store, FOUND, entity) or held_rows.has_any(store, ROWS, entity)):
                     self._rows.delete(UNDECIDED + entity)
+                    self._are_renames_due = True
 
     def _is_being_compared(self, flow: Flow) -> bool:
         pipeline = self._pipeline
@@ -108,6 +139,7 @@ class HeldQuestion:
         if not (held_rows.has_any(self._store, FOUND, entity) and self._is_compared(entity)):
             return
         references = [each.field for each in references_of(self._pipeline, entity)]
+        has_decided = False
         for some in chunks(self._rows.items(prefix), RECORDS_AT_ONCE):
             has_worked = False
             with self._pipeline.work() as work:
@@ -118,7 +150,9 @@ class HeldQuestion:
                         self._is_counted &= not verdict.decide()
                         work.late[prefix + id], has_worked = None, True
             if has_worked:
+                has_decided = True
                 yield
+        self._are_renames_due |= has_decided
 
     def _ask(self) -> Iterator[None]:
         """Bring the question up to date.  Further rows give it a new id, so that no answer covers unseen ones."""
@@ -172,11 +206,13 @@ class HeldQuestion:
         for entity in self._entities() if choice else ():
             covered = (row["key"] for row in held_rows.conflicts(self._store, entity) if row["time"] <= asked["time"])
             for keys in chunks(covered, RECORDS_AT_ONCE):
-                with self._pipeline.work() as work:
+                with self._pipeline.lock:
                     if not (self._pipeline.merging and self._is_compared(entity)):
                         break
-                    for record in work.records(entity, keys):
-                        Verdict(self._pipeline, work, record).answer(choice, id)
+                    with self._pipeline.work() as work:
+                        for record in work.records(entity, keys):
+                            Verdict(self._pipeline, work, record).answer(choice, id)
+                    self._rename_around(entity, keys)
                 yield
         if self._pipeline.merging:
             self._rows.delete_all([QUESTION, ANSWERING])

@@ -79,6 +79,11 @@ def note_decision(merged: Merged, name: str, link: Link) -> None:
         merged.inputs[_input(name)] = link.found.id
 
 
+def decisions(merged: Merged) -> dict[str, str]:
+    """Return the inputs that say which findings have ended.  They have to follow the links to another key."""
+    return {name: id for name, id in merged.inputs.items() if name.startswith(_input(""))}
+
+
 def end_finding(record: Record, route: Route, link: Link) -> None:
     """Remove the link's finding if it is decided.  `route` reads or writes the link's table."""
     if link.found is not None and not is_undecided(record.merged, route.flow.link, link):

@@ -33,6 +33,7 @@ from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes, idle_refresh_seconds
 from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.logs.site_renames import REQUESTS
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.budget import Budget
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
@@ -249,6 +250,7 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
     with (
         closing(queues.Reader(pipeline.state, queues.MERGE, arrived)) as reader,
         closing(Changes(pipeline.state, FOUND, arrived)) as found,
+        closing(Changes(pipeline.state, REQUESTS, arrived)) as renames,
     ):
         while not worker.stopping:
             is_followed = not worker.context.progress.unfollowed
@@ -256,6 +258,8 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
             busy = compare_held_levels(pipeline) if busy is None else busy
             arrived.clear()
             found.take()
+            if renames.take() and not pipeline.follows_links:  # otherwise `LinkFollower` takes them
+                question.note_rename_requests()
             if is_followed and not busy and (is_asking := question.step()) is not None:
                 busy = is_asking
             for key, request in (entries := reader.take()):
@@ -264,8 +268,8 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
                         return
                     requests.carry_out(pipeline, request)
                     reader.done([(key, request)])
-                if "resolve" in request or "erase" in request:
-                    question.note_answer()
+                    if "resolve" in request or "erase" in request:
+                        question.note_answer()
                 if "counter" in request:
                     passes = chain(passes, counters.catch_up(pipeline))
                 worker.succeeded()

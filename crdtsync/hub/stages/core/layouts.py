@@ -106,12 +106,14 @@ class Layouts(dict[str, Layout]):
         of_office = {prefix: link for prefix, link in links.items() if prefix not in branches}
         fields = self._config.entities[entity].fields
         runs_office = standing.merging and self._runs_all(entity, but=nodes.keys())
+        renames = standing.merging and self._runs_all(entity)
+        shares_renames = bool(branches) and self._can_share_renames(entity)
         return Layout(
             links,
             settles=fits and standing.merging and not own and self._writes_all(of_office),
             alone=standing.alone and not self._had_branches,
             writers=frozenset(flow.link for flow in writers),
-            renames=standing.merging and self._runs_all(entity),
+            renames=renames,
             copies=standing.merging and bool(links) and self.has_rivals and not standing.alone,
             format=standing.format,
             links_ever=len(self.links[entity]),
@@ -127,7 +129,8 @@ class Layouts(dict[str, Layout]):
             elsewhere=elsewhere,
             own_link=own[0] if fits and len(own) == 1 and not standing.merging else "",
             local_writers=frozenset(flow.link for flow in writers) - {links[prefix].name for prefix in elsewhere},
-            shares_renames=bool(branches) and self._can_share_renames(entity),
+            shares_renames=shares_renames,
+            postpones_renames=shares_renames or (renames and self._stay_together(entity)),
             answers_requests=runs_office and self._store.writer not in nodes.values(),
             own_systems=self.own_systems,
         )
@@ -143,6 +146,10 @@ class Layouts(dict[str, Layout]):
             for route in self._routes[entity]
             if (route.flow.inbound or route.moves_rows) and not route.flow.movements
         )
+
+    def _stay_together(self, entity: str) -> bool:
+        """Return whether one node runs all its systems also when no node is away."""
+        return len({tuple(self._config.systems[route.flow.system].nodes) for route in self._routes[entity]}) == 1
 
     def _runs_all(self, entity: str, but: Set[str] = frozenset()) -> bool:
         """Whether this node runs all systems whose sync state a rename changes."""

@@ -188,6 +188,9 @@ class KeyReader:
             return Located([])
         if event.own or self._is_repeat(work, reading.arrival):
             return Located([])
+        if (request := open_request(work, self._route.link_prefix, key)) is not None:
+            is_earlier_row = reading.arrival.version < request.version
+            return Located([]) if is_earlier_row else self._changes.request_for_new_row(work, reading.arrival, key)
         # A system that cannot report renames has followed this one, and so has a row that holds an id for its key.
         if not self._route.moves_rows or key_lookup(self._route.flow):
             work.flush()
@@ -195,9 +198,6 @@ class KeyReader:
             places.relocate(key, key)
             work.flush(atomic=True)
             return Located([key])
-        if (request := open_request(work, self._route.link_prefix, key)) is not None:
-            is_earlier_row = reading.arrival.version < request.version
-            return Located([]) if is_earlier_row else self._changes.request_for_new_row(work, reading.arrival, key)
         if self._changes.give_key_to_new_row(work, reading.arrival, key):
             return Located([key])
         raise Invalid(
@@ -278,6 +278,8 @@ class KeyReader:
             is_same_row = bool(arrival.event.aliases) and not route.exact
             return self._placed(work, [record_key]) if is_same_row else self._at(work, reading, key)
         rest = self._overlaps.rest(work, work.record(self._entity, record_key), reading)
+        if rest is None and self._awaits_answer(work, arrival, record_key, key):
+            return self._changes.request(work, arrival, record_key, key)
         is_placed = Places(work, route).is_moving(record_key)
         is_disputed = work.record(self._entity, record_key).merged.open_conflict(WHOLE_RECORD)  # only this row leaves
         is_undecided = arrival.origin.is_compared or any(is_listed(work, self._entity, k) for k in (record_key, key))
@@ -308,6 +310,20 @@ class KeyReader:
         if rest is not None and (located is None or not located.is_renamed):
             self._overlaps.drop_newcomer(work, old_key)
         return located or self._without_rename(work, reading, record_key, key, is_plain=is_plain)
+
+    def _awaits_answer(self, work: Work, arrival: Arrival, record_key: str, key: str) -> bool:
+        """Return whether the application's change of key has to wait for a held row, or behind another that does.
+
+        A rename would change the held record, and a deletion and a creation would lose the row's unsynced columns.
+        """
+        route, layout, keys = self._route, work.entity(self._entity).layout, (record_key, key)
+        if arrival.event.own or not route.exact or route.flow.dry_run or route.flow.is_keyless:
+            return False
+        is_behind = not layout.branches and any(open_request(work, route.link_prefix, each) for each in keys)
+        if is_behind or arrival.origin.is_compared or not layout.postpones_renames:
+            return is_behind
+        is_live = work.record(self._entity, record_key).merged.exists or is_parking_key(record_key)
+        return is_listed(work, self._entity, record_key) or (is_live and is_listed(work, self._entity, key))
 
     def _needs_request(self, work: Work, arrival: Arrival, record_key: str, key: str) -> bool:
         """Return whether the application's change of key is one that this node has to ask the office for."""

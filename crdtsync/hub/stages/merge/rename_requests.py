@@ -1,8 +1,8 @@
-"""Renames the records whose keys the sites have changed; see `store/logs/site_renames.py`."""
+"""Renames the records whose new keys had to wait for the office or for a held row; see `logs/site_renames.py`."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Iterable, Mapping, Set
 
 from msgspec.structs import replace
 
@@ -13,7 +13,9 @@ from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.mapping.pages import Arrival, Origin
 from crdtsync.hub.records.key_requests import decode_request, follow_notice, is_provisional, open_request
 from crdtsync.hub.records.merged import WHOLE_RECORD, is_parking_key, parking_key
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.held_rows import is_listed
 from crdtsync.hub.stages.merge.rename_notices import move_own_link
 from crdtsync.hub.stages.merge.renaming import Renamer, dated_after
 from crdtsync.hub.store import state
@@ -35,16 +37,32 @@ class RenameRequests:
         self.has_more = False  # the last call has left requests that can be answered at once
 
     def take(self, work: Work, unfinished: Set[str]) -> bool:
-        """Take the receipts and requests, but for those of systems inside a transaction.  Returns whether any wait."""
-        must_wait, answered, self.has_more = self._take_receipts(work, unfinished), 0, False
-        for row in work.state.bucket.items(REQUESTS):
-            request = decode_request(row.value)
+        """Take the receipts and requests, but for those of systems inside a transaction.  Returns whether any wait.
+
+        Those that wait for a held row do not count, since its release takes them.
+        """
+        must_wait = self._take_receipts(work, unfinished)
+        requests = (decode_request(row.value) for row in work.state.bucket.items(REQUESTS))
+        return self._answer(work, requests, unfinished) or must_wait
+
+    def take_around(self, work: Work, entity: str, keys: list[str], unfinished: Set[str]) -> None:
+        """Take the requests that leave or want these keys."""
+        for route in (each for each in self._readers.values() if each.flow.entity == entity):
+            if (places := Places(work, route)).any:
+                records = [record for key in keys for record in (key, *places.get(key).records)]
+                requests = (open_request(work, route.link_prefix, record) for record in records)
+                self._answer(work, (each for each in requests if each is not None), unfinished)
+
+    def _answer(self, work: Work, requests: Iterable[Request], unfinished: Set[str]) -> bool:
+        must_wait, answered, self.has_more = False, 0, False
+        blocked: set[str] = set()
+        for request in requests:
             if (route := self._readers.get(request.link)) is None:
                 continue
             if route.flow.system in unfinished or not work.entity(route.flow.entity).layout.answers_requests:
                 must_wait = True
             elif open_request(work, request.link, request.key) == request:
-                answer = _Answer(work, route, self._by_entity[route.flow.entity])
+                answer = _Answer(work, route, self._by_entity[route.flow.entity], blocked)
                 answered += answer.create(request) if is_provisional(request.key) else answer.give(request)
                 must_wait |= answer.awaits_key
             if answered >= ANSWERS_AT_ONCE:
@@ -74,8 +92,10 @@ class RenameRequests:
 class _Answer:
     """Answers one request, and before it those of the records that are in its way."""
 
-    def __init__(self, work: Work, route: Route, routes: list[Route]) -> None:
+    def __init__(self, work: Work, route: Route, routes: list[Route], blocked: set[str]) -> None:
+        """`blocked` collects the ids of the requests that wait for a held row, so that a chain is walked once."""
         self._work, self._route, self._routes, self._entity = work, route, routes, route.flow.entity
+        self._blocked = blocked
         self.awaits_key = False  # the request of a new row stays open until another record has left its key
 
     def create(self, request: Request) -> int:
@@ -85,6 +105,8 @@ class _Answer:
             return 0
         earlier = open_request(work, prefix, request.to)
         answered = 0 if earlier is None else self.give(earlier)
+        if is_listed(work, self._entity, request.to) or (earlier is not None and earlier.id in self._blocked):
+            return answered
         work.record(self._entity, request.to).touch(None)
         work.flush()
         provisional, target = work.records(self._entity, [request.key, request.to])
@@ -130,7 +152,7 @@ class _Answer:
         return len(chain)
 
     def _chain(self, first: Request) -> list[Request]:
-        """Return the requests of which each needs the key of the next, or none while the site has notices for them."""
+        """Return the requests of which each needs the key of the next, or none while they have to wait."""
         chain: dict[str, Request] = {}
         request: Request | None = first
         while request is not None and request.key not in chain:
@@ -139,21 +161,26 @@ class _Answer:
             if is_gone or any(first.link in record.merged.stand_ins for record in records):
                 return []
             chain[request.key] = request
+            if request.id in self._blocked or any(is_listed(self._work, self._entity, each.key) for each in records):
+                self._blocked.update(each.id for each in chain.values())
+                return []
             request = open_request(self._work, first.link, request.to)
         return list(chain.values())
 
     def _obstacle(self, request: Request) -> str:
-        merged = self._work.record(self._entity, request.key).merged
-        if not self._work.entity(self._entity).layout.shares_renames:
+        merged, layout = self._work.record(self._entity, request.key).merged, self._work.entity(self._entity).layout
+        if not layout.moves_records:
             return "not all sites can follow a change of key in this table"
         if merged.open_conflict(WHOLE_RECORD):
             return "two sites have different rows under the old key"
-        return "" if merged.exists or is_parking_key(request.key) else "another site has deleted the record"
+        deleter = "another site" if layout.branches else "another system or an answer"
+        return "" if merged.exists or is_parking_key(request.key) else f"{deleter} has deleted the record"
 
     def _report(self, request: Request, obstacle: str) -> None:
+        outcome = "The hub takes that change back" if self._route.moves_rows else "The record keeps its old key"
         reason = (
             f"{self._route.flow.system} has changed the key {request.key!r} to {request.to!r}, but {obstacle}. "
-            "The hub takes that change back. Remove the cause, make the change again, and drop this letter."
+            f"{outcome}. Remove the cause, make the change again, and drop this letter."
         )
         letter = dead_letters.report(self._work.clock.time(), self._route.flow, request.key, reason)
         self._work.late[state.DEAD_LETTERS + letter["id"]] = letter

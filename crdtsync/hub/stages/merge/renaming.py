@@ -23,6 +23,7 @@ from crdtsync.hub.records.merged import PARKING, Merged, Moved, StandIn, Winner,
 from crdtsync.hub.records.places import Places, may_have_row
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.undated_keys import is_undated, review_key
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.merge import oversold
@@ -83,8 +84,7 @@ class Renamer:
             Places(work, route).follow(record.key, key, edit)
         for prefix in (each for each in layout.links if each not in remote):
             self.move_link(work, prefix, record, target, arrival, edit, is_source=prefix == notice.source)
-            if layout.branches:
-                follow_notice(work, prefix, notice)
+            follow_notice(work, prefix, notice)
             if layout.branches and notice.source and prefix in self._linked:
                 Places(work, self._linked[prefix]).note_vacated(record.key, key, self._system)
         record.inherited, target.inherited = {}, {}
@@ -180,6 +180,8 @@ class Renamer:
         """`is_source` says that the link's own system has taken the row away from the old key."""
         route = self._linked.get(prefix)
         link, other = resealed(self._fields, work.link(record, prefix), target.key), work.link(target, prefix)
+        if route is not None:
+            held_rows.end_finding(target, route, other)
         has_row = link.may_exist or self._may_have_unlinked_row(work, route, record)
         has_row |= route is not None and bool(Places(work, route).get(record.key).location)  # or it may be back soon
         has_other_row = other.may_exist or self._may_have_unlinked_row(work, route, target)
@@ -237,8 +239,8 @@ class Renamer:
         merged, system = resealed(self._fields, record.merged, target.key), self._system
         former = merged.moved or Moved(record.key, merged.version, self._prefix)
         version = next_version(max(former.version, target.merged.version), work.clock.time())
-        merged = replace(merged, time=arrival.time, correlation=arrival.correlation, inputs={}, traces=[], stand_ins={})
-        merged.mirrored = merged.last_settled = None
+        merged = replace(merged, time=arrival.time, correlation=arrival.correlation, traces=[], stand_ins={})
+        merged.inputs, merged.mirrored, merged.last_settled = held_rows.decisions(merged), None, None
         if is_parking_key(target.key):
             merged.version, merged.exists, merged.moved = 0, False, former
         else:
@@ -249,6 +251,7 @@ class Renamer:
             self._log(work, record.key, merged, "vacate", arrival, Moved(target.key, version))
         record.merged = Merged(version, arrival.time, arrival.correlation, deleted_at=arrival.time)
         record.merged.winners, record.merged.moved = {EXISTS: Winner(system, arrival.time)}, Moved(target.key, version)
+        record.merged.inputs = dict(merged.inputs)
         target.merged, record.merged_changed, target.merged_changed = merged, True, True
         if self._fields.ledgers:
             note_departure(work, self._entity, record.key, Departure(version, arrival.time, target.key))

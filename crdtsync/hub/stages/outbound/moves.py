@@ -337,8 +337,7 @@ class Mover:
 
     def _awaits_office(self, work: Work, key: str) -> bool:
         """Return whether the application has changed the row's key, and the record has yet to follow."""
-        has_branches = bool(self._pipeline.layouts[self._flow.entity].branches)
-        return has_branches and open_request(work, self._route.link_prefix, key) is not None
+        return open_request(work, self._route.link_prefix, key) is not None
 
     def _rest(self, key: str) -> float:
         """Seconds after a refusal until the next attempt."""

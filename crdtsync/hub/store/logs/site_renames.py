@@ -10,6 +10,8 @@ Only the office moves a record, and only a branch moves its own link.
 
 A new row can take a key before the office has freed it.  Its link then gets a *provisional key*, under which nothing is
 merged, and a request for the real one.  The office answers once that key is free, and creates the record there.
+
+Any hub stores a request, too, for a change of key that touches a held row.  It waits until that row is released.
 """
 
 from __future__ import annotations

@@ -210,7 +210,8 @@ class Tables(Scenario):
 
         def present(tag: str) -> Row | None:
             found = latest_row(steps, tag)
-            return found if found and (self.layout.local_ids or str(found["id"]) == row.key) else None
+            keys = row.new_keys or [row.key]
+            return found if found and (self.layout.local_ids or str(found["id"]) in keys) else None
 
         if (latest := present(tag)) is None:
             self._decisions.deletions.setdefault(tag, now)

@@ -1,0 +1,117 @@
+"""A change of key that touches a held row waits for the answer, and is then carried out in place."""
+
+import pytest
+
+from crdtsync.hub.operations import actions
+from crdtsync.hub.recovery import held_rows
+from tests.hub.losses.site import execute, flow, rows
+from tests.lengths import first_few
+
+SCHEMA = """
+CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT, note TEXT);
+CREATE TABLE parts (id TEXT PRIMARY KEY, item TEXT REFERENCES items ON DELETE CASCADE ON UPDATE CASCADE, note TEXT);
+"""
+ENTITIES = '[entities.items]\nfields = { name = "lww" }\n[entities.parts]\nfields = { item = "lww" }\n'
+
+
+class Held:
+    """A hub has lost its last state and holds the desk.  Only the branch has notes, which the hub does not sync."""
+
+    def __init__(self, site, kind):
+        self._site, self.erp, self.branch = site, site.database("erp", SCHEMA), site.database("branch", SCHEMA)
+        directions = {"erp": "in" if kind == "source" else "both", "branch": "both"}
+        columns = {"items": 'map = { name = "name" }', "parts": 'map = { item = "item" }'}
+        self._flows = "".join(flow(*each, columns[table], table) for each in directions.items() for table in columns)
+        self._written = 1 if kind == "source" else 2  # the number of columns that the ERP has to agree on
+        self._nodes = "a" if kind == "restore" else "ab"
+        execute(self.erp, "INSERT INTO items (id, name) VALUES ('1', 'Lamp'), ('2', 'Desk'), ('3', 'Bench')")
+        execute(self.erp, "INSERT INTO parts (id, item) VALUES ('a', '1')")
+        site.start(self._flows, entities=ENTITIES, nodes=self._nodes)
+        execute(self.branch, "UPDATE items SET note = name")
+        execute(self.branch, "UPDATE parts SET note = 'Bulb'")
+        site.wait(1)
+        backup = site.cluster.backup("a")
+        execute(self.erp, "INSERT INTO parts (id, item) VALUES ('b', '3')")  # its delivery shows the hub a restore
+        site.wait(3)
+        site.kill("a")
+        execute(self.branch, "UPDATE items SET name = 'Table' WHERE id = '2'")
+        if kind == "restore":
+            site.cluster.restore("a", backup)
+            site.start(self._flows, entities=ENTITIES)
+        else:
+            self.branch.lose_log()
+        assert site.question()["held"] == {"items": 1}
+        site.wait(2)
+
+    def run(self, *statements):
+        """Nothing of that reaches the branch's items before the answer."""
+        before = rows(self.branch)
+        for statement in statements:
+            execute(self.erp, statement)
+        self._site.wait(40)
+        assert rows(self.branch) == before
+
+    def ends_with(self, items, parts):
+        self._site.until(lambda: rows(self.branch) == items and not self._complaints(), 60)
+        self._site.wait(10)
+        assert rows(self.branch) == items
+        assert [row[: self._written] for row in rows(self.erp)] == [row[: self._written] for row in items]
+        assert rows(self.branch, "parts") == [("a", parts[0], "Bulb"), ("b", parts[1], None)]
+        assert self._site.letters() == []
+
+    def _complaints(self):
+        return [each for each in self._site.status() if "has been silent" not in each]
+
+    def restart(self):
+        self._site.start(self._flows, entities=ENTITIES, nodes=self._nodes[-1])
+
+
+@pytest.fixture(params=first_few(["restore", "takeover", "source"]))
+def held(request, site):
+    return Held(site, request.param)
+
+
+def move(key, to):
+    return f"UPDATE items SET id = '{to}' WHERE id = '{key}'"
+
+
+DELETE_DESK = "DELETE FROM items WHERE id = '2'"
+
+
+@pytest.mark.parametrize("is_single", first_few([False, True]))
+def test_a_row_that_takes_a_held_key_keeps_its_own_columns_and_its_children(site, held, is_single):
+    held.run(DELETE_DESK, move(1, 2))
+    conflict = next(held_rows.conflicts(site.store)) if is_single else site.question()
+    actions.resolve(site.store, conflict["id"], side="merge", by="test", reason="Checked.")
+    held.ends_with([("2", "Lamp", "Lamp"), ("3", "Bench", "Bench")], "23")
+
+
+def test_a_held_row_gets_its_new_key_after_the_answer(site, held):
+    held.run(move(2, 4))
+    site.answer("branch")
+    held.ends_with([("1", "Lamp", "Lamp"), ("3", "Bench", "Bench"), ("4", "Table", "Desk")], "13")
+
+
+@pytest.mark.long
+def test_the_rows_behind_it_wait_too(site, held):
+    held.run(move(2, 4), move(1, 2), move(3, 1), "INSERT INTO items (id, name) VALUES ('3', 'Shelf')")
+    site.answer("branch")
+    items = [("1", "Bench", "Bench"), ("2", "Lamp", "Lamp"), ("3", "Shelf", None), ("4", "Table", "Desk")]
+    held.ends_with(items, "21")
+
+
+@pytest.mark.long
+def test_a_swap_with_a_held_row_outlasts_a_restart(site, held):
+    held.run(move(2, 4), move(1, 2), move(4, 1))
+    held.restart()
+    site.answer("branch")
+    held.ends_with([("1", "Table", "Desk"), ("2", "Lamp", "Lamp"), ("3", "Bench", "Bench")], "23")
+
+
+@pytest.mark.long
+def test_a_row_that_moves_on_to_a_free_key_needs_no_answer(site, held):
+    held.run(DELETE_DESK, move(1, 2))
+    execute(held.erp, move(2, 4))
+    site.until(lambda: ("4", "Lamp", "Lamp") in rows(held.branch))
+    site.answer("merge")
+    held.ends_with([("3", "Bench", "Bench"), ("4", "Lamp", "Lamp")], "43")
