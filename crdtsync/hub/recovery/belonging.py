@@ -6,14 +6,18 @@ belongs to a subset only if each version of it does, or the hub may have taken i
 
 from __future__ import annotations
 
-from functools import cache, partial
+from collections import defaultdict
+from collections.abc import Collection
+from functools import cached_property
+from itertools import chain
 
-from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.references import references_of
-from crdtsync.hub.rules.privacy.joins import Row, key_fields, row_of
+from crdtsync.hub.recovery import held_rows
+from crdtsync.hub.rules.privacy.joins import KEY, Join, Row, Texts, key_fields, row_of, stored_rows, texts
+from crdtsync.hub.rules.privacy.references import References
 from crdtsync.hub.rules.subsets.selection import matches
+from crdtsync.hub.rules.subsets.shape import origins, stored_tables
 from crdtsync.hub.stages.core.pipeline import Pipeline
 
 Name = tuple[str, str]  # an entity and a key
@@ -23,7 +27,8 @@ class Belonging:
     """Answers for the held rows of one entity."""
 
     def __init__(self, pipeline: Pipeline, entity: str) -> None:
-        self._pipeline, self._entity, self._references = pipeline, entity, cache(partial(references_of, pipeline))
+        self._pipeline, self._entity = pipeline, entity
+        self._indexes: dict[Join, dict[Texts, set[str]]] = {}
         flows = (flow for flow in pipeline.config.flows_about(entity) if flow.has_subset)
         self._systems = sorted({flow.system for flow in flows if not (flow.restriction and flow.restriction.purposes)})
 
@@ -41,12 +46,36 @@ class Belonging:
             return if_gone
         if rule.fields:
             return all(matches(rule, row) for row in versions)
-        followed = [each for each in self._references(entity) if ((each.field,), each.parent) in rule.followed]
-        parents = {
-            tuple((each.parent, key_text(row[each.field])) for each in followed if row.get(each.field) is not None)
-            for row in versions
-        }
-        return all(any(self._is_own(system, [*path, name], if_gone) for name in some) for some in parents)
+        followed = [
+            join for join in self._joins if join.child == entity and (join.fields, join.parent) in rule.followed
+        ]
+        references = {(join, values) for join in followed for row in versions if (values := join.values_in(row))}
+        own = {each for each in references if self._has_own_parent(system, path, *each, if_gone)}
+        return all(any((join, join.values_in(row)) in own for join in followed) for row in versions)
+
+    def _has_own_parent(self, system: str, path: list[Name], join: Join, values: Texts, if_gone: bool) -> bool:
+        """A unique value may have passed from one parent to another, and then both have to belong to the subset."""
+        keys: Collection[str] = values if join.referenced == (KEY,) else self._index(join).get(values, ())
+        return all(self._is_own(system, [*path, (join.parent, key)], if_gone) for key in keys) if keys else if_gone
+
+    @cached_property
+    def _joins(self) -> list[Join]:
+        config, store = self._pipeline.config, self._pipeline.state
+        readers = origins(config)
+        tables = [(readers[entity], table) for entity, table in stored_tables(config, store).items()]
+        return References(store, config.entities, config.flows, tables).joins
+
+    def _index(self, join: Join) -> dict[Texts, set[str]]:
+        """Return the keys of the parents by the values that refer to any of their versions."""
+        if join not in self._indexes:
+            store, index = self._pipeline.state, defaultdict[Texts, set[str]](set)
+            records = stored_rows(store, join.parent, key_fields(self._pipeline.config.flows_about(join.parent)))
+            held = (self._versions(join.parent, each["key"]) for each in held_rows.conflicts(store, join.parent))
+            for row in chain(records, chain.from_iterable(held)):
+                if values := texts(row, join.referenced):
+                    index[values].add(row[KEY])
+            self._indexes[join] = index
+        return self._indexes[join]
 
     def _versions(self, entity: str, key: str) -> list[Row]:
         """Return the row as its record and each database have it."""

@@ -237,3 +237,24 @@ def test_an_answer_takes_a_branchs_word_only_for_the_rows_of_its_subset(chain, c
     holds(office, "ann a1 a1x", dee, BOB, "b2 b2x b2y", *kept)
     holds(leeds, "ann a1 a1x", *kept or [dee])
     holds(york, BOB, "b2 b2x b2y")
+
+
+def test_a_branchs_answer_reaches_the_rows_that_follow_several_columns_or_a_unique_one(chain, cluster):
+    scan = "CREATE TABLE scan (name varchar(9) PRIMARY KEY, code int REFERENCES card (code))"
+    office, leeds, york = chain.open(("sqlite",) * 3, *CARDS[:3], scan)
+    tables = "card", "stamp", "prize", "scan"
+    restore = back_up(chain, cluster)
+    stop_and_prune(chain, leeds)
+    for number, card in enumerate("ly", 1):
+        office.run(
+            f"INSERT INTO card VALUES ('{card}', {number}, {number})",
+            f"INSERT INTO stamp VALUES ('{card}', 1, '{card}-stamp')",
+            f"INSERT INTO prize VALUES ('{card}-prize', '{card}', 1)",
+            f"INSERT INTO scan VALUES ('{card}-scan', {number})",
+        )
+    restore()
+    chain.start()
+    answer(chain, "leeds")
+    holds(leeds, tables=tables)
+    for database in office, york:
+        holds(database, "y y-stamp y-prize y-scan", tables=tables)
