@@ -40,7 +40,7 @@ RESULTS = {
     "rows.doubtful_updates", "rows.unechoed_updates", "reverted.is_lost_row", "reverted.screen", "undated.asks",
     "undated.without_compared_marks", "reused_ids.pair_newcomers", "questions.about_missing",
     "reused_ids.pair_unlogged_newcomers", "lost_time.time_of_document", "older_dumps.may_explain_drop",
-    "lost_time.undated_since",
+    "lost_time.undated_since", "reverted.awaits_answer",
     # a finished entry for operators
     "reports.state_of", "reports.phase_of", "reports.about_hub", "older_dumps.risks_of_copying",
 }  # fmt: skip

@@ -16,6 +16,7 @@ from crdtsync.hub.records.ledger_reads import level_of, movements_after
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
+from crdtsync.hub.recovery.reverted import awaits_answer
 from crdtsync.hub.spec import Sells
 from crdtsync.hub.stages.merge import level_conflicts, repeats
 from crdtsync.hub.store.links.edit import moved
@@ -148,6 +149,9 @@ def _after_later_writes(work: Work, hub: Description, question: Row, side: Row, 
         return result(found["record"], name, {restored: link.known[name], "hub": values[name]}, values[name])
     if field.pii or name not in values or result(found["record"], name, {}, values[name])["value"] == then:
         return found
+    if awaits_answer(work.state, question["flow"], record.merged, link, name):
+        value = found["value"] if side["system"] == restored else values[name]
+        return result(found["record"], name, found["now"] | {"hub": values[name]}, value)
 
     def updated(value: Any) -> Any:
         return moved(value, then, values[name]) if field.merge == "sum" else values[name]

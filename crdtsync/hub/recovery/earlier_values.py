@@ -28,6 +28,7 @@ from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.recovery.proofs import backfilled_at, has_first_copy, is_name, is_old_record, naming_fields
+from crdtsync.hub.rules.identity import known
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
@@ -52,6 +53,13 @@ class EarlierValues:
     def has_had(self, key: str, name: str, value: object) -> bool:
         """Return whether the change log or the conflict log shows this value under a key that the record has had."""
         return any(hash_of(each, name, value) in self._hashes for each in (key, *self._former_keys.get(key, ())))
+
+    def may_predate_history(self, merged: Merged, link: Link, name: str) -> bool:
+        """Return whether the backup may have a value of this field from before all that `has_had` knows."""
+        if not is_dated(link.created_at) and self._may_precede_first_copy:
+            return True
+        has_changed = is_dated(merged.time_of(name)) and merged.time_of(name) > link.created_at
+        return has_changed and ChangeLog(self._store).start(self._flow.entity) > max(link.created_at, 0)
 
     def edited_fields(self, key: str, merged: Merged, link: Link, row: Snapshot) -> set[str]:
         """Return the fields of a restored row that are to be merged without an answer.  It has its stored form."""
@@ -127,6 +135,11 @@ class EarlierValues:
     @cached_property
     def _has_first_copy(self) -> bool:
         return has_first_copy(self._store, self._flow, self._readers)
+
+    @cached_property
+    def _may_precede_first_copy(self) -> bool:
+        system = known.load(self._store, self._flow.system)
+        return system is None or not system.backfilled_until
 
     @cached_property
     def _naming_fields(self) -> set[str]:

@@ -6,9 +6,9 @@ first, and then takes the rows or asks a person.
 A restore sets sequences back, so a new row can get the key of one that the restore has removed.
 
 An event shows the whole row, and so also the fields that the restore has reverted.  A value is left for
-verification, which asks about it, if that has found it in the restored row, or if the change log shows that the record
-has had it before.  So is all of a row that had been deleted.  An update that only verification has found counts in the
-fields that `earlier_values.py` takes for edits.
+verification, which asks about it, if that has found it in the restored row, or if the record may have had it before.
+So is all of a row that had been deleted.  An update that only verification has found counts in the fields that
+`earlier_values.py` takes for edits.
 
 A reverted reference stays reverted when it follows its parent to a new key, although its value is new then.  The
 columns of a foreign key are left together, since a part of one row's and a part of another's may name no parent.
@@ -25,7 +25,7 @@ from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.earlier_values import EARLIER_VALUES_MAX, EarlierValues, hash_of
-from crdtsync.hub.recovery.open_gaps import OpenGap, note_logged_rows, open_gap
+from crdtsync.hub.recovery.open_gaps import OpenGap, is_compared, note_logged_rows, open_gap
 from crdtsync.hub.stages.edits import cascades
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import assumptions, gaps
@@ -62,6 +62,15 @@ def is_lost_row(store: State, route: Route, merged: Merged, link: Link) -> bool:
     gap = open_gap(store, route.reading.flow.name)
     restored_at = gap.since if gap is not None and gap.may_have_gone_back else math.inf
     return link.doubted[EXISTS] >= min(restored_at, math.inf if merged.exists else merged.version / 1e6)
+
+
+def awaits_answer(store: State, reader: str, merged: Merged, link: Link, name: str) -> bool:
+    """Return whether a restored row keeps its value of a field until the answer, although the record has another.
+
+    That value may have been entered since the restore, so only an edit from after the gap is certainly later.
+    """
+    gap = open_gap(store, reader) if name in link.reverted_digests else None
+    return gap is not None and merged.time_of(name) <= gap.lost_at
 
 
 def _gone_back_at(gap: OpenGap | None) -> float:
@@ -118,7 +127,9 @@ class Restores:
             return _later_part(self._earlier, record, link, snapshot) if "restored" in gap.kinds else snapshot
         if event.type == "update" and _has_come_back(record, link):
             return None
-        reverted = {name for name, value in snapshot.items() if self._is_reverted(record, link, name, value)}
+        flow, fingerprint = self._route.flow, self._route.fingerprint
+        is_uncompared = "restored" in gap.kinds and not is_compared(work.state, flow.name, fingerprint, gap)
+        reverted = {name for name in snapshot if self._is_reverted(record, link, name, snapshot[name], is_uncompared)}
         reverted.update(self._followed_other_parent(work, record, link, snapshot, arrival))
         if not (gap.is_replaced or gap.hides_edits):
             # The log has every row since a truncation.  One that no insert has changed was updated before it.
@@ -158,7 +169,7 @@ class Restores:
             self._loaded.update(hash_of(record.key, name, row[name]) for name in changed)
         return {name: value for name, value in row.items() if name not in changed}
 
-    def _is_reverted(self, record: Record, link: Link, name: str, value: object) -> bool:
+    def _is_reverted(self, record: Record, link: Link, name: str, value: object, is_uncompared: bool) -> bool:
         """Once an event since the restore has shown the field, its changes are edits."""
         if link.known.get(name, UNKNOWN) in (value, UNKNOWN):
             return False
@@ -168,7 +179,9 @@ class Restores:
             return True
         if not self._is_unseen(link, name) or self._earlier is None:
             return False
-        return hash_of(record.key, name, value) in self._loaded or self._earlier.has_had(record.key, name, value)
+        if hash_of(record.key, name, value) in self._loaded or self._earlier.has_had(record.key, name, value):
+            return True
+        return is_uncompared and self._earlier.may_predate_history(record.merged, link, name)
 
     def _is_unseen(self, link: Link, name: str) -> bool:
         """Return whether no event since the restore has shown the field."""

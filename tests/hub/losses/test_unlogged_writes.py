@@ -2,10 +2,11 @@
 
 import pytest
 
+from crdtsync.hub.operations import views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.records.flow_conflicts import RESULTS_MAX
 from crdtsync.hub.recovery.open_gaps import note_gap
-from crdtsync.hub.store.logs.change_log import STARTS
+from crdtsync.hub.store.logs.change_log import STARTS, ChangeLog
 from tests.hub.cases.dimensions import Setting
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import check
@@ -196,3 +197,50 @@ def test_a_new_row_in_a_replaced_table_clashes_with_an_insert_that_is_not_sent_y
     execute(erp, "INSERT INTO items VALUES ('3', 'Chair', 30)")
     assert site.question()["kind"] == "creation"
     assert (rows(erp), rows(branch)) == ([("3", "Chair", 30)], [("3", "Rug", 40)])
+
+
+def update_before_comparison(site, database, backup):
+    """The restored database has kept its slot, so the hub reads an update that shows the whole row."""
+    site.wait(3)
+    site.time.may_step = lambda task: not task.name.startswith("verify/")
+    database.restore(backup)
+    site.wait(3)
+    sell(database, 1)
+    site.wait(3)
+    site.time.may_step = lambda task: True
+
+
+@pytest.mark.parametrize("direction", ["in", "both"])
+def test_an_update_does_not_spread_a_value_that_is_older_than_the_change_log(site, direction):
+    erp, branch = site.database("erp", STOCK), site.database("branch", STOCK)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100)")
+    site.start(flow("erp", direction) + flow("branch", "out" if direction == "in" else "both"))
+    site.wait(3)
+    backup = erp.back_up()
+    rename(erp, "Light")
+    site.wait(3)
+    log = ChangeLog(site.store)
+    log.remove(list(log.expired(site.store.clock.time(), 0)))
+    update_before_comparison(site, erp, backup)
+    assert previews(site.question())["erp"] == {("items:1", "name"): "Lamp"}
+    assert rows(branch) == [("1", "Light", 99)]
+
+
+@pytest.mark.parametrize(("side", "name"), [("erp", "Torch"), ("hub", "Lantern")])
+def test_an_edit_from_before_a_restore_that_arrives_late_waits_for_the_answer(site, pair, side, name):
+    erp, branch = pair
+    rename(erp, "Light")
+    site.wait(3)
+    branch.go_down()
+    rename(branch, "Lantern")
+    restore(site, erp, erp.back_up(), "UPDATE items SET name = 'Torch' WHERE id = '1'")
+    site.until(site.conflicts, 200)  # the comparison waits a while for the branch
+    branch.come_up()
+    site.until(lambda: site.record("1")["name"] == "Lantern", 90)
+    site.wait(3)
+    assert (rows(erp)[0][1], previews(views.conflict(site.store, site.question()["id"]))[side]["items:1", "name"]) == (
+        "Torch",
+        name,
+    )
+    site.answer(side)
+    site.until(lambda: rows(erp)[0][1] == rows(branch)[0][1] == name and not site.status())
