@@ -16,7 +16,6 @@ from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
 Outcome = Literal["applied", "unchanged", "duplicate", "filtered", "ignored", "quarantined", "dry_run"]
 Replaced = dict[str, dict[str, list[Any]]]  # by the key of a link's row and by field, values that writes have replaced
-LeftBehind = dict[tuple[str, str], dict[str, Any]]  # by flow and key, the values of a row that still has that key
 ChangedKey = tuple[str, Any, Any]  # a table, and the old and the new value of one column of a row's key
 FOLLOWS_RENAME = "follows-rename"  # the type of all events in a page of `rules/ids/referrers.py`
 EXTREME = (RecursionError, ArithmeticError)  # what reading a very deep value or a huge number raises
@@ -43,7 +42,6 @@ class Origin(Struct, frozen=True):
     follows_failure: bool = False  # the hub may have lost its notes of the writes that they show, as with a failed node
     is_unfinished: bool = False  # their last transaction may go on in the next page
     is_compared: bool = False  # nothing proves yet which record a row is, so a change of key renames none
-    left_behind: LeftBehind | None = None  # by their changes of keys; see `inbound/shared_keys.py`
 
 
 class ReusedKey(Struct, frozen=True):

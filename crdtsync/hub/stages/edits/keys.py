@@ -23,7 +23,7 @@ from crdtsync.hub.stages.edits import aliases
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.overlaps import Overlaps, has_survived, is_news, likeliest
 from crdtsync.hub.store.links import assumptions
-from crdtsync.hub.store.links.edit import EXISTS, Snapshot, Version
+from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 
@@ -253,18 +253,7 @@ class KeyReader:
             work.flush(atomic=True)
         links = {each: self._link(work, each) for each in places.records_at(old_key)}
         records = [each for each, link in links.items() if link.may_exist and not link.has_refused_creation]
-        records = [each for each in records if not self._is_left_behind(reading, each, links[each])]
         return self._likeliest(work, reading, records) if records else None
-
-    def _is_left_behind(self, reading: Reading, record_key: str, link: Link) -> bool:
-        """Whether the record has the values of a row that still has the old key, and not those of the event's row."""
-        staying = (reading.arrival.origin.left_behind or {}).get((self._route.flow.name, reading.old_key or ""))
-
-        def has(values: Snapshot) -> bool:
-            stored = self._route.mapper.fields.comparable(record_key, values, link.known)
-            return all(link.has(name, value) for name, value in stored.items())
-
-        return staying is not None and has(staying) and not has(reading.values or {})
 
     def _change_key(
         self, work: Work, reading: Reading, record_key: str, old_key: str, key: str, is_former: bool
