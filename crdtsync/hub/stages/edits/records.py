@@ -29,6 +29,7 @@ from crdtsync.hub.stages.edits.overlaps import Overlaps
 from crdtsync.hub.stages.edits.refusals import Refusals
 from crdtsync.hub.stages.edits.returning_fields import formerly_mapped
 from crdtsync.hub.stages.edits.settled import SettledEdits
+from crdtsync.hub.store import former_keys
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot
 from crdtsync.hub.store.links.observation import observe
 from crdtsync.hub.store.logs import queues
@@ -113,6 +114,8 @@ class RecordReader:
         if reading.values_error is not None:
             raise reading.values_error
         vacated = [work.record(entity, key) for key in located.replaced]
+        for old_key in located.replaced if self._flow.starts_sagas and not self._flow.dry_run else ():
+            work.early |= former_keys.row_after_change(work.get, entity, old_key, records[0].key, work.clock.time())
         if reading.values is None and not is_gone:
             withdrawn = [record.name for record in records + vacated if self._filter.leave(work, record, reading)]
             return reading.finding(self._outcome(True) if withdrawn else "filtered", withdrawn)
