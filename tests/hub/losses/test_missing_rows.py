@@ -65,14 +65,29 @@ def test_with_local_ids_a_deleted_row_stays_away(site):
     assert rows(erp) == rows(branch) == [(5, "Desk", 51)]
 
 
-def test_a_row_of_which_the_log_says_nothing_does_not_hold_up_the_flow(site):
-    erp, branch = start(site)
+def update_after_unlogged_deletion(site):
     update_after_unread(site, "DELETE FROM items WHERE id = 1")
+    branch = site.network["branch"]
     deletion = branch.journal[-2].transaction
     next(commit for commit in branch.lineage.log if commit.id == deletion).changes.clear()
     read_on(site)
-    assert rows(erp) == rows(branch) == [(1, "Lamp", 11), (5, "Desk", 51)]
-    assert not site.status()
+
+
+def test_a_row_whose_deletion_was_not_logged_stays_deleted(site):
+    erp, branch = start(site)
+    update_after_unlogged_deletion(site)
+    site.until(lambda: rows(erp) == rows(branch) == [(5, "Desk", 51)])
+    site.until(lambda: not site.status())
+
+
+@pytest.mark.parametrize("extra", ["verify = false", "repair = false"])
+def test_the_update_of_such_a_row_is_a_dead_letter_if_no_verification_takes_the_deletion(site, extra):
+    erp, branch = start(site, extra)
+    update_after_unlogged_deletion(site)
+    site.until(site.letters)
+    assert "neither its deletion nor" in site.letters()[0]["reason"] and rows(branch) == [(5, "Desk", 51)]
+    execute(erp, "DELETE FROM items WHERE id = 1")
+    site.until(lambda: not site.letters())
 
 
 @pytest.mark.parametrize("entities", ["[entities.items]\n", LOCAL_IDS])

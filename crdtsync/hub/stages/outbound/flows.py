@@ -124,7 +124,7 @@ class OutboundFlows:
             planner = dues = ScreenedChanges(*arguments, dependents) if dependents else DueChanges(*arguments)
             checks = []
         else:
-            missing = MissingRows(flow.system, source.has_read_until) if route.two_way and route.exact else None
+            missing = _missing_rows(route, source) if route.two_way and route.exact else None
             if route.two_way:
                 planner = self._two_way(pipeline, route, source, missing)
             else:
@@ -180,6 +180,12 @@ class OutboundFlows:
         if is_joint and self._exchange is not None and pipeline.config.partition is not None:
             return RoundLoop(worker, flows, grouping, self._exchange, self._before_write)
         return loop(worker, flows, grouping, self._before_write)
+
+
+def _missing_rows(route: Route, source: Source) -> MissingRows:
+    reader = route.reading.flow
+    report_gap = partial(source.gaps.hold, reader.resource, "lost") if reader.name in source.verified else None
+    return MissingRows(reader.system, source.has_read_until, report_gap)
 
 
 def _strategy(config: HubConfig, system: str) -> type[Grouping]:

@@ -2,7 +2,10 @@
 
 The application would find such a row before the hub has removed it again, and its edits would keep the row.  So an
 update has `only_existing`.  If it finds no row, the flow waits until the log is read up to that moment, and plans the
-record again: by then it is deleted, or has its new key.  Only if the log says nothing of the row is it inserted.
+record again: by then it is deleted, or has its new key.
+
+If the log says nothing of the row, it has missed a change, as with `sql_log_bin = 0`.  That is reported as a gap, so
+the table is compared.  The update becomes a dead letter if the table cannot be compared, or if that has not helped.
 """
 
 from __future__ import annotations
@@ -17,6 +20,8 @@ from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
 REMEMBERED_MAX = 10_000  # rows, besides those of the last batch.  One that is forgotten costs another wait
+UNLOGGED = "The row {key!r} is gone from {system}, whose log shows neither its deletion nor a change of its key."
+ADVICE = "Delete the row in another database too, or insert it there again and replay this letter."
 
 
 def has_found_no_row(item: Item, result: Result) -> bool:
@@ -26,8 +31,13 @@ def has_found_no_row(item: Item, result: Result) -> bool:
 class MissingRows:
     """Guards one flow into a system with an exact log.  Only the task that writes the flow changes it."""
 
-    def __init__(self, system: str, has_read_until: Callable[[float], bool]) -> None:
-        self._system, self._has_read_until = system, has_read_until
+    def __init__(
+        self, system: str, has_read_until: Callable[[float], bool], report_gap: Callable[[str], None] | None = None
+    ) -> None:
+        """`report_gap` takes a reason, and has the table compared."""
+        self._system, self._has_read_until, self._report_gap = system, has_read_until, report_gap
+        self._unexplained: set[str] = set()  # the keys of the planned updates whose rows the log has said nothing of
+        self._reported: set[str] = set()  # of those, the ones that have caused a gap
         self._versions: dict[str, Version] = {}  # by key, of the link from which the update was planned
         self._missed_at: float | None = None  # when the last row was found missing
 
@@ -41,9 +51,14 @@ class MissingRows:
         unexplained = self._versions if self._versions and self.reason_to_wait() is None else {}
         for item in items:
             if (intent := item.intent) is not None and EXISTS not in intent.values:
-                item.write.only_existing = unexplained.get(item.write.key) != intent.since
+                item.write.only_existing = True
+                if unexplained.get(item.write.key) == intent.since:
+                    self._unexplained.add(item.write.key)
 
     def note(self, items: list[Item], results: list[Result], now: float) -> None:
+        """It may change results to `rejected`."""
+        if self._unexplained:
+            self._note_unexplained(items, results)
         for item in items if self._versions else ():
             self._versions.pop(item.write.key, None)
         if "stale" not in map(attrgetter("status"), results):
@@ -56,3 +71,22 @@ class MissingRows:
         if missing:
             self._versions = missing if len(self._versions) > REMEMBERED_MAX else self._versions | missing
             self._missed_at = now
+
+    def _note_unexplained(self, items: list[Item], results: list[Result]) -> None:
+        gap = ""
+        if len(self._reported) > REMEMBERED_MAX:
+            self._reported.clear()
+        for index, item in enumerate(items):
+            if (key := item.write.key) not in self._unexplained:
+                continue
+            self._unexplained.remove(key)
+            reason = UNLOGGED.format(key=key, system=self._system)
+            if not has_found_no_row(item, results[index]):
+                self._reported.discard(key)
+            elif self._report_gap is None or key in self._reported:
+                results[index] = Result("rejected", f"{reason} {ADVICE}")
+            else:
+                self._reported.add(key)
+                gap = reason
+        if gap and self._report_gap is not None:
+            self._report_gap(gap)
