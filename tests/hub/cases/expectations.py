@@ -32,7 +32,7 @@ def scripts_of(setting, pair):
     # Two new rows with one unique value: the older one stays.
     if first == second == "insert" and setting.extra == "unique" and _may_hide_age(setting):
         return [in_turn, in_turn[::-1]]
-    # The rule of the foreign key decides about a child that the deleting site has not seen.
+    # A child that the deleting site has not seen gets a null, or holds the deletion up until the operator deletes it.
     if (first, second) == ("delete", "child"):
         return [in_turn[::-1]]
     # A row that is inserted again is updated, so it keeps the other site's child and addition.

@@ -97,7 +97,7 @@ class Operator:
             both = set(pair[1:]) if pair else set()
             if both == {"delete", "rekey"} and letter["kind"] == "report":
                 letters.drop(store, [letter["id"]])
-            elif "child" in both and both & {"delete", "recreate"} and self._run.setting.children == "restrict":
+            elif "child" in both and both & {"delete", "recreate"} and self._run.setting.children != "set-null":
                 self._delete_child(pair)
         return bool(found)
 

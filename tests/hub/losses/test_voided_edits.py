@@ -78,7 +78,7 @@ def test_a_reload_that_meets_a_deletion_loses_only_the_values_that_it_has_change
 
 
 def reload_before_a_delivered_deletion(site, creator, name, *, truncates):
-    """Return the fields in the conflict log.  The hub deletes the branch's row before it reads the branch's reload."""
+    """Return the fields in the conflict log.  The hub tries to delete the branch's row before it reads its reload."""
     erp, branch = pair = site.database("erp"), site.database("branch")
     branch.page_rows = 1
     site.start(flow("erp") + flow("branch", "in", 'name = "reader"') + flow("branch", "out", 'name = "writer"'))
@@ -94,8 +94,8 @@ def reload_before_a_delivered_deletion(site, creator, name, *, truncates):
         transaction.execute(f"INSERT INTO items VALUES ('1', '{name}', 10), ('2', 'Desk', 90)")
     site.wait(1)
     execute(erp, DELETION)
-    site.until(lambda: len(rows(branch)) == 1)
-    site.wait(1)
+    site.wait(3)
+    assert len(rows(branch)) == (1 if name == "Lamp" else 2)  # the deletion of a row that differs waits for the log
     actions.resume(site.store, "reader")
     site.wait(10)
     assert rows(erp) == rows(branch) == [("2", "Desk", 90)]
@@ -109,5 +109,5 @@ def test_an_equal_reload_that_is_read_after_a_delivered_deletion_is_no_conflict(
 
 
 @pytest.mark.parametrize("creator", [0, 1])
-def test_a_reload_that_is_read_after_a_delivered_deletion_loses_only_its_changed_value(site, creator):
+def test_a_reload_that_is_read_after_a_deletion_loses_only_its_changed_value(site, creator):
     assert reload_before_a_delivered_deletion(site, creator, "Light", truncates=False) == ["name"]

@@ -10,7 +10,8 @@
 | module       | job                                                                         |
 |--------------|-----------------------------------------------------------------------------|
 | `gate`       | lets a batch of writes through, or withholds some                           |
-| `unread_edits` | logs the edits that only a deleted row still shows                        |
+| `unread_edits` | checks that a row to be deleted is as the hub has read it                 |
+| `unseen_children` | refuses a deletion whose cascade would take another site's new row     |
 | `cascades`   | counts the rows that foreign keys would take along with deletions           |
 | `allowances` | the answers that a person has given for later cases too                     |
 | `addresses`  | notices that a flow has another table or key than before                    |

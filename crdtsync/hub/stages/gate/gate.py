@@ -30,8 +30,9 @@ from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.rules.privacy.screen import Level, Screen
 from crdtsync.hub.rules.storage_classes import StorageClasses
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.gate import unseen_children
 from crdtsync.hub.stages.gate.addresses import holds_records
-from crdtsync.hub.stages.gate.unread_edits import log_unread_edits
+from crdtsync.hub.stages.gate.unread_edits import UnreadEdits
 from crdtsync.hub.stages.kept.keeper import Keeper
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory.decisions import holder_of
@@ -86,6 +87,7 @@ class Gate:
         self._claims, self._keeper = Claims(pipeline.state, route.flow), Keeper(pipeline, route)
         self._witnesses, self._started = witnesses, pipeline.clock.time()
         self._was_copy = route.two_way and holder_of(pipeline.state, route.flow).copy is not None
+        self._unread_edits = UnreadEdits(pipeline, route) if route.two_way and route.exact else None
         self._obstructed: set[str] = set()  # the keys of two-way creations that have met a row once
 
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
@@ -178,6 +180,14 @@ class Gate:
                 writes.append(write)
         for write, row in zip(writes, _look_up(connector, self._route, writes), strict=True):
             self._decide_one(connector, write, causes[write.key], row, claims.get(write.key), decisions)
+        self._spare_unseen_children(connector, decisions)
+
+    def _spare_unseen_children(self, connector: Connector, decisions: _Decisions) -> None:
+        doomed = decisions.doomed.get("event", [])
+        cascading = [write for write, row in doomed if row.cascade and not self._is_removal(write)]
+        if refused := dict(unseen_children.refusals(self._pipeline, self._route, connector, cascading)):
+            decisions.results |= refused
+            decisions.doomed["event"] = [(write, row) for write, row in doomed if write.key not in refused]
 
     def _claims_on(self, items: list[Item]) -> dict[str, Claim]:
         if not self._claims.any:
@@ -372,9 +382,9 @@ class Gate:
         """A row is saved before its claim goes, so that a crash in between loses nothing."""
         for cause, doomed in decisions.doomed.items():
             if seen := [(write, row) for write, row in doomed if row is not UNSEEN]:
+                if self._unread_edits is not None:
+                    self._unread_edits.check(seen)
                 self._keeper.keep(connector, cause, seen)
-                if self._route.two_way and self._route.exact:
-                    log_unread_edits(self._pipeline, self._route, seen)
         if decisions.claims or decisions.adopted:
             with self._pipeline.lock:
                 self._claims.drop(decisions.adopted)

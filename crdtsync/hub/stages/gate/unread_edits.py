@@ -1,7 +1,8 @@
-"""Logs the edits in the rows that a two-way flow is about to delete, if the hub has not read them.
+"""Compares the rows that a two-way flow is about to delete with what the hub has read of them.
 
-Such an edit loses to the deletion, as `merge/voided_edits.py` would find.  But its event comes too late for that, or
-never if the log is lost, so the row is its last trace.
+A row that differs may be another one, which the application has just given that key.  So the deletion waits once for
+the log.  If the row still differs, it has an edit, which loses to the deletion as `merge/voided_edits.py` would find.
+But its event comes too late for that, or never, so the edit is logged from the row.
 """
 
 from __future__ import annotations
@@ -20,21 +21,43 @@ from crdtsync.hub.records.duplicates import forward_of
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.tasks.lifecycle import conditions
 
 
-def log_unread_edits(pipeline: Pipeline, route: Route, doomed: Sequence[tuple[Write, WholeRow]]) -> None:
-    entity, reader = route.flow.entity, Work(pipeline.state)
-    rows = {write.key: row for write, row in doomed if write.deleted and not write.erase}
-    links = ((each.key, reader.link(each, route.link_prefix)) for each in reader.records(entity, list(rows)))
-    edited = {key: values for key, link in links if (values := dict(_differences(route, key, link, rows[key])))}
-    if not edited:
-        return
-    with pipeline.work() as work:
-        for record in work.records(entity, [key for key in edited if not forward_of(work, entity, key)]):
-            # A cascade or a trigger of the hub's own writes can have changed the others.
-            names = {name for name in edited[record.key] if not is_reference(work.state, entity, name)}
-            values = {name: edited[record.key][name] for name in names - route.mapper.stamped_fields}
-            pipeline.mergers[entity].voided_edits.log_unread(work, record, route, values)
+class UnreadEdits:
+    """Serves one flow into a database with an exact log."""
+
+    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+        self._pipeline, self._route, self._entity = pipeline, route, route.flow.entity
+        self._awaited_version = 0.0  # the deletions up to this one have waited for the log
+
+    def check(self, doomed: Sequence[tuple[Write, WholeRow]]) -> None:
+        """Call it before the rows are saved.  Raises MustWait."""
+        pipeline, route = self._pipeline, self._route
+        if not (edited := self._edited(doomed)):
+            return
+        if (version := max(write.version for write, _ in doomed if write.key in edited)) > self._awaited_version:
+            now = pipeline.in_flight.awaited_log[route.link_prefix] = pipeline.clock.time()
+            self._awaited_version = max(version, now * 1e6)  # so that the batch's other calls do not wait in turn
+            raise conditions.MustWait(conditions.LOG.about(route.flow.system))
+        with pipeline.work() as work:
+            for record in work.records(
+                self._entity, [key for key in edited if not forward_of(work, self._entity, key)]
+            ):
+                pipeline.mergers[self._entity].voided_edits.log_unread(work, record, route, edited[record.key])
+
+    def _edited(self, doomed: Sequence[tuple[Write, WholeRow]]) -> dict[str, dict[str, Any]]:
+        """Return the unread values by key.  The hub's own writes can change references and stamps, so not those."""
+        route, work, edited = self._route, Work(self._pipeline.state), {}
+        rows = {write.key: row for write, row in doomed if write.deleted and not write.erase}
+        for record in work.records(self._entity, list(rows)):
+            differences = _differences(route, record.key, work.link(record, route.link_prefix), rows[record.key])
+            edited[record.key] = {
+                name: value
+                for name, value in differences
+                if not (name in route.mapper.stamped_fields or is_reference(work.state, self._entity, name))
+            }
+        return {key: values for key, values in edited.items() if values}
 
 
 def _differences(route: Route, key: str, link: Link, row: WholeRow) -> Iterator[tuple[str, Any]]:
