@@ -50,14 +50,12 @@ def test_an_update_has_only_what_differs_and_names_what_it_replaces(start):
     assert (write.increments, write.only_existing, write.only_new) == ({"stock": -3}, True, False)
 
 
-@pytest.mark.parametrize(
-    ("key_clash", "stock", "is_guarded"), [("merge", "lww", False), ("merge", "sum", True), ("conflict", "lww", True)]
-)
-def test_an_insert_overwrites_no_unread_row_that_has_a_counter_or_may_be_another(start, key_clash, stock, is_guarded):
+@pytest.mark.parametrize(("key_clash", "stock"), [("merge", "lww"), ("merge", "sum"), ("conflict", "lww")])
+def test_an_insert_overwrites_no_unread_row(start, key_clash, stock):
     hub = start(entity=f'key_clash = "{key_clash}"', stock=stock, is_delivered=False)
     hub.store.rows.put(state.GENERATED + state.digest("item", hub.route("b").flow.link), False)
     write = hub.plan("b").write
-    assert (write.only_new, write.only_existing, write.increments) == (is_guarded, False, None)
+    assert (write.only_new, write.only_existing, write.increments) == (True, False, None)
 
 
 def test_an_insert_overwrites_no_row_while_the_database_may_generate_its_key(start):
@@ -216,15 +214,17 @@ def miss_row(hub):
     hub.answer("b", hub.plan("b"), Result("stale"))
 
 
-def test_an_update_inserts_its_row_only_once_the_log_has_said_nothing_of_it(start):
+def is_refused_without_row(hub, key="K"):
+    return hub.answer("b", hub.plan("b", key), Result("stale")).status == "rejected"
+
+
+def test_an_update_is_refused_only_once_the_log_has_said_nothing_of_it(start):
     hub = start()
     miss_row(hub)
-    assert hub.missing_rows["b"].reason_to_wait() and hub.plan("b").write.only_existing
+    assert hub.missing_rows["b"].reason_to_wait() and not is_refused_without_row(hub)
     hub.reach_end_of_logs()
     assert hub.missing_rows["b"].reason_to_wait() is None
-    assert not hub.deliver("b", echoes=False).only_existing
-    edit(hub, name="Shelf")
-    assert hub.plan("b").write.only_existing
+    assert is_refused_without_row(hub) and len(hub.letters()) == 1
 
 
 def test_a_row_that_the_log_has_shown_since_may_go_missing_again(start):
@@ -232,7 +232,7 @@ def test_a_row_that_the_log_has_shown_since_may_go_missing_again(start):
     miss_row(hub)
     edit(hub, "b", colour="blue")
     hub.reach_end_of_logs()
-    assert hub.plan("b").write.only_existing
+    assert not is_refused_without_row(hub)
 
 
 def test_each_missing_row_makes_the_flow_wait_again(start):
@@ -245,7 +245,7 @@ def test_each_missing_row_makes_the_flow_wait_again(start):
     hub.answer("b", hub.plan("b", "L"), Result("stale"))
     assert hub.missing_rows["b"].reason_to_wait()
     hub.reach_end_of_logs()
-    assert not (hub.plan("b").write.only_existing or hub.plan("b", "L").write.only_existing)
+    assert is_refused_without_row(hub) and is_refused_without_row(hub, "L")
 
 
 def test_a_replay_that_finds_no_row_leaves_its_value_refused(start):

@@ -7,6 +7,9 @@ A record's key and its existence change independently, so the order in which two
 
 - A deleted record keeps its row when that changes its key, so the deletion reaches the row there.
 - A renamed record keeps its place when its row is deleted under the old key, so it gets a row that is inserted again.
+
+Until it has read the change, the hub writes to the old key, which another row may have by then.  The log shows the
+order of the two.  So such an update is sent again, and its echo is no edit of the other row, which gets its value back.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.contested_deletions import is_about_edits
 from crdtsync.hub.stages.merge.renaming import Renamer
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links import moves, observation, pending_writes
+from crdtsync.hub.store.links import assumptions, moves, observation, pending_writes
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
@@ -204,6 +207,7 @@ class KeyChanges:
         """Give a new row a provisional key, since the office has yet to rename the record that has its own."""
         work.flush()
         provisional = provisional_key(work)
+        self._expect_misdirected_writes(work, arrival, provisional, key)
         Places(work, self._route).relocate(provisional, key)
         self._advance(work, provisional, arrival)
         request_rename(work, self._route.link_prefix, provisional, key, arrival)
@@ -296,11 +300,20 @@ class KeyChanges:
         for other in places.get(key).records:
             if other != record_key and self._link(work, other).has_lost_row:  # see `keep_place`
                 places.release(other)
+        self._expect_misdirected_writes(work, arrival, record_key, key)
         places.relocate(record_key, key)
         aliases.follow_row(work, self._route, arrival, location, key)
         self._advance(work, record_key, arrival)
         self.note_departure(work, location, arrival)
         return location
+
+    def _expect_misdirected_writes(self, work: Work, arrival: Arrival, record_key: str, key: str) -> None:
+        """The application has put a record's row under a key."""
+        if self._route.exact and self._route.two_way and arrival.is_logged_edit:
+            link = self._link(work, record_key)
+            pending_writes.note_missed_updates(link, arrival.version)
+            assumptions.assume_shared_writes(link, self._link(work, key))
+            work.record(self._entity, record_key).dirty[self._route.link_prefix] = self._route.rules
 
     def finish_deletion(self, work: Work, reading: Reading, located: Located) -> None:
         """Call it once the records have the snapshot of a deletion.  It commits the unit of work."""

@@ -41,7 +41,7 @@ from crdtsync.hub.stages.outbound.skipped_checks import watch_totals
 from crdtsync.hub.stages.outbound.stamps import expect_stamps, reentered_values, take_stamps, take_unanswered_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
 from crdtsync.hub.stages.outbound.subsets import Subset
-from crdtsync.hub.stages.outbound.taken_keys import TakenKeys
+from crdtsync.hub.stages.outbound.taken_keys import TakenKeys, has_found_row
 from crdtsync.hub.stages.outbound.updates import Updates
 from crdtsync.hub.store.links import histories, observation, own_writes
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, REMOVED, TICK, UNKNOWN, Edit, Snapshot
@@ -240,9 +240,8 @@ class TwoWay:
         wants_events = not route.exact or spellings.any or self._forms.may_differ(keys)
         if wants_events and not self._flow.dry_run:
             spellings.creating(keys)
-        # The system may have generated the same key for a row whose event is still on its way.
-        may_clash = self._mapper.fields.entity.key_clash == "conflict" or self.updates.guards_creations
-        is_guarded = route.exact and (may_clash or guards_creations(work.state, route.reading.flow))
+        # The system may have a row with the key whose event is still on its way, or in a log that is about to be lost.
+        is_guarded = route.exact and (not self._flow.is_keyless or guards_creations(work.state, route.reading.flow))
         for write in writes:
             write.only_new, write.is_new, write.wants_event = is_guarded, True, wants_events
 
@@ -393,10 +392,12 @@ class TwoWay:
         """The system has not applied these.  Otherwise a gap in its log would seem to hide the rows' deletion."""
         with self._pipeline.work() as work:
             for record in work.records(self._flow.entity, [item.write.key for item in items if _creates(item)]):
-                link = work.link(record, self._route.link_prefix)
-                if self._route.exact and link.has_unanswered_creation and not link.known:
-                    own_writes.take_back_creation(link)
-                    self._store_link(record, [])
+                self._take_back_creation(record, work.link(record, self._route.link_prefix))
+
+    def _take_back_creation(self, record: Record, link: Link) -> None:
+        if self._route.exact and link.has_unanswered_creation and not link.known:
+            own_writes.take_back_creation(link)
+            self._store_link(record, [])
 
     def _note_failed_attempt(self, record: Record, link: Link) -> None:
         if link.intent is not None and not link.intent.failed:
@@ -457,6 +458,9 @@ class TwoWay:
         if result.status == "retry":
             self._store_link(record, own_writes.note_failure(link, route.rules))
             return None
+        if self._may_have_met_another_row(work, item, result, record, link):
+            self._pipeline.in_flight.awaited_log[route.link_prefix] = now  # its echo shows which row has got it
+            return None
         after = self._snapshot(record.key, event, link.known | item.values)
         if result.left_alone:
             planned_intent, after = self.updates.applied_part(item, planned_intent, result, after, now)
@@ -493,6 +497,8 @@ class TwoWay:
             ref=ref,
         )
         self._store_link(record, edited)
+        if has_found_row(item, result):  # after a gap, that row would otherwise pass for the hub's own
+            self._take_back_creation(record, link)
         if applied and after and intent.creates and route.rules.history:
             self._take_generated(record, link, after)
         for name in ignored:
@@ -505,6 +511,13 @@ class TwoWay:
         if record.merged.erased:
             record.links[route.link_prefix] = link.erased()
         return refusal
+
+    def _may_have_met_another_row(self, work: Work, item: Item, result: Result, record: Record, link: Link) -> bool:
+        """Return whether the log has shown the row leaving its key while an update was on the way there."""
+        intent = own_intent(item)
+        if not (self._route.exact and result.is_written) or EXISTS in intent.values or link.version == intent.since:
+            return False
+        return Places(work, self._route).system_key(record.key) != item.write.key
 
     def _has_own_form(self, intent: Intent, after: Snapshot) -> bool:
         """Return whether the system has stored a value in another form.  A counter differs after any unread edit."""

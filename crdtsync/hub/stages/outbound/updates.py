@@ -19,7 +19,6 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.mapping.pages import Item
-from crdtsync.hub.records.generated_keys import reads_all_rows
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.differences import booked_fields
 from crdtsync.hub.store.links.edit import EXISTS, IGNORED, UNKNOWN, Snapshot, Version, moved
@@ -53,8 +52,6 @@ class Updates:
         self._columns: dict[str, str] = {}  # by field
         self._unread: dict[str, _UnreadEdit] = {}  # by key
         self._unexplained: dict[str, Version] = {}  # by key, `since` of the edits that the log has not brought
-        # An insert must not overwrite the counters of a new row, provided that the hub is going to read that row.
-        self.guards_creations = bool(self._is_used and self._counters and reads_all_rows(reader))
 
     def guard(self, items: list[Item]) -> list[Item]:
         """Give the updates their increments and expected values.  Returns the items that need not wait for the log."""

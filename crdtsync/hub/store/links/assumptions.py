@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from crdtsync.hub.store.links.edit import Snapshot, Time
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot, Time
 from crdtsync.hub.store.links.link import Link, Written
 
 
@@ -24,6 +24,13 @@ def assume_form(link: Link, name: str, value: Any, stored: Any, time: Time) -> N
     """Take it that the hub has written `value`, and that `stored` is the system's form of it."""
     assume(link, name, stored)
     assume_written(link, name, Written(value, stored, time, time))
+
+
+def assume_shared_writes(link: Link, former: Link) -> None:
+    """Take it that the writes for the row that had this row's key may have reached this one."""
+    link.written |= {name: Written() for name in former.written.keys() - link.written.keys() - {EXISTS}}
+    if former.was_deleted_by_hub and former.known.get(EXISTS):
+        link.written.setdefault(EXISTS, Written(False, False))  # older than the row, whose edits therefore outlast it
 
 
 def assume_written(link: Link, name: str, written: Written | None) -> None:

@@ -116,6 +116,12 @@ def note_missed_deletion(link: Link) -> None:
         del link.pending[EXISTS]
 
 
+def note_missed_updates(link: Link, version: Version) -> None:
+    """Stop awaiting the updates that were sent to the row's key after it had left that key in this version."""
+    for name in [name for name in link.pending if link.is_written_after(name, version)]:
+        expect_no_echo(link, name)
+
+
 def deny_rounding(link: Link, name: str) -> None:
     """Take it that another change, and no rounding, explains the total in the answer to a counter's last write."""
     link.written[name].stored = link.written[name].value
