@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from crdtsync.hub.config.ids import column_of, holds_rows
 from crdtsync.hub.spec import Adapt, Findings, Flow, HubConfig, Lookup
@@ -14,6 +14,16 @@ PLACEHOLDER = re.compile(r"\{(\w+)\}")
 def key_lookup(flow: Flow) -> Lookup | None:
     """Return how the records' keys are found, if the flow's table holds the ids of other rows in their place."""
     return flow.adapt.lookups.get(column_of(flow.key_paths[-1])) if flow.adapt else None
+
+
+def key_owner(flow: Flow, flows: Iterable[Flow]) -> Flow | None:
+    """Return the flow that reads the same records from the table in which a flow's keys are looked up."""
+    if (lookup := key_lookup(flow)) is None:
+        return None
+    wanted = flow.system, flow.entity, lookup.table, [lookup.value]
+    readers = (each for each in flows if each.inbound and not each.movements)
+    found = (e for e in readers if (e.system, e.entity, e.resource, list(map(column_of, e.key_paths))) == wanted)
+    return next(found, None)
 
 
 def problems(config: HubConfig) -> Findings:

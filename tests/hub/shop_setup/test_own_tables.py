@@ -101,12 +101,13 @@ def test_orders_get_the_erps_ids_codes_and_required_values_and_stock_stays_in_it
     assert_all_agrees(running)
 
 
-@pytest.mark.parametrize("site", ["woo-sqlite", "woo-postgres"], indirect=True)
+@pytest.mark.parametrize("site", ["woo-sqlite", "woo-postgres", "woo-mariadb"], indirect=True)
 def test_stock_follows_a_product_that_is_renamed_gets_its_first_sku_or_is_deleted(site, hub):
     running = start(site, hub)
     site("UPDATE article SET code = 'POT' WHERE code = 'MUG'")
     eventually(lambda: in_shop(site, "stock"), {"POT": 40})
     running.stop()
+    site("UPDATE stock SET on_hand = 45 WHERE article_id = 1 AND warehouse_id = 1")
     site("UPDATE article SET code = 'CUP' WHERE code = 'POT'")
     site("UPDATE stock SET on_hand = 41 WHERE article_id = 1 AND warehouse_id = 1")
     running = hub(running.config)

@@ -6,6 +6,7 @@ knows nothing.  A wrapper around the database's connector translates, so the sta
 | module      | job                                                   |
 |-------------|-------------------------------------------------------|
 | `noted_ids` | remembers which product an order's line was given     |
+| `past_keys` | remembers the SKU that a product had earlier in a log |
 | `table`     | translates the events and the writes of one table     |
 | `adapter`   | the wrapper                                           |
 

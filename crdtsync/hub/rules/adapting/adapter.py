@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import Any
 
 from crdtsync.hub.config.adapting import key_lookup
-from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.connector import Connector, Event, Page, Range, Result, Write
 from crdtsync.hub.kit.defaults import Defaults
 from crdtsync.hub.kit.row_locks import Holders, RowLocks
@@ -16,7 +15,7 @@ from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.rules.adapting.table import AdaptedTable, Renames
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, Lookup
 
 
 def adapted(connector: Connector, database: Connector, renames: Renames) -> Connector:
@@ -38,16 +37,20 @@ class Adapter(Connector):
 
     # -- reading
 
-    def _read(self, events: Sequence[Event]) -> list[Event | None]:
+    def _read(self, events: Sequence[Event], *, is_logged: bool = False) -> list[Event | None]:
         read = list[Event | None](events)
         for resource, table in self._tables.items():
             if places := [place for place, event in enumerate(events) if event.resource == resource]:
-                for place, event in zip(places, table.read([events[place] for place in places]), strict=True):
+                own = table.read([events[place] for place in places], is_logged=is_logged)
+                for place, event in zip(places, own, strict=True):
                     read[place] = event
         return read
 
-    def _events(self, events: Sequence[Event]) -> list[Event]:
-        return [event for event in self._read(events) if event is not None]
+    def _events(self, events: Sequence[Event], *, is_logged: bool = False) -> list[Event]:
+        for table in self._tables.values():
+            if table.past_keys is not None:
+                table.past_keys.note(events)
+        return [event for event in self._read(events, is_logged=is_logged) if event is not None]
 
     def _row(self, resource: str, data: dict[str, Any]) -> dict[str, Any] | None:
         (event,) = self._read([Event(resource, data)])
@@ -58,24 +61,25 @@ class Adapter(Connector):
             events = page.events
             for table in self._tables.values():
                 events = table.with_emptying(events)
-            yield replace(page, events=self._with_details(self._events(events))) if events else page
+            yield replace(page, events=self._events(self._with_details(events), is_logged=True)) if events else page
 
     def _with_details(self, events: list[Event]) -> list[Event]:
         """Add the rows that refer to a new record.  They stood for none while its row had no key, such as an SKU."""
         details: dict[int, list[Event]] = defaultdict(list)
         for flow, lookup in self._details:
-            keys = {
-                place: key_text(event.data[lookup.value])
-                for place, event in enumerate(events)
-                if event.resource == lookup.table and lookup.value in event.data and not (event.own or event.deleted)
-            }
-            new = {place: key for place, key in keys.items() if not self._database.has_record(flow, key)}
-            writes = [Write(key, {column_of(flow.key_paths[0]): key}, {}, {}) for key in new.values()]
-            for place, row in zip(new, self.look_up(flow, writes), strict=True):
+            new = [place for place, event in enumerate(events) if self._is_new_record(flow, lookup, event)]
+            writes = [self._tables[flow.resource].row_of(events[place].data[lookup.id]) for place in new]
+            for place, row in zip(new, self._inner.look_up(flow, writes) if new else (), strict=True):
                 cause = events[place]
-                if row is not None and not cause.error:
+                if row is not None:
                     details[place].append(Event(flow.resource, row.data, time=cause.time, version=cause.version))
         return [each for place, event in enumerate(events) for each in (event, *details.get(place, ()))]
+
+    def _is_new_record(self, flow: Flow, lookup: Lookup, event: Event) -> bool:
+        if event.resource != lookup.table or event.own or event.deleted or event.error or lookup.id not in event.data:
+            return False
+        key, former = (row.get(lookup.value) for row in (event.data, event.previous or {}))
+        return key not in (None, "") and former in (None, "") and not self._database.has_record(flow, key_text(key))
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         for page in self._inner.scan(flow, position):

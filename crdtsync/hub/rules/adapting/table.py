@@ -1,4 +1,4 @@
-"""Translates the events and the writes of one table.  Lookups are not cached, so they cannot be stale."""
+"""Translates the events and the writes of one table.  Lookups query the database, except for the keys in its log."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from decimal import ROUND_HALF_UP, Decimal
 from functools import cached_property
 from typing import Any
 
-from crdtsync.hub.config.adapting import PLACEHOLDER
+from crdtsync.hub.config.adapting import PLACEHOLDER, key_owner
 from crdtsync.hub.connector import Connector, Event, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import LISTED_MAX, NumbersRows
@@ -20,6 +20,7 @@ from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.rules.adapting.noted_ids import NotedIds
+from crdtsync.hub.rules.adapting.past_keys import PastKeys
 from crdtsync.hub.spec import Flow, Lookup
 from crdtsync.hub.store.state import digest
 
@@ -53,6 +54,9 @@ class AdaptedTable:
             for column, lookup in flow.adapt.lookups.items()
             if not flow.inbound and len(flow.key_paths) > 1 and self._entity_behind(lookup)
         }
+        # Only a running hub reads the log, and a command may have no right to change the notes.
+        follows_keys = flow.inbound and database.term is not None and key_owner(flow, database.flows)
+        self.past_keys = PastKeys(database.stored_notes, flow.adapt.lookups[self._key]) if follows_keys else None
         self._definitions: dict[str, TableDefinition] = {}
         self._meanings = {
             column: {_code_text(code): None if value == NULL else value for value, code in codes.items()}
@@ -108,12 +112,16 @@ class AdaptedTable:
     def _is_erps_deletion(self, event: Event) -> bool:
         return event.deleted and not event.own and event.resource == self._flow.resource
 
-    def read(self, events: Sequence[Event]) -> list[Event | None]:
+    def read(self, events: Sequence[Event], *, is_logged: bool) -> list[Event | None]:
         """None for a row that stands for no record."""
         found = self._looked_up([event.data for event in events], is_reading=True)
         rows = (row for event in events for row in (event.data, event.previous or {}))
         counts = self._row_counts(row.get(self._key) for row in rows)
-        return [self._event(event, self._with_noted_values(found, event.data), counts) for event in events]
+        values = (self._with_past_key(found, event) if is_logged else found for event in events)
+        return [
+            self._event(event, self._with_noted_values(own, event.data), counts)
+            for event, own in zip(events, values, strict=True)
+        ]
 
     def _event(self, event: Event, found: Found, counts: Counter[str]) -> Event | None:
         data, previous, key = dict(event.data), event.previous, event.data.get(self._key)
@@ -156,6 +164,11 @@ class AdaptedTable:
         found = self._looked_up(rows := [write.key_data for write in writes], is_reading=False)
         keys = map(self._own_key, rows, self._with_noted_ids(found, rows))
         return {place: replace(writes[place], key_data=key) for place, key in enumerate(keys) if key is not None}
+
+    def row_of(self, id: Any) -> Write:
+        """Return what finds the row that has an id in place of its key."""
+        key = {name: _text(value) for name, value in {self._key: id, **self._adapt.only}.items()}
+        return Write(_text(id), key, {}, {})
 
     def _own_key(self, key: Row, found: Found) -> Row | None:
         if self._key in found:
@@ -274,6 +287,13 @@ class AdaptedTable:
                 values = {_text(row[column]) for row in rows if row.get(column) is not None}
                 matches |= self._ids_by_former_key(lookup, values - matches.keys())
         return found
+
+    def _with_past_key(self, found: Found, event: Event) -> Found:
+        """The rows of a product that has been deleted since stand for no record."""
+        id = event.data.get(self._key)
+        if self.past_keys is None or event.version is None or not (keys := found[self._key].get(_text(id))):
+            return found
+        return found | {self._key: {_text(id): [self.past_keys.key_at(id, event.version, keys[0])]}}
 
     def _with_noted_values(self, found: Found, row: Row) -> Found:
         values = ((column, noted.value_in(row)) for column, noted in self._noted.items())

@@ -6,6 +6,7 @@ The rules for one record in one system are in `store/links/`.  This package appl
 |------------------------|-------------------------------------------------------------------|
 | `stage`                | gives each reading to the reader of its flow                      |
 | `keys`                 | finds a reading's records, and whether the key of one has changed |
+| `detail_keys`          | does so for a row that holds another row's id in place of a key   |
 | `key_changes`          | renames a record, or notes that only its row has moved            |
 | `records`              | makes a snapshot of each record that a reading is about           |
 | `refusals`             | checks a snapshot before any link sees it                         |

@@ -21,6 +21,7 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.edits.detail_keys import locate_detail, owner_of
 from crdtsync.hub.stages.edits.filters import Filter
 from crdtsync.hub.stages.edits.finder import EditFinder, Finder
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
@@ -45,7 +46,7 @@ class RecordReader:
         """`routes` are those of the flow's entity."""
         self.route, self._validator, self._filter = route, validator, filter
         self._flow, self._overlaps, self._key_changes = route.flow, Overlaps(route), KeyChanges(route, routes)
-        self._keys = KeyReader(route, self._key_changes, self._overlaps)
+        self._keys, self._owner = KeyReader(route, self._key_changes, self._overlaps), owner_of(route, routes)
         self._refusals = Refusals(route, validator, lists_records=filter.lists_records)
         self.finder, self.settled = EditFinder(route, routes), SettledEdits(route, validator)
         self._merges_each_event = any(each.flow.deliver == "changes" or each.flow.starts_sagas for each in routes)
@@ -61,7 +62,10 @@ class RecordReader:
             return reading.finding("filtered")
         if self._merges_each_event and self._follows_unmerged_edit(work, reading):
             work.flush()
-        located = self._keys.locate(work, reading)
+        if self._owner is not None and reading.key is not None:
+            located = locate_detail(work, self._owner, reading.key, reading.arrival)
+        else:
+            located = self._keys.locate(work, reading)
         ends_place = located.is_placed and reading.arrival.event.deleted
         if ends_place:
             work.flush()
@@ -72,12 +76,14 @@ class RecordReader:
 
     def may_be_overtaken(self, work: Work) -> bool:
         """Return whether each event concerns only its own record, so that others' later events may be taken first."""
-        if self._validator.needed or self._merges_each_event:
+        if self._validator.needed or self._merges_each_event or self._owner is not None:
             return False
         return not (Places(work, self.route).any or Spellings(work, self.route).any)
 
     def shortcut(self, work: Work, origin: Origin) -> SettledReader | None:
         """Return the compiled routine for a page, if it can take the page's events."""
+        if self._owner is not None:
+            return None
         if origin.baseline:
             return self.settled.reader(work)
         # It would take an echo's value of a returning field for the hub's own, if the hub has ever written that field.
