@@ -23,6 +23,17 @@ def total_of(parts: Iterable[Part], name: str) -> Decimal:
     return sum((part[name] for part in parts), ZERO)
 
 
+def add_first_skus(lines: Iterable[Part], products: Mapping[str, Any]) -> None:
+    """Give a line a `first_sku` if an earlier line has its product under another SKU.  `products` are by line.
+
+    Staff may add a line after a change of SKU, and an ERP may have only one row for each order and product.
+    """
+    skus: dict[Any, str] = {}
+    for line in lines:
+        if (product := products.get(line["id"])) and line["sku"] != skus.setdefault(product, line["sku"]):
+            line["first_sku"] = skus[product] or line["sku"]
+
+
 def fee(id: str, title: str | None, amount: Decimal, tax: Decimal = ZERO) -> Part:
     return {"id": id, "title": title, "amount": amount, "tax": tax}
 

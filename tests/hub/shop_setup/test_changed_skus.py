@@ -58,7 +58,9 @@ class Retailer:
     def __init__(self, hub, folder):
         self._hub, self.erp, self.web = hub, SQLite("erp", folder), SQLite("web", folder)
         self.erp("CREATE TABLE article (id INTEGER PRIMARY KEY, code text UNIQUE, name text)")
-        self.erp("CREATE TABLE stock (article_id integer PRIMARY KEY REFERENCES article ON DELETE CASCADE, on_hand int)")
+        self.erp(
+            "CREATE TABLE stock (article_id integer PRIMARY KEY REFERENCES article ON DELETE CASCADE, on_hand int)"
+        )
         self.web("CREATE TABLE products (sku text PRIMARY KEY, title text, stock integer)")
         self.skus, self.levels = {}, {}
         self.add("mug", "MUG", 40)

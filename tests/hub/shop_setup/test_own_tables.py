@@ -432,3 +432,47 @@ def test_lines_without_ids_still_agree_after_a_change_of_their_sku(site, hub, ke
     site.shop.edit_order(earlier, {"POT": 0})
     eventually(lambda: site(LINES.format(2)), [(2, 4)])
     assert_all_agrees(running)
+
+
+def add_line(site, order, sku, units):
+    """WooCommerce's `edit_order` would change the line that the order has for the product."""
+    if site.name == "shopify":
+        site.shop.edit_order(order, {sku: units})
+    else:
+        with site.shop.lock:
+            site.shop._orders.edit(site.shop._order(order), [], [(site.shop._product(sku), units)])
+
+
+@pytest.mark.parametrize("site", ["woo-sqlite", "shopify-sqlite", "woo-postgres"], indirect=True)
+def test_the_lines_for_a_products_former_and_new_sku_are_one_row(site, hub):
+    running = start_with_lines(site, hub, "article_id")
+    site.await_next_second()
+    order = site.shop.sell({"MUG": 2, "CAP": 1})
+    eventually(lambda: site(LINES.format(2)), [(1, 2), (2, 1)])
+    site("UPDATE article SET code = 'POT' WHERE code = 'MUG'")
+    eventually(lambda: in_shop(site, "stock"), {"POT": 38, "CAP": 4})
+    add_line(site, order, "POT", 3)
+    eventually(lambda: site(LINES.format(2)), [(1, 5), (2, 1)])
+    assert_all_agrees(running)
+    if site.name == "woo":
+        with site.shop.lock:
+            edited = site.shop._order(order)
+            site.shop._orders.edit(edited, [(edited.lines[0], 0, Decimal(0))])
+        eventually(lambda: site(LINES.format(2)), [(1, 3), (2, 1)])
+        assert_all_agrees(running)
+        assert site(LINES.format(2)) == [(1, 3), (2, 1)]
+
+
+def test_a_line_for_a_product_that_the_shop_has_made_anew_does_not_overwrite_another(site, hub):
+    running = start_with_lines(site, hub, "article_id")
+    site.await_next_second()
+    order = site.shop.sell({"MUG": 2})
+    eventually(lambda: site(LINES.format(2)), [(1, 2)])
+    site("UPDATE article SET code = 'POT' WHERE code = 'MUG'")
+    eventually(lambda: in_shop(site, "stock").get("POT"), 38)
+    site.shop.delete("POT")
+    await_deletion(running, site, "POT")
+    site.shop.add_product("POT", "Mug", "8.5", 38)
+    add_line(site, order, "POT", 3)
+    eventually(lambda: ["stand for the same row of article" in each["reason"] for each in letters(running)], [True])
+    assert site(LINES.format(2)) == [(1, 2)]

@@ -27,7 +27,7 @@ def of_line(fields: Values, line: Values) -> Values:
     position = [each["id"] for each in line["parent"]["order"]["lines"]].index(line["id"]) + 1
     values = {"position": position, "gross_total": total + tax, "gross_subtotal": subtotal}
     values |= {"gross_price": round(subtotal / line["quantity"], 6)} if line["quantity"] else {}
-    return fields | values | ({"product": fields["sku"]} if "sku" in fields else {})
+    return fields | values | ({"product": line.get("first_sku", fields["sku"])} if "sku" in fields else {})
 
 
 def of_customer(fields: Values, _data: Values) -> Values:

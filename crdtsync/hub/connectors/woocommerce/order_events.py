@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 
 from crdtsync.hub.connector import Event, Notes
+from crdtsync.hub.connectors.order_amounts import add_first_skus
 from crdtsync.hub.connectors.woocommerce.cancellations import CANCELLATION
 from crdtsync.hub.connectors.woocommerce.events import MALFORMED, Item, malformed, meta_of, seconds, translate
 from crdtsync.hub.connectors.woocommerce.order_lines import SoldSkus
@@ -73,6 +74,7 @@ class OrderEvents:
             skus = {str(line): sku for line, sku in self._sold.of(event.data).items()}
             for line in order["lines"]:
                 line["sku"] = skus.get(line["id"], line["sku"])
+            add_first_skus(order["lines"], self._sold.products(event.data))
         return event
 
     def _line(self, item: Item, line: Item, refunds: list[Item]) -> Item | None:

@@ -48,6 +48,11 @@ class SoldSkus:
                     skus[line["id"]] = sku
         return skus
 
+    def products(self, order: Item) -> dict[str, tuple[int, int]]:
+        """By the id of a line with a noted SKU, the ids of its product and variation, even after their deletion."""
+        noted = self._notes.get(_note_name(order))
+        return {str(line): tuple(noted[str(line)][1:]) for line in self.of(order)}
+
     def note(self, order: Item) -> None:
         """Note the present SKU of each line that has none yet."""
         known, name = self.of(order), _note_name(order)

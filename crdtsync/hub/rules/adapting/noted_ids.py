@@ -39,8 +39,14 @@ class NotedIds:
 
     def forget(self, record: Row) -> None:
         if (id := self.id_in(record)) is not None:
+            if not self.has_lost_row(record):
+                self._notes.put(self._name("value", record, id), None)
             self._notes.put(self._name("id", record, record[self._column]), None)
-            self._notes.put(self._name("value", record, id), None)
+
+    def has_lost_row(self, record: Row) -> bool:
+        """Return whether the row of a record has since been written for another value that has the same id."""
+        holder = self.value_in({**record, self._column: self.id_in(record)})
+        return holder not in (None, key_text(record.get(self._column)))
 
     def _get(self, wanted: str, row: Row) -> str | None:
         given = row.get(self._column)

@@ -18,7 +18,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import LISTED_MAX, NumbersRows
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import TableDefinition
-from crdtsync.hub.kit.spelling import key_text
+from crdtsync.hub.kit.spelling import joined_key, key_text, split_key
 from crdtsync.hub.rules.adapting.noted_ids import NotedIds
 from crdtsync.hub.rules.adapting.past_keys import PastKeys
 from crdtsync.hub.spec import Flow, Lookup
@@ -183,7 +183,33 @@ class AdaptedTable:
         found = self._with_noted_ids(self._looked_up(rows, is_reading=False), [write.record for write in writes])
         keys = [self._own_key(write.key_data, own) for write, own in zip(writes, found, strict=True)]
         counts = self._row_counts(key[self._key] for key in keys if key)
-        return [self._write(write, key, own, counts) for write, key, own in zip(writes, keys, found, strict=True)]
+        holders: dict[tuple[str, ...], str] = {}
+        return [
+            self._unless_shared(write, key, holders) or self._write(write, key, own, counts)
+            for write, key, own in zip(writes, keys, found, strict=True)
+        ]
+
+    def _unless_shared(self, write: Write, key: Row | None, holders: dict[tuple[str, ...], str]) -> Result | None:
+        """Keep a write away from another record's row.  A product's former and present SKU lead to the same id.
+
+        `holders` has the values that the earlier writes of the batch have had, by their rows' keys.
+        """
+        if key is None or (noted := self._noted.get(self._key)) is None:
+            return None
+        row, own = tuple(map(key_text, key.values())), key_text(write.key_data[self._key])
+        if write.deleted:
+            return Result() if row in holders or noted.has_lost_row(write.record) else None
+        other = holders.get(row) or noted.value_in(write.record | {self._key: key[self._key]})
+        parts = split_key(write.key, len(self._flow.key_paths))
+        if other in (None, own) or not self._database.has_record(self._flow, joined_key([*parts[:-1], str(other)])):
+            holders[row] = own
+            return None
+        return Result(
+            "rejected",
+            f"{other!r} and {own!r} stand for the same row of {self._adapt.lookups[self._key].table}, so their records "
+            f"would overwrite each other in {self._flow.resource}. Join the two in the system that they come from.",
+            curable=True,
+        )
 
     def note_ids(self, writes: Sequence[Write], items: Sequence[Write | Result], results: Sequence[Result]) -> None:
         """`items` are what `written` has made of the writes."""

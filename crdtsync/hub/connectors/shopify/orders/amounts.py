@@ -9,7 +9,16 @@ from collections.abc import Iterable
 from decimal import ROUND_HALF_UP, Decimal
 from typing import Any
 
-from crdtsync.hub.connectors.order_amounts import ZERO, Bill, discount, fee, scaled, tax_at_rate, total_of
+from crdtsync.hub.connectors.order_amounts import (
+    ZERO,
+    Bill,
+    add_first_skus,
+    discount,
+    fee,
+    scaled,
+    tax_at_rate,
+    total_of,
+)
 from crdtsync.hub.connectors.shop_catalogue import options_text
 from crdtsync.hub.connectors.shopify.api import Node
 from crdtsync.hub.connectors.shopify.records import money, number, text
@@ -24,6 +33,7 @@ def sum_of(amounts: Iterable[Any]) -> Decimal:
 def order_amounts(order: Node) -> Node:
     included, tax = bool(order.get("taxes_included")), sum_of([order.get("total_tax")])
     lines, shipping_lines = [_line(line, included) for line in order["line_items"]], _shipping_lines(order)
+    add_first_skus(lines, {number(line["id"]): line.get("variant_id") for line in order["line_items"]})
     other_tax = tax - total_of(lines, "tax")
     fees = _import_charges(order, other_tax - sum_of(map(_tax, shipping_lines)))
     shipping = sum_of(line["price"] for line in shipping_lines) - sum_of(map(_allocated, shipping_lines))
