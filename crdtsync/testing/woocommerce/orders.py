@@ -113,10 +113,7 @@ class Orders:
         if status in TAKING and not order.has_taken_stock:
             self._take_stock(order)
         elif status in RETURNING and order.has_taken_stock:
-            order.has_taken_stock = False
-            for line in order.lines:
-                if line.reduced and self._move_stock(line, line.reduced):
-                    line.reduced = None
+            self._return_stock(order)
         if status != before:
             self.add_note(order, note)
             self._announce_status(order, before)
@@ -129,6 +126,16 @@ class Orders:
                 changes.append(f"{line.name} ({level + line.quantity}&rarr;{level})")
         if changes:
             self.add_note(order, f"Stock levels reduced: {', '.join(changes)}")
+
+    def _return_stock(self, order: Order) -> None:
+        order.has_taken_stock, changes = False, []
+        for line in order.lines:
+            if line.reduced and (holder := self._move_stock(line, line.reduced)):
+                level = holder.stock_quantity or 0
+                changes.append(f"{line.name} {level - line.reduced}&rarr;{level}")
+                line.reduced = None
+        if changes:
+            self.add_note(order, f"Stock levels increased: {', '.join(changes)}")
 
     def _move_stock(self, line: Line, units: int) -> Product | None:
         """Returns whose stock it is.  None if the line's product is gone, or does not manage stock."""

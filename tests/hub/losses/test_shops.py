@@ -157,6 +157,36 @@ def test_an_order_counts_as_the_successor_has_read_it(business, known, seen_by_f
     assert not list(hubs["a"].pipeline.state.rows.items(state.CONTESTED))
 
 
+@pytest.mark.parametrize("is_added_later", [False, True])
+def test_a_line_that_only_the_failed_node_has_seen_does_not_count_once_it_is_removed(business, is_added_later):
+    business.start(stock.SCHEMA, STOCK, nodes="abc")
+    execute(business.erp, "INSERT INTO products VALUES ('A', 'A', 50), ('B', 'B', 50)")
+    business.time.sleep(2)
+    site = business.site
+
+    def levels(node):
+        return [business.cluster.node(node).map(f"product:{sku}").ledger("stock").value for sku in "AB"]
+
+    if is_added_later:
+        order = site.sell({"A": 1})
+        business.time.sleep(3)
+        business.cluster.partition("a")
+        site.edit_order(order, {"B": 2})
+    else:
+        business.cluster.partition("a")
+        order = site.sell({"A": 1, "B": 2})
+    business.until(lambda: levels("a") == [49, 48])
+    business.hold("poll/woo")
+    business.until(lambda: business.hubs["b"].roles)
+    site.edit_order(order, {"B": 0})
+    business.hold()
+    business.time.sleep(3)
+    business.cluster.heal()
+    business.time.sleep(20)
+    assert levels("a") == levels("b") == [site.products()[sku]["stock"] for sku in "AB"] == [49, 50]
+    assert not list(views.conflict_log(business.hubs["a"].pipeline.state, status="open"))
+
+
 def test_a_shipment_with_the_id_of_one_that_the_erp_has_lost_is_another_shipment(business):
     def ship(carrier, line):
         with business.erp.transaction() as transaction:

@@ -21,7 +21,7 @@ from crdtsync.hub.commerce.stock.documents import Document, DocumentReader, Line
 from crdtsync.hub.commerce.stock.line_locations import LineLocations
 from crdtsync.hub.commerce.stock.line_records import LineRecords, is_deleted
 from crdtsync.hub.commerce.stock.new_documents import Booking, NewDocuments
-from crdtsync.hub.commerce.stock.posted import Posted, PostedLine, document_key, movement_id
+from crdtsync.hub.commerce.stock.posted import Lines, Posted, PostedLine, document_key, movement_id
 from crdtsync.hub.commerce.stock.receipts import Receipts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import expressions
@@ -39,7 +39,6 @@ from crdtsync.hub.store.links.edit import INITIAL, Time
 log = logging.getLogger("crdtsync.hub")
 
 HELD = -1  # in place of the version of a document that only the replay of its dead letter books
-Lines = dict[tuple[str, str, str], PostedLine]  # by the key of the record, the id of the line, and its location
 
 
 class _Wanted(Struct):
@@ -56,6 +55,7 @@ class _Revision(NamedTuple):
     record: Record
     line: PostedLine  # after it
     difference: int
+    at: Time  # when the system has made it
 
 
 class MovementReader(BulkReader):
@@ -80,6 +80,7 @@ class MovementReader(BulkReader):
         if not (only_loads or self._spec.at):
             only_loads = any(undated_since(work, each) is not None for each in readings)
         self._contested = ContestedDocuments(work, self._route, self._system, self._locations)
+        only_loads = only_loads or bool(self._contested.standbys)
         return NewDocuments(work, self._booking, readings, after=math.inf if only_loads else self._contested.until)
 
     def take(self, work: Work, reading: Reading) -> Finding:
@@ -171,15 +172,17 @@ class MovementReader(BulkReader):
         lines = self._lines_of(work, posted)
         wanted = self._wanted(work, document, lines, arrival.time if posted else document.time)
         self._date_receipts(work, row_key, lines, wanted, posted, arrival)
-        earlier, revisions = list(lines.values()), list[_Revision]()
+        earlier, revisions = dict(lines), list[_Revision]()
         for place, line in list(lines.items()):
             goal = wanted.get(place, _Wanted())
-            if posted is None and goal.returns:
+            if goal.returns and not line.was_posted:
+                if posted is not None:  # it has taken effect since the hub last read it
+                    line = replace(line, time=max(line.time, document.time))
                 found = self._with_returns(work, line, goal, arrival.time)
             else:
                 if posted is not None and goal.amount and not (line.was_posted or self._receipts):
                     line = replace(line, time=arrival.time)  # it takes effect only now
-                found = self._revisions(work, line, goal, arrival.time)
+                found = self._with_earlier_returns(work, line, goal, arrival.time)
             lines[place] = found[-1].line if found else line
             revisions += found
             if posted is not None and line.was_posted and not found:
@@ -187,7 +190,7 @@ class MovementReader(BulkReader):
             if not (found or line.amount) and (posted is None or arrival.version != posted.version):
                 self._note_empty_line(work, line, arrival.time)
         # Only now, since any line may be refused.
-        is_corrected = self._contested.review(row_key, document.time, earlier, arrival)
+        is_corrected = self._contested.review(row_key, document.time, earlier, arrival, partial(self._lines_of, work))
         for revision in revisions:
             if not is_deleted(revision.record):
                 self._book(work, row_key, revision, arrival, is_new=posted is None)
@@ -198,6 +201,7 @@ class MovementReader(BulkReader):
             if posted is not None and not revisions and version == posted.version:
                 changed_at = posted.changed_at
             work.late[row_key] = Posted(version, current, changed_at, list(lines.values())).row()
+            self._contested.note_lines(row_key, changed_at, lines.values())
         return list(dict.fromkeys(revision.record.name for revision in revisions))
 
     def _date_receipts(
@@ -236,12 +240,12 @@ class MovementReader(BulkReader):
                 accounts.note_empty_line(work, work.record(self._flow.entity, line.key), at)
 
     def _book(self, work: Work, row_key: str, revision: _Revision, arrival: Arrival, *, is_new: bool) -> None:
-        """`is_new`: the document is, so its movements have their own times.  A revision is made by the event."""
-        record, line, difference = revision
+        """`is_new`: the document is, so its movements have their own times.  A revision may be of any age."""
+        record, line, difference, made_at = revision
         id, ledger = movement_id(row_key, line.id, line.revision), self._locations.ledger(line.location)
         post = Post(record.name, ledger, id, line.amount - line.amount_before, line.time)
         if self._accounts:
-            since, at = (line.time, line.time) if is_new else (-math.inf, arrival.time)
+            since, at = (line.time, line.time) if is_new else (-math.inf, made_at)
             post.book = partial(self._book_in_accounts, work, record, ledger, difference, since, at)
         work.posts.setdefault(row_key, []).append(post)
         record.touch(())
@@ -357,16 +361,16 @@ class MovementReader(BulkReader):
         is_first_return = not line.revision and line.time <= when and (not amount or bool(goal.returns))
         is_later_event = line.was_posted and not self._receipts  # as opposed to the correction of a mistake
         if is_later_event and (is_first_return or self._follows_count(work, record, line, when)):
-            return [_Revision(record, _next_revision(line, amount, when), amount - line.amount)]
+            return [_Revision(record, _next_revision(line, amount, when), amount - line.amount, when)]
         if self._may_be_folded(work, record, line.location, line.time):
             raise Invalid(
                 f"The movement of {record.name} is older than retention.movements, so it may have been counted "
                 "already. Check the stock, correct it with a count, and drop this dead letter."
             )
-        return [_Revision(record, replace(line, amount=amount), amount - line.amount)]
+        return [_Revision(record, replace(line, amount=amount), amount - line.amount, when)]
 
     def _with_returns(self, work: Work, line: PostedLine, goal: _Wanted, when: float) -> list[_Revision]:
-        """A new document's sale has its time and each return its own, since a count may lie between them."""
+        """A new line's sale has its time and each return its own, since a count may lie between them."""
         record = work.record(self._flow.entity, line.key)
         returns = [
             each
@@ -376,11 +380,21 @@ class MovementReader(BulkReader):
         if not returns:
             return self._revisions(work, line, goal, when)
         line = replace(line, amount=goal.amount - sum(each.units for each in returns))
-        revisions = [_Revision(record, line, line.amount)]
+        revisions = [_Revision(record, line, line.amount, line.time)]
         for each in returns:
             line = _next_revision(line, line.amount + each.units, each.time)
-            revisions.append(_Revision(record, line, each.units))
+            revisions.append(_Revision(record, line, each.units, each.time))
         return revisions
+
+    def _with_earlier_returns(self, work: Work, line: PostedLine, goal: _Wanted, when: float) -> list[_Revision]:
+        """A document that has changed again since a return has a later time than that, and a count may lie between."""
+        unbooked = [each for each in sorted(goal.returns) if not line.revision or each.time // 1 > line.time // 1]
+        revisions: list[_Revision] = []
+        for each in unbooked if sum(each.units for each in unbooked) <= goal.amount - line.amount else ():
+            if each.time // 1 < when // 1:
+                revisions += self._revisions(work, line, _Wanted(line.amount + each.units, [each]), each.time)
+                line = revisions[-1].line if revisions else line
+        return revisions + self._revisions(work, line, goal, when)
 
     def _follows_count(self, work: Work, record: Record, line: PostedLine, when: float) -> bool:
         counted = counted_at(work, record, self._locations.ledgers(line.location))

@@ -35,6 +35,9 @@ class PostedLine(Struct, array_like=True):
         return astuple(self) if self.since or self.named or self.location else astuple(self)[:-3]
 
 
+Lines = dict[tuple[str, str, str], PostedLine]  # by the key of the record, the id of the line, and its location
+
+
 class Posted(Struct, array_like=True):
     """What a document has posted.  It is stored as a list of these fields, so only append."""
 

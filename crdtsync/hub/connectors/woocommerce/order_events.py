@@ -19,10 +19,10 @@ from crdtsync.hub.connectors.woocommerce.order_object import (
     status_before_trash,
 )
 from crdtsync.hub.connectors.woocommerce.progress import has_sent_goods
+from crdtsync.hub.connectors.woocommerce.stock_notes import HeldStock, may_have_returned_stock
 from crdtsync.hub.spec import Flow
 
 UNSOLD = ("pending", "cancelled", "failed", *DRAFTS)  # an order with one of these statuses holds no stock
-PAID_LATER = ("bacs", "cheque", "cod")  # the payment methods with which an order takes its stock at the checkout
 OF_PARENT, WITHOUT_SKU = "parent", "own, without a SKU"  # whose stock a variation sells, unless plainly its own
 
 
@@ -32,6 +32,7 @@ class OrderEvents:
     def __init__(self, flows: Sequence[Flow], notes: Notes) -> None:
         self._notes, self._sold = notes, SoldSkus(notes)
         self._has_object = any(flow.resource == "orders" and not flow.movements for flow in flows)
+        self._has_movements = any(flow.resource == "orders" and flow.movements for flow in flows)
         self._follows_levels = any(flow.resource == "products" and _may_have_levels(flow) for flow in flows)
 
     def note_variation(self, data: Item) -> None:
@@ -50,14 +51,21 @@ class OrderEvents:
         except MALFORMED:
             return False
 
-    def event(self, item: Item, refunds: list[Item] | None = None) -> Event:
+    def needs_stock_notes(self, item: Item) -> bool:
+        """Whether the event would say more with `held_stock`, which takes a request too."""
+        try:
+            return self._has_movements and may_have_returned_stock(item)
+        except MALFORMED:
+            return False
+
+    def event(self, item: Item, refunds: list[Item] | None = None, held: HeldStock | None = None) -> Event:
         """An order in the trash is a deletion that has all its data, since it keeps the stock that it has taken."""
         event = translate("orders", item)
         if event.error:
             return event
         try:
-            lines = [self._line(item, line, refunds or []) for line in item["line_items"]]
-            sold_at = seconds(item.get("date_created_gmt")) or event.version
+            lines = [self._line(item, line, refunds or [], held) for line in item["line_items"]]
+            sold_at = held.since if held else seconds(item.get("date_created_gmt")) or event.version
             event.data = {**item, "stock_lines": [line for line in lines if line], "stock_time": sold_at}
             if self._has_object:
                 event.data["order"] = order_object(item, refunds)
@@ -77,7 +85,7 @@ class OrderEvents:
             add_first_skus(order["lines"], self._sold.products(event.data))
         return event
 
-    def _line(self, item: Item, line: Item, refunds: list[Item]) -> Item | None:
+    def _line(self, item: Item, line: Item, refunds: list[Item], held: HeldStock | None) -> Item | None:
         """None for a line that has neither a SKU nor stock, such as a gift wrap."""
         reduced = meta_of(line).get("_reduced_stock")  # the shop's own count, net of restocked refunds
         if not line.get("sku") and reduced is None:
@@ -86,10 +94,9 @@ class OrderEvents:
         sold = taken if reduced is not None else _whole(_units_by_status(item, line))
         found = {name: line.get(name) for name in ("id", "sku", "product_id", "variation_id")}
         found |= {"units": taken if self._follows_levels else sold, "sold": sold}
-        has_given_back = reduced is None and _has_given_stock_back(item)
-        returns = _returns(line, refunds) if reduced is not None or has_given_back else []
-        if has_given_back and (rest := _whole(amount(line["quantity"]) - restocked_units(line))) > 0:
-            returns.append({"amount": rest, "at": seconds(item["date_modified_gmt"])})
+        returns = _returns(line, refunds) if reduced is not None or held else []
+        if held and reduced is None and (rest := _whole(amount(line["quantity"]) - restocked_units(line))) > 0:
+            returns.append({"amount": rest, "at": held.until})
         return found | {"returns": returns} | self._holders(line)
 
     def _holders(self, line: Item) -> Item:
@@ -112,12 +119,6 @@ def _former_statuses(item: Item) -> list[str]:
     """See `commerce/orders/statuses.py`."""
     is_cancelled_by_hub = any(key.startswith(CANCELLATION) for key in meta_of(item))
     return ["cancelled"] * is_cancelled_by_hub + ["shipped"] * (item["status"] == "cancelled" and has_sent_goods(item))
-
-
-def _has_given_stock_back(item: Item) -> bool:
-    """Whether a cancelled order has held stock.  The shop keeps no record of that, nor the time of the cancellation."""
-    was_paid = item.get("date_paid_gmt") or item.get("transaction_id")
-    return item["status"] == "cancelled" and bool(was_paid or item.get("payment_method") in PAID_LATER)
 
 
 def _units_by_status(item: Item, line: Item) -> Decimal:

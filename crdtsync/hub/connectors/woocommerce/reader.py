@@ -30,12 +30,13 @@ from crdtsync.hub.connectors.woocommerce.order_events import OrderEvents
 from crdtsync.hub.connectors.woocommerce.product_values import has_null_levels
 from crdtsync.hub.connectors.woocommerce.progress import needs_fulfillments
 from crdtsync.hub.connectors.woocommerce.removed_variations import RemovedVariations
+from crdtsync.hub.connectors.woocommerce.stock_notes import held_stock
 from crdtsync.hub.connectors.woocommerce.type_changes import TypeChanges
 from crdtsync.hub.spec import Flow
 
 # In the context `edit`, a description is the stored text, as in the answer to a write.  Otherwise it is rendered.
 QUERIES: dict[str, dict[str, str]] = {"products": {"context": "edit"}, "orders": {}, "customers": {"role": "all"}}
-ORDERS_WITH_REFUNDS = 1000  # whose refunds are kept, since polls overlap
+ORDERS_WITH_REFUNDS = 1000  # whose refunds or notes are kept, since polls overlap
 UNDO_SECONDS = 10  # for which a product in the trash does not count as deleted, since staff may click Undo
 SKEW = 5  # s; by which the clock of a proxy may lag behind the shop's
 NO_SKU = "The product {id}, {name!r}, has no SKU of its own. Give it one in WooCommerce, or {remedy}."
@@ -60,6 +61,7 @@ class Reader:
         self._undo_seconds = min(UNDO_SECONDS, int(api.settings.overlap))
         self._rereads_products = self._columns.is_used or any(map(_may_read_descriptions, products))
         self._refunds = lru_cache(ORDERS_WITH_REFUNDS)(lambda order, _ids: api.refunds(order))
+        self._held_stock = lru_cache(ORDERS_WITH_REFUNDS)(partial(held_stock, api))
 
     def view(self) -> View:
         """For one page or batch."""
@@ -227,7 +229,8 @@ class Reader:
             if needs_fulfillments(item):
                 item = item | {"fulfillments": fulfillments.read(self._api, item["id"])}
             refunds = self._refunds(item["id"], ascii(item["refunds"]))
-        return self.orders.with_sold_skus(self.orders.event(item, refunds))
+        held = self._held_stock(item["id"], modified(item)) if self.orders.needs_stock_notes(item) else None
+        return self.orders.with_sold_skus(self.orders.event(item, refunds, held))
 
     # -- single records
 
@@ -317,7 +320,8 @@ class Reader:
         if event.resource != "orders" or event.error or "line_items" not in event.data:
             return event
         item = event.data
-        if not (item.get("refunds") or any(line.get("variation_id") for line in item["line_items"])):
+        has_variations = any(line.get("variation_id") for line in item["line_items"])
+        if not (item.get("refunds") or has_variations or self.orders.needs_stock_notes(item)):
             return self.orders.with_sold_skus(event)
         return replace(self._event("orders", item), version=event.version, current=event.current)
 
