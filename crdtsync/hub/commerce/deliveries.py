@@ -15,7 +15,7 @@ from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.recovery import waits
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.stages.inbound.log_waits import LogWait
+from crdtsync.hub.stages.inbound.log_waits import LogWait, has_read_until
 from crdtsync.hub.stages.outbound.delivery import FlowParts, Interrupted
 from crdtsync.hub.stages.outbound.dues import DueRecords
 from crdtsync.hub.stages.outbound.first_copy import is_backfilled
@@ -42,7 +42,10 @@ def extend(parts: FlowParts) -> None:
         parts.checks.append(partial(logs.reason_to_wait, store.clock.time()))
         parts.chores.append(partial(_set_old_actions_aside, parts, planner))
     if isinstance(parts.planner, TwoWay) and route.offers and isinstance(parts.planner.levels, LevelWrites):
-        parts.chores.append(partial(_judge_levels, parts, Judge(pipeline, route, parts.planner.levels, parts.source)))
+        judge = Judge(
+            pipeline, route, parts.planner.levels, parts.source, partial(has_read_until, parts.worker.context)
+        )
+        parts.chores.append(partial(_judge_levels, parts, judge))
     if parts.is_ordered and not parts.first_copy.is_done and (sources := sources_about(config, routes, route.flow)):
         # A shipment that a backfill finds counts as old, so no new order comes before that is complete.
         parts.checks.append(partial(_unread_before_first_copy, parts, sources))

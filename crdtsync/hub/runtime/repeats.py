@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
+from crdtsync.hub.stages.inbound.log_waits import has_read_until
 from crdtsync.hub.stages.merge.repeats import BOTH, KIND, Repeats, Row, column_of, contested_counters
 from crdtsync.hub.stages.merge.twins import Entry, Pair, Twins
 from crdtsync.hub.store import state

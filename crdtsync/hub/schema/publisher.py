@@ -21,10 +21,10 @@ from crdtsync.hub.rules.ids.ranges.copies import copied_flows
 from crdtsync.hub.rules.ids.recorded import REQUESTS, IdRequest, open_requests
 from crdtsync.hub.rules.migrations.column_notes import FOLLOWED, NOTES
 from crdtsync.hub.rules.migrations.holds import HOLDS, HoldReader
-from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.sequences import allot_ranges
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.worker import Worker, WorkerContext
+from crdtsync.hub.stages.inbound.log_waits import has_read_until
 from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.first_copies import was_ever_read
 from crdtsync.hub.store.state import State

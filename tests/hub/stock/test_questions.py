@@ -251,3 +251,31 @@ def test_a_count_between_movements_of_one_second_that_add_up_to_nothing(world):
     (conflict,) = world.conflicts()
     world.resolve(conflict["id"], side="later")
     assert (world.level(), world.conflicts()) == (83, [])
+
+
+@pytest.mark.parametrize("is_counted", [False, True])
+def test_what_ends_a_doubt_also_covers_the_part_that_has_not_been_judged(world, shop, is_counted):
+    """The hub has written twice before its restore.  The product keeps selling, so its estimates lag behind."""
+    shop.move("A", 3)
+    first = shop.take_webhooks()
+    world.sleep(2)
+    if is_counted:
+        world.erp("items", sku="A", stock=40)
+    world.sleep(2)
+    shop.move("A", 4)
+    world.sleep(5)
+    world.store.rows.put(RESTORED, time.time())
+    shop.webhooks = first
+    world.sync()
+    for seconds in (40, 25, 65, 65, 65, 65):
+        world.sleep(seconds)
+        shop.sell("A", 1)
+        world.sync()
+        world.step()
+    if not is_counted:
+        (conflict,) = world.conflicts()
+        assert conflict["sides"][0]["value"] - conflict["sides"][1]["value"] == 7
+        world.resolve(conflict["id"], side="hub")
+    settle(world)
+    level = (40 if is_counted else 50) - 6
+    assert (world.level(), shop.level("A"), world.conflicts()) == (level, level, [])

@@ -38,7 +38,7 @@ class Channel:
         route = pipeline.routes[f"{name}.item.products"]
         self.shop, self.flow, self.connector = shop, route.flow, new_connector(pipeline.config, name)
         self.intake, self.writer = Intake(pipeline, name), TwoWay(pipeline, route)
-        self.judge, self.polled_at = Judge(pipeline, route, self.writer.levels, self), 0
+        self.judge, self.polled_at = Judge(pipeline, route, self.writer.levels, self, lambda *_: True), 0
 
     def webhooks(self, resource=""):
         self.intake.apply(self.shop.take_webhooks(resource), Origin("inbox", time.time()))

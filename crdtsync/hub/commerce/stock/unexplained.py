@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import logging
 import math
+from collections.abc import Callable
 from typing import Any
 
 from crdtsync.hub.commerce.stock.account import Account, Lasting, Outcome, Verdict
 from crdtsync.hub.commerce.stock.accounts import all_accounts
+from crdtsync.hub.commerce.stock.entered_levels import EnteredLevels
 from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
@@ -55,11 +57,20 @@ Row = dict[str, Any]
 class Judge:
     """For one two-way flow.  Only the flow's loop uses it, between batches."""
 
-    def __init__(self, pipeline: Pipeline, route: Route, levels: LevelWrites, source: Source) -> None:
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        route: Route,
+        levels: LevelWrites,
+        source: Source,
+        has_read_until: Callable[[str, float], bool],
+    ) -> None:
+        """`has_read_until` tells whether the log of a system has been read up to a time."""
         self._pipeline, self._route, self._flow, self._source = pipeline, route, route.flow, source
         self._levels, self._accounts = levels, levels.accounts
         chosen = {route.flow.unexplained, route.reading.flow.unexplained} - {"lower"}
         self._policy = chosen.pop() if chosen else "lower"
+        self._entered = EnteredLevels(pipeline, route, has_read_until)
         has_failed = heartbeats.has_failed_holder(pipeline.state, pipeline.config.systems[route.flow.system])
         levels.taken_over_until = pipeline.clock.time() + TAKEOVER_SECONDS if has_failed else 0
         self._has_loaded, self._has_held = False, pipeline.state.rows.get(HELD_LEVELS + route.link_prefix, False)
@@ -80,6 +91,9 @@ class Judge:
         until = self._source.orders_read_until(self._flow)
         if waiting and (later := [since for since in waiting.values() if since > until]):
             self._source.read_orders_until(self._flow, min(later))
+        is_due = min(waiting.values(), default=math.inf) <= until
+        if self._policy == "adjust" and not (is_due and self._entered.are_read()):
+            until = 0  # that leaves the conflicts which are decided or have lapsed
         keys = [*self._decided(), *(key for key, since in waiting.items() if since <= until)]
         if some := list(dict.fromkeys(keys[:JUDGED_AT_ONCE])):
             self._read_levels(connector, some)
@@ -180,18 +194,15 @@ class Judge:
         ids = [*(mark.id for mark in doubts_about(record, ledgers)), shared]
         closed = list(filter(None, (work.get(state.CLOSED_CONFLICTS + id) for id in ids)))
         answers = (row["closed"] for row in closed if row["status"] == "resolved")
-        if max([counted_at(work, record, ledgers), *answers]) >= lasting.since:
-            self._log(work, record, name, "correct", lasting.amount, "A later count or answer has superseded that. ")
-            # While a product sells, only a part may have been judged.  The rest can still be the hub's own write.
-            has_rest = any(each.at <= doubt.since for each in account.differences)
-            if has_rest:
-                doubt.allow(each - lasting.amount for each in doubt.amounts)
-            account.doubt = doubt if doubt.is_asked or has_rest else None
-            return True
-        # The question has to show the shop's level, and its answer ends the doubt.  So it covers the rest too.
+        # While a product sells, only a part may have been judged.  The rest can be the hub's own write too, so the
+        # count or the answer that ends the doubt has to cover it.
         rest = account.take_until(until)
-        surplus += rest
-        doubt.allow(each - lasting.amount - rest + surplus - account.disputed for each in doubt.amounts)
+        amount, surplus = lasting.amount + rest, surplus + rest
+        if max([counted_at(work, record, ledgers), *answers]) >= lasting.since:
+            self._log(work, record, name, "correct", amount, "A later count or answer has superseded that. ")
+            account.doubt = doubt if doubt.is_asked else None
+            return True
+        doubt.allow(each - amount + surplus - account.disputed for each in doubt.amounts)
         account.dispute(surplus - account.disputed)
         doubt.is_asked = bool(surplus)
         account.verdict = Verdict("conflict", surplus, lasting.seen, lasting.at, work.clock.time())

@@ -37,12 +37,12 @@ from crdtsync.hub.rules.migrations.changes import holds_all_of
 from crdtsync.hub.rules.migrations.values import survives
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.schema.tables.copies import Copies
-from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges, has_read_until
+from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.inbound.log_waits import LogWait
+from crdtsync.hub.stages.inbound.log_waits import LogWait, has_read_until
 
 log = logging.getLogger("crdtsync.hub")
 

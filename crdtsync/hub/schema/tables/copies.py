@@ -14,7 +14,6 @@ from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.alterations import Alterations, alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, TableDefinition
-from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.erasures import RetainedTables, row_key_of
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.questions import Case, Cases
@@ -22,6 +21,7 @@ from crdtsync.hub.schema.tables.refusals import Refusals
 from crdtsync.hub.spec import Flow, HubConfig, RowKey
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
+from crdtsync.hub.stages.inbound.log_waits import has_read_until
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 from crdtsync.hub.store.successors import own_notices

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from crdtsync.hub.recovery import waits
 from crdtsync.hub.recovery.older_dumps import may_explain_drop
 from crdtsync.hub.schema.tables.copies import Copies
-from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.inbound.log_waits import has_read_until
 
 
 def with_answer(copies: Copies, case: Case) -> Case | None:

@@ -13,18 +13,8 @@ from crdtsync.hub.kit.catalogue import ObjectId
 from crdtsync.hub.recovery import waits
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.worker import WorkerContext
-from crdtsync.hub.store import state
+from crdtsync.hub.stages.inbound.log_waits import has_read_until
 from crdtsync.hub.store.logs import cursors
-from crdtsync.hub.store.logs.heartbeats import ask_for_news
-
-
-def has_read_until(context: WorkerContext, system: str, moment: float) -> bool:
-    """Return whether a system's stream has brought every change from before a time.  Another node may run it."""
-    if context.progress.streams.has_reached(system, moment):
-        return True
-    ask_for_news(context.store, system, moment)
-    beats = (beat for _, beat in context.store.rows.items(state.HEARTBEATS))
-    return any(beat["workers"].get(f"stream/{system}", {}).get("read_until", 0) >= moment for beat in beats)
 
 
 @dataclass

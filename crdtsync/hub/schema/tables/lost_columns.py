@@ -12,9 +12,9 @@ import logging
 from msgspec.structs import replace
 
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.look import Look
+from crdtsync.hub.stages.inbound.log_waits import has_read_until
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -10,8 +10,20 @@ from crdtsync.hub.recovery.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.rules.presence import is_down
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
+from crdtsync.hub.stages.core.worker import WorkerContext
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.heartbeats import ask_for_news
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
+
+
+def has_read_until(context: WorkerContext, system: str, moment: float) -> bool:
+    """Return whether a system's stream has brought every change from before a time.  Another node may run it."""
+    if context.progress.streams.has_reached(system, moment):
+        return True
+    ask_for_news(context.store, system, moment)
+    beats = (beat for _, beat in context.store.rows.items(state.HEARTBEATS))
+    return any(beat["workers"].get(f"stream/{system}", {}).get("read_until", 0) >= moment for beat in beats)
 
 
 class LogWait:
