@@ -108,7 +108,7 @@ def test_a_hub_books_the_recorded_webhooks(hub, name, products, levels):
 def test_an_order_that_took_no_stock():
     tape = Recorded("order-that-took-no-stock")
     for place in (0, 3):
-        tape.answers = {"GET orders": tape.body(place)}
+        tape.answers = {r"GET orders\?": tape.body(place)}
         (event,) = tape.woo.fetch(tape.woo.flows[1], [[0, 53]])
         assert [line["units"] for line in event.data["stock_lines"]] == [0]
 
