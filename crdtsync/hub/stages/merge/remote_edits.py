@@ -5,6 +5,7 @@ A link shows only the last edit of each field.  For a branch's link, `Merged.tak
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -14,8 +15,19 @@ from crdtsync.hub.records.merged import TakenEdit
 from crdtsync.hub.records.record import Record, Step
 from crdtsync.hub.records.unmerged import as_taken, new_edits
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links import corrections
-from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, NEVER, Edit, Time, is_dated, moved, number_in
+from crdtsync.hub.store.links.edit import (
+    ACCUMULATING,
+    EXISTS,
+    NEVER,
+    Edit,
+    Time,
+    is_dated,
+    is_reinsertion,
+    moved,
+    number_in,
+)
 from crdtsync.hub.store.links.link import Written
 from crdtsync.hub.store.links.marks import Basis
 
@@ -44,6 +56,8 @@ def take_remote_edits(work: Work, record: Record, routes: Sequence[Route]) -> Re
             record.cause.traces = [*link.traces, *record.cause.traces]
         if route.link_prefix in branches and link.edits:
             taken[name] = as_taken(link.edits)
+            if _has_new_insert(work, record, route, (before or {}).get(name, {})):
+                record.inserted.add(name)
         if route.link_prefix in branches and before is not None and (is_news or route.link_prefix not in record.dirty):
             if taken.get(name) != before.get(name):
                 _note_missed_events(record, route, before.get(name, {}), found)
@@ -58,6 +72,23 @@ def take_remote_edits(work: Work, record: Record, routes: Sequence[Route]) -> Re
     merged.taken = taken if branches else None
     record.merged_changed |= bool(taken) and taken != before
     return found
+
+
+def _has_new_insert(work: Work, record: Record, route: Route, taken: Mapping[str, TakenEdit]) -> bool:
+    """Return whether a branch has inserted a row that no merge has had, even if it has deleted that row again.
+
+    Another site's row under that key is then a different one, which `creations.py` keeps from either deletion.
+    """
+    link = record.links[route.link_prefix]
+    if (edit := link.edits.get(EXISTS)) is None or is_reinsertion(edit):
+        return False
+    inserted_at = edit.time if edit.value else edit.after
+    earlier = max(taken.get(EXISTS, TakenEdit(NEVER, None)).time, link.written.get(EXISTS, Written()).time)
+    if inserted_at <= earlier or earlier > record.merged.deleted_at:
+        return False
+    # During a backfill, an update can be the first that the hub sees of an old row.
+    backfill = work.cached(state.BACKFILLS + route.flow.name) or {}
+    return inserted_at > (backfill.get("finished") or math.inf) and link.basis(EXISTS, inserted_at) is Basis.REPORTED
 
 
 def _note_missed_events(record: Record, route: Route, taken: Mapping[str, TakenEdit], found: RemoteEdits) -> None:
