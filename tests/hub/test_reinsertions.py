@@ -66,6 +66,16 @@ def test_another_systems_later_deletion_wins(driven, save, order):
     hub.assert_everywhere()
 
 
+@orders
+def test_a_later_deletion_wins_although_its_system_has_saved_the_row_too(driven, order):
+    hub = driven(f'{FIELDS}\nkey_clash = "conflict"', rows={"K": ROW})
+    delete_and_insert(hub.a, x="first")
+    delete_and_insert(hub.b, x="second")
+    hub.b.delete("K")
+    read(hub, order)
+    hub.assert_everywhere()
+
+
 @saves
 def test_a_page_that_is_read_again_repeats_no_edit(driven, save):
     hub = driven(FIELDS, rows={"K": ROW})

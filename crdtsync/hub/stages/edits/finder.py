@@ -76,6 +76,7 @@ class Sighting:
     arrival: Arrival
     is_reinserted: bool  # the application has entered the whole row again, so an unchanged value is an edit too
     is_missed: bool  # only a verification has found it, so nobody knows when it came about
+    follows_deletion: bool = False  # of the system's row in this page, so an insert replaces that row and is no new one
     is_next_state: bool = True  # the link has seen every state that the row had before
     are_all_rows_linked: bool = True  # a row without a link is new, once its table has been read
     may_be_filled_in: bool = False  # a migration may have given the row values that no event has shown
@@ -135,6 +136,7 @@ class EditFinder:
         if self.removals is not None and self.removals.take(work, record, snapshot, arrival):
             return None
         prefix = self._route.link_prefix
+        follows_deletion = prefix + record.key in work.before_deletion
         is_reinserted = self._reinsertions.take_back_deletion(work, record, snapshot, arrival, is_entered=is_entered)
         link = work.link(record, prefix)
         if arrival.origin.replaced and (replaced := arrival.origin.replaced.get(prefix + record.key)):
@@ -152,7 +154,7 @@ class EditFinder:
         if arrival.event.own and self._fields.ledgers:
             echoes.claim_first_levels(snapshot, link, self._fields.ledgers)
         is_missed = self._route.exact and arrival.event.correlation == CORRELATION and self.has_rivals(record)
-        return Sighting(work, record, link, snapshot, arrival, is_reinserted, is_missed)
+        return Sighting(work, record, link, snapshot, arrival, is_reinserted, is_missed, follows_deletion)
 
     # -- step 2
 
@@ -246,7 +248,8 @@ class EditFinder:
             echoes.note_echoed_edits(record, self._route.link_prefix, before)
         if edited:
             self._date_first_values(sighting, edited)
-        if edited and EXISTS in edited and event.type == "insert" and not (event.own or self._flow.dry_run):
+        is_new_row = event.type == "insert" and not (event.own or sighting.follows_deletion)
+        if edited and EXISTS in edited and is_new_row and not self._flow.dry_run:
             record.inserted.add(self._flow.link)
         if sighting.is_reinserted or self._reinsertions.was_counted_early(link, arrival, is_edit=bool(edited)):
             edited = self._reinsertions.repeat_edits(link, rules, snapshot, edited or [], arrival.time)
