@@ -15,7 +15,7 @@
 - `role`, `rounds` and `exchange`: whether a directory is an edge node's, and `sync_now` with its figures.
 - `maintenance`, with the jobs `reaper` and `escrow`: key expiry and bounded counters.
 - `light`: uploads and subscriptions of light clients.
-- `backups`, `purging`, `rescue`, `revoked`, `status`, `health`, `warnings`, `refusals`: administration.
+- `backups`, `confirming`, `purging`, `rescue`, `revoked`, `status`, `health`, `warnings`, `refusals`: administration.
 
 The modules import each other in one direction only: a part that calls back into `local` does so through `replica`.
 

@@ -21,7 +21,7 @@ from crdtsync.handles.bulk import BulkCalls
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo
 from crdtsync.membership.records import counted
 from crdtsync.membership.workers import is_worker
-from crdtsync.node import purging
+from crdtsync.node import confirming, purging
 from crdtsync.node.backups import Backups
 from crdtsync.node.bucket import Bucket
 from crdtsync.node.cache.caches import Caches
@@ -150,6 +150,7 @@ class Node(TypedAccessors, BulkCalls):
 
         self._network = Network(self.local, self.sessions, transport, self.tls, self._machine)
         self._network.calls.answer(purging.CALL, partial(purging.purge, self, self._resources.path))
+        self._network.calls.answer(confirming.CALL, partial(confirming.confirm, self))
         self._network.start(while_waiting, progress)
 
     def _query_source(self) -> QuerySource:

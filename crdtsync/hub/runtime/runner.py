@@ -47,7 +47,6 @@ from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.inventory import removed_sites, retirement, usage
 from crdtsync.hub.store.logs import heartbeats, purges, reloads
-from crdtsync.hub.store.logs.standbys import offer_confirmations
 from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.hub.store.state import State
 from crdtsync.hub.store.successors import kept_additions
@@ -139,7 +138,6 @@ class Hub:
         self._receivers = Receivers(self.pipeline, self.context.backpressure)
         self._receivers.configure(file)
         self._upkeep, self._disk = Upkeep(self.pipeline), DiskMeter(self.pipeline.state)
-        self._stop_confirming: Callable[[], None] = lambda: None
         self._supervisor = Worker(self.context, "roles", self._supervise)
         self._purger = Worker(self.context, "purge", partial(purge, store))
         self._pulses = Pulses(self.context)
@@ -150,7 +148,6 @@ class Hub:
             for prefix in (added.ADDITIONS, ANSWERS, reloads.REQUEST, retirement.RETIRED, sites.ROOT):
                 self._watching.enter_context(closing(Changes(store, prefix, self._reloader.due)))
             self._watching.enter_context(closing(Changes(store, purges.REQUEST, self._reloader.due, store.log_name)))
-            self._stop_confirming = offer_confirmations(self.pipeline.state)
             if self.pipeline.spans:
                 self.pipeline.spans.tracer.open()
             self._publish()
@@ -310,7 +307,6 @@ class Hub:
         if self.partitions is not None:
             self.partitions.stop()
         self._coordination.stop()
-        self._stop_confirming()
         self._watching.close()
         self.pipeline.layouts.stop_merging()
         if self.pipeline.spans:

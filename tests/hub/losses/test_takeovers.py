@@ -131,6 +131,75 @@ def test_a_node_whose_standby_is_down_says_that_it_waits_and_then_creates_rows_a
 
 
 @pytest.mark.long
+def test_a_node_that_reaches_no_other_keeps_messages_and_new_rows_waiting_until_the_other_is_evicted(site):
+    broker, erp = site.broker("queue"), site.database("erp")
+    site.start(flow("queue", "in") + flow("erp"), systems="quorum = true", nodes="ab")
+    site.kill("b")
+    site.wait(30)
+    broker.send(id="1", name="Lamp", price=10)
+    site.wait(60)
+    assert (len(broker.waiting), rows(erp)) == (1, [])
+    assert "crdtsync evict" in str(site.status())
+    site.cluster.node("a").evict("b", force=True)
+    site.until(lambda: rows(erp) and not broker.waiting)
+
+
+@pytest.mark.long
+def test_a_witness_stands_in_for_the_failed_node(site):
+    broker, erp = site.broker("queue"), site.database("erp")
+    flows = flow("queue", "in") + flow("erp")
+    site.start(flows, systems=THREE_NODES, nodes="abc")
+    site.start(flows, systems=THREE_NODES, nodes="ab")
+    site.kill("a")
+    broker.send(id="1", name="Lamp", price=10)
+    site.until(lambda: rows(erp) and not broker.waiting, 12)
+    site.wait(30)
+    broker.send(id="2", name="Desk", price=20)
+    site.until(lambda: len(rows(erp)) == 2 and not broker.waiting, 2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("direction", ["out", "both"])
+def test_a_successor_writes_no_older_value_than_the_failed_node_has(site, direction):
+    erp, copy = site.database("erp"), site.database("copy")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.start(flow("erp", "in") + flow("copy", direction), systems=THREE_NODES, nodes="abc")
+    site.time.may_step = lambda task: not task.name.startswith(("out/", "writer/"))
+    execute(erp, "UPDATE items SET price = 11")
+    site.wait(1)
+    site.cluster.partition("a")
+    execute(erp, "UPDATE items SET price = 12")
+    site.wait(0.5)
+    site.time.may_step = lambda task: True
+    site.wait(1)
+    site.kill("a")
+    erp.log_delay = 15
+    execute(erp, "UPDATE items SET name = 'Torch'")
+    site.until(lambda: rows(copy) == [("1", "Torch", 12)], 60)
+    prices = [change.after["price"] for change in copy.journal if change.table == "items"]
+    assert prices == sorted(prices)
+    assert site.conflicts() == []
+
+
+@pytest.mark.long
+def test_an_increment_counts_once_although_the_log_of_its_delivery_is_lost(site):
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100)")
+    counted = '[entities.items]\nfields = { name = "lww", price = { merge = "sum", type = "integer" } }\n'
+    site.start(flow("erp", "in") + flow("branch"), entities=counted, systems=THREE_NODES, nodes="abc")
+    site.cluster.partition("a")
+    execute(erp, "UPDATE items SET price = price + 5")
+    site.wait(1)
+    site.kill("a")
+    branch.lose_log()
+    site.wait(30)
+    if site.conflicts():
+        site.answer("merge")
+    site.wait(10)
+    assert rows(branch) == [("1", "Lamp", 105)]
+
+
+@pytest.mark.long
 def test_a_row_that_an_unheard_successor_has_copied_does_not_return_after_its_deletion(site):
     erp, branch = site.database("erp"), site.database("branch")
     flows = flow("erp") + flow("branch")

@@ -66,7 +66,7 @@ class Part:
     items: list[Item] = field(default_factory=list)
     results: dict[str, Result] = field(default_factory=dict)
     moving: Sequence[Write] = ()  # the rows that leave their keys before the items are written, by those keys
-    awaits_standby: bool = False  # it has creations that a standby has yet to confirm
+    awaits_standby: bool = False  # it has writes that a standby has yet to confirm
 
     @property
     def removals(self) -> list[str]:

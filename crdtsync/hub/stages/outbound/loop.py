@@ -251,6 +251,8 @@ class DeliveryLoop:
 
     def _deliver_pages(self, delivery: Delivery, due: Due, pages: WholePages) -> Steps[None]:
         yield 0
+        if delivery.replication.holds_all:
+            yield from self._wait_for_replication({delivery: due}, delivery, is_firm=False)
         self._go_on([delivery])
         self._prepare_write([delivery.flow.resource])
         if delivered := pages.write(self._worker.connector, due):
@@ -338,13 +340,17 @@ class DeliveryLoop:
         """The parts have one system, so one confirmation serves them all."""
         if not (parts := [part for part in batch.parts.values() if part.awaits_standby]):
             return
-        with closing(parts[0].delivery.replication.wait()) as rests:
+        is_firm = any(part.moving or part.delivery.replication.holds_firmly(part.items) for part in parts)
+        yield from self._wait_for_replication(dues, parts[0].delivery, is_firm=is_firm)
+        for part in parts:
+            part.awaits_standby = False
+
+    def _wait_for_replication(self, dues: Dues, delivery: Delivery, *, is_firm: bool) -> Steps[None]:
+        with closing(delivery.replication.wait(is_firm=is_firm)) as rests:
             for rest in rests:
                 self._stand_by(dues)
                 yield rest
                 self._go_on(dues)
-        for part in parts:
-            part.awaits_standby = False
 
     def _write(self, batch: Batch) -> None:
         with self._before_sending([batch]):

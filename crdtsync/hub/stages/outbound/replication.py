@@ -1,15 +1,19 @@
-"""In a cluster, a write that puts a row under a key is sent only once a standby knows of it.
+"""In a cluster, a write is sent only once a standby knows of it.
 
-Such a write is a move, or a creation in a system that the hub also reads.  A successor that knew nothing of it would
-take the row for that of another record: it may read a change of the record's key before the write's echo, and then
-gives the row and its edits to the next record with the old key.
+A successor that did not would overwrite it with older values, or take it for an edit and count an increment twice.
+Most writes go on without a standby that has fallen silent, since a database's delivery numbers then tell a successor
+to compare it.  These are *firm*, and wait until that standby is evicted:
 
-The calls of a saga wait too.  A successor that did not know of a compensation would go on with the next step.
+- A move, or a creation in a system that the hub also reads.  A successor may read a change of the record's key before
+  the write's echo, and then gives the row and its edits to the next record with the old key.
+- The call of a saga.  A successor that did not know of a compensation would go on with the next step.
+
+With `quorum = false`, only firm writes wait, and not for a silent standby; see `store/logs/standbys.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Sequence
 
 from msgspec.structs import replace
 
@@ -29,28 +33,42 @@ class Replication:
 
     @property
     def _is_needed(self) -> bool:
-        return (self._route.moves_rows or self._route.flow.is_saga) and not self._pipeline.layouts.standing.alone
+        has_firm_writes = self._route.moves_rows or self._route.flow.is_saga
+        return self.holds_all or (has_firm_writes and not self._pipeline.layouts.standing.alone)
+
+    @property
+    def holds_all(self) -> bool:
+        """Whether all writes of the flow have to `wait`.  A partition's share a transaction with other workers'."""
+        config = self._pipeline.config
+        if self._pipeline.layouts.standing.alone or config.partition is not None:
+            return False
+        system = config.systems[self._route.flow.system]
+        return system.quorum and len(system.nodes) != 1
 
     @property
     def holds_creations(self) -> bool:
         """Whether the flow's creations have to `wait`."""
-        return self._route.two_way and self._is_needed
+        return self.holds_all or (self._route.two_way and self._is_needed)
 
-    def holds_any(self, items: Iterable[Item]) -> bool:
+    def holds_any(self, items: Sequence[Item]) -> bool:
+        return bool(items) and (self.holds_all or self.holds_firmly(items))
+
+    def holds_firmly(self, items: Sequence[Item]) -> bool:
         if self._route.flow.is_saga:
-            return self._is_needed and any(items)
-        return self.holds_creations and any(item.intent is not None and item.intent.creates for item in items)
+            return self._is_needed and bool(items)
+        creations = (item.intent is not None and item.intent.creates for item in items)
+        return self._route.two_way and self._route.moves_rows and self.holds_creations and any(creations)
 
-    def wait(self) -> Generator[float, None, None]:
+    def wait(self, *, is_firm: bool = True) -> Generator[float, None, None]:
         """Yields rests until a standby has all that the hub has stored.  Raises Unavailable if the worker stops."""
         if not self._is_needed:
             return
-        store, worker = self._pipeline.state, self._worker
+        store, worker, token = self._pipeline.state, self._worker, self._pipeline.state.bucket.token()
         system = self._pipeline.config.systems[self._route.flow.system]
         if self._route.flow.is_saga:  # any hub may be the next to merge
             system = replace(system, nodes=[])
         try:
-            for rest in await_standby(store, system, store.bucket.token(), lambda: worker.stopping):
+            for rest in await_standby(store, system, token, lambda: worker.stopping, may_go_alone=not is_firm):
                 worker.waits.note(conditions.STANDBY.about(system.name))
                 yield rest
         finally:

@@ -1,7 +1,9 @@
-"""Has another hub confirm that it has stored what this one is about to acknowledge.
+"""Has another node confirm that it has stored what this hub is about to acknowledge or to write.
 
 A queue or the sender of a webhook forgets an event once it is acknowledged.  If only this node had it then, a failover
-would leave it behind.  Databases need none of this, since their logs are kept; see `connectors/acknowledgements.py`.
+would leave it behind.  A database's log needs none of this, since it is kept; see `connectors/acknowledgements.py`.
+
+A standby is asked first.  A *witness*, which is a node without a hub, will do too, since a successor gets its rows.
 """
 
 from __future__ import annotations
@@ -12,51 +14,54 @@ from crdtsync import errors
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.spec import System
 from crdtsync.hub.store.logs import heartbeats
-from crdtsync.hub.store.state import State, digest
+from crdtsync.hub.store.state import State
 
+CALL = "~confirm"  # every node answers it; see node/confirming.py
 CALL_SECONDS = 1.0
 LOOK_SECONDS = 0.02
 
 
-def _call_name(store: State) -> str:
-    return f"hub/{digest(store.name)}/confirm"
+def await_standby(
+    store: State, system: System, token: str, gives_up: Callable[[], bool], *, may_go_alone: bool = False
+) -> Iterator[float]:
+    """Yields rests until another node has a token's writes on disk, or no other hub could take the system over.
 
-
-def offer_confirmations(store: State) -> Callable[[], None]:
-    """Answer the other hubs until the result is called."""
-
-    def confirm(_caller: str, token: bytes) -> bytes:
-        try:
-            store.node.wait_for(token.decode(), LOOK_SECONDS)
-        except errors.WaitTimeout:
-            return b""  # so the caller asks again
-        store.node.sync()
-        return token
-
-    return store.node.answer(_call_name(store), confirm).close
-
-
-def await_standby(store: State, system: System, token: str, gives_up: Callable[[], bool]) -> Iterator[float]:
-    """Yields rests until a hub that could take the system over has a token's writes on disk, or there is no such hub.
-
-    Raises Unavailable if it gives up.
+    A silent hub counts until it is evicted.  With `may_go_alone` or without a quorum, it counts only for as long as it
+    may be taking over.  Raises Unavailable if it gives up.
     """
     since = store.clock.time()
-    while not _is_replicated(store, system, token, since):
+    while not _is_replicated(store, system, token, since, awaits_silent=system.quorum and not may_go_alone):
         if gives_up():
-            raise Unavailable("No other hub has confirmed that it has the events.")
+            raise Unavailable(
+                "No other node has confirmed that it has the hub's last changes. Start the node that `crdtsync hub "
+                "status` shows as silent, or let this one work alone with `crdtsync evict`."
+            )
         yield LOOK_SECONDS
 
 
-def _is_replicated(store: State, system: System, token: str, since: float) -> bool:
-    seen, is_awaited = heartbeats.seen_by_standbys(store, system), False
+def _is_replicated(store: State, system: System, token: str, since: float, *, awaits_silent: bool) -> bool:
+    seen = heartbeats.seen_by_standbys(store, system)
     for node in sorted(seen, key=seen.__getitem__, reverse=True):
-        try:
-            if store.node.call(node, _call_name(store), token.encode(), timeout=CALL_SECONDS):
-                return True
-            is_awaited = True
-        except errors.CrdtsyncError as error:  # one that offers nothing has stopped
-            if seen[node] > since:  # it cannot be called, as behind a firewall, but has a later heartbeat of this node
-                return True
-            is_awaited |= not isinstance(error, errors.NotOffered)
-    return not is_awaited
+        answer = _confirmation(store, node, token)
+        # One that cannot be called, as behind a firewall, may have a later heartbeat of this node.
+        if answer or (answer is None and seen[node] > since):
+            return True
+    running = {node: beat for node, beat in heartbeats.standbys(store, system).items() if not beat["stopped"]}
+    members = store.node.members() if running else {}
+    awaited = (
+        node in seen or (awaits_silent and system.name in beat["systems"] and not beat.get("rests"))
+        for node, beat in running.items()
+        if members.get(node, {}).get("state") == "member"
+    )
+    if not any(awaited):
+        return True
+    holders = set(store.node.holders(store.name)).intersection(system.nodes or members)
+    return any(_confirmation(store, node, token) for node in sorted(holders - {store.node.name, *running}))
+
+
+def _confirmation(store: State, node: str, token: str) -> bool | None:
+    """Return None if the node cannot be called."""
+    try:
+        return bool(store.node.call(node, CALL, token.encode(), timeout=CALL_SECONDS))
+    except errors.CrdtsyncError:
+        return None
