@@ -4,6 +4,8 @@ import pytest
 
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.stages.inbound import intake
+from crdtsync.hub.stages.outbound.ordered import window
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until
@@ -99,6 +101,25 @@ def test_the_deletion_waits_for_children_that_cannot_follow_their_parents_value(
     source.run("UPDATE box SET code = 'A' WHERE id = 1")
     expected = rows_of(source, setup)
     until(lambda: rows_of(target, setup) == expected, 30)
+
+
+@pytest.mark.usefixtures("in_order")
+def test_a_transaction_that_is_split_before_the_next_owner_takes_no_children(database, connect, monkeypatch):
+    """A verification would bring the rows back, but not the target's own column."""
+    monkeypatch.setattr(window, "RECORDS_MAX", 1)
+    for name in ("EVENTS_AT_ONCE", "EXPRESS_EVENTS_AT_ONCE"):
+        monkeypatch.setattr(intake, name, 4)  # all but the shelf's new code
+    setup = [each.format(on_update="CASCADE", on_delete="CASCADE") for each in (*SETUP[:2], SETUP[4])]
+    source, target = database("sqlite", "main"), database("sqlite")
+    source.run(*setup, *SETUP[6:8], SETUP[10])
+    connect(source, target, options=WAYS["one way"])
+    become_equal(source, target)
+    target.run("ALTER TABLE tool ADD COLUMN own text", "UPDATE tool SET own = 'kept'")
+    clock.sleep(2)
+    source.run(move_children("A", "B")[0], *MERGE[-2:])
+    until(lambda: target.run("SELECT id FROM shelf WHERE code = 'A'") == [(2,)], 60)
+    assert target.run("SELECT * FROM box") == [(1, "A"), (2, "A")]
+    assert target.run("SELECT * FROM tool") == [(1, 1, "kept"), (2, 2, "kept")]
 
 
 @pytest.mark.usefixtures("in_order")

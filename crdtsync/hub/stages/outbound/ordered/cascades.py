@@ -113,6 +113,8 @@ class Cascades:
             reached = f"rows that wait for the verification of {unverified}"
         elif uncopied := [each for each in self._reached(flow) if each.route.two_way and not each.first_copy.is_done]:
             reached = f"rows that wait for the first copy of {uncopied[0].flow.name}"
+        elif self._may_lack_next_owner(parts[flow]):
+            reached = "rows that may belong to the next owner of its unique value, if a later change brings one"
         elif parts[flow].due.last_closed != self._pipeline.state.rows.get(state.LAST_CLOSED):
             reached = "rows whose conflicts may have been answered just now"  # they are neither open nor in this turn
         else:  # a write that is repeated sends the record as it is now, without the other changes since the turn began
@@ -121,6 +123,13 @@ class Cascades:
                 each for each in deletions if parent.route.two_way and each.version / 1e6 > parts[flow].due.began
             ]
         return self.reaching_rows(flow, deletions, reached)
+
+    def _may_lack_next_owner(self, part: Part) -> bool:
+        """A window can end inside a transaction, after the children's changes and before their new parent's."""
+        flow, share = part.delivery.flow, part.due.share
+        if share is None or not self._tables[flow.name].cascades_by_value:
+            return False
+        return bool(share.unread or self._pipeline.boundaries.open_spans([flow.entity]))
 
     def reaching_rows(self, flow: str, deletions: list[Write], reached: str) -> dict[str, Result]:
         """Refuse the deletions whose cascades would reach any row.  In `reached`, {} stands for those rows' tables."""

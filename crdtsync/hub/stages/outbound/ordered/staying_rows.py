@@ -271,6 +271,7 @@ def _look_up(delivery: Delivery, keys: Mapping[str, Data]) -> dict[str, Data]:
 def _refusal(row: _Row) -> Result:
     reason = (
         f"Through a foreign key, the deletion would change {row.child.flow.entity}:{row.record}, which has yet to get "
-        "its new parent. Correct the dead letter or conflict of that record or its parent, or change the row there."
+        "its new parent. Correct the dead letter or conflict of that record or its parent. If this letter stays, give "
+        "the record a third parent in its source until the letter has gone."
     )
     return Result("rejected", reason, curable=True)
