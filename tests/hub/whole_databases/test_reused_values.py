@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.connectors.sql.connector import SqlConnector
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.stages.inbound import intake
@@ -10,6 +11,7 @@ from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until
 from tests.hub.whole_databases.copying import WAYS, become_equal
+from tests.hub.whole_databases.databases import status_of
 from tests.hub.whole_databases.test_moving_parents import play, rows_of
 
 __all__ = ["play"]
@@ -152,3 +154,49 @@ def test_a_repair_is_reviewed_and_then_spares_the_children(database, connect, mo
 @pytest.mark.parametrize("story", ["their new parent takes its value", "a new row takes its value"])
 def test_a_server_keeps_the_children_of_the_values_next_owner(play, story, kind, way):
     play(STORIES[story], WAYS[way], {"on_update": "CASCADE", "on_delete": "CASCADE"}, SETUP, kind)
+
+
+SHELF_AND_BOXES = (*SETUP[:2], *SETUP[6:8])
+KEYLESS = ("CREATE TABLE shelf (code varchar(9) UNIQUE, name varchar(9))", SETUP[1])
+KEYLESS += ("INSERT INTO shelf VALUES ('A', 'first'), ('B', 'second'), ('C', 'third')", SETUP[7])
+BY_KEY = ("CREATE TABLE shelf (code varchar(9) PRIMARY KEY, name varchar(9))", *KEYLESS[1:])
+TO_C, BACK = move_children("A", "C")[0], move_children("C", "A")[0]
+EMPTY_B = "DELETE FROM box WHERE code = 'B'"
+TAKE_OVER = [EMPTY_B, TO_C, DELETE, "UPDATE shelf SET code = 'A' WHERE code = 'B'", BACK]
+HAND_OVER = ["UPDATE shelf SET code = 'Z' WHERE code = 'A'", NEW_SHELF, move_children("Z", "A")[0]]
+WITHOUT_AN_ORDER = {
+    "a key without ON UPDATE CASCADE": (BY_KEY, "NO ACTION", TAKE_OVER, "one way"),
+    "a two-way key without ON UPDATE CASCADE": (BY_KEY, "NO ACTION", TAKE_OVER, "two ways"),
+    "a value without ON UPDATE CASCADE": (SHELF_AND_BOXES, "NO ACTION", TAKE_OVER, "one way"),
+    "a parent without a key": (KEYLESS, "NO ACTION", TAKE_OVER, "one way"),
+    "a new parent takes the children": (SHELF_AND_BOXES, "CASCADE", HAND_OVER, "two ways"),
+}
+
+
+@pytest.mark.parametrize("remedy", ["privilege", "third parent"])
+@pytest.mark.parametrize("case", WITHOUT_AN_ORDER)
+def test_changes_that_no_order_gets_through_are_held_with_advice_that_works(
+    database, connect, hub, monkeypatch, case, remedy
+):
+    tables, on_update, story, way = WITHOUT_AN_ORDER[case]
+    setup = [each.format(on_update=on_update, on_delete="CASCADE") for each in tables]
+    source, target = database("sqlite", "main"), database("sqlite")
+    source.run(*setup)
+    running = connect(source, target, options=WAYS[way])
+    become_equal(source, target)
+    running.stop()
+    source.run(*story)
+    with monkeypatch.context() as patch:
+        patch.setattr(SqlConnector, "mirror_obstacle", lambda *_: "Grant the privilege.")
+        running = hub(running.pipeline.config)
+        until(lambda: rows(running, state.DEAD_LETTERS), 30)
+        clock.sleep(10)
+        reasons = " ".join(each["reason"] for each in rows(running, state.DEAD_LETTERS))
+        assert "Grant the privilege." in reasons and "dead letter" in str(status_of(running)["warnings"])
+        assert target.run("SELECT * FROM box WHERE id = 1") == [(1, "A")]
+        if remedy == "third parent":
+            source.run(TO_C)
+            until(lambda: not rows(running, state.DEAD_LETTERS), 90)
+            source.run(BACK)
+    expected = rows_of(source, setup)
+    until(lambda: rows_of(target, setup) == expected and not rows(running, state.DEAD_LETTERS), 90)
