@@ -24,6 +24,7 @@ points = "sum"
 [systems.erp]
 {settings}
 nodes = ["node0", "node1", "node2"]
+quorum = false  # or the node that is cut off would not write
 [[flows]]
 system = "erp"
 entity = "product"
