@@ -36,7 +36,7 @@ def await_standby(
                 "No other node has confirmed that it has the hub's last changes. Start the node that `crdtsync hub "
                 "status` shows as silent, or let this one work alone with `crdtsync evict`."
             )
-        yield LOOK_SECONDS
+        yield min(max((store.clock.time() - since) / 20, LOOK_SECONDS), CALL_SECONDS)  # each failed call is logged
 
 
 def _is_replicated(store: State, system: System, token: str, since: float, *, awaits_silent: bool) -> bool:
