@@ -2,9 +2,10 @@
 
 import pytest
 
-from crdtsync.hub.operations import undo
+from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.selection import Selection
+from crdtsync.hub.recovery.held_rows import QUESTION
 from tests.hub.losses.site import ITEMS, execute, flow, rows
 
 THREE_NODES = 'nodes = ["a", "b", "c"]'
@@ -76,6 +77,10 @@ def test_an_undo_brings_back_a_kept_row_whose_deletion_two_nodes_have_read(site,
     site.start(flow("erp", extra=fields) + flow("branch", extra=fields), systems=THREE_NODES, nodes="abc")
     site.cluster.partition("a")
     hold(site)
+    if deleter == "b":  # it has no position in the logs, so it cannot know whether the branch has deleted the row
+        store = site.hubs["b"].pipeline.state
+        site.until(lambda: store.rows.get(QUESTION))
+        actions.resolve(store, store.rows.get(QUESTION), side="erp", by="test", reason="Checked.")
     site.until(lambda: rows(branch))
     execute(branch, "UPDATE items SET note = 'Fragile'")
     site.wait(0.5)
