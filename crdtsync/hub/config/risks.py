@@ -1,10 +1,12 @@
-"""Settings that lose or double data.  They are refused, except a sum outside a shop, of which the hub warns."""
+"""Settings that lose, double or leak data.  They are refused, except a sum outside a shop, of which the hub warns."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow, HubConfig
 
 
@@ -20,6 +22,19 @@ def mistakes(config: HubConfig, flow: Flow) -> Iterator[tuple[str, str]]:
     for key, message in _of_reader(config, flow):
         if key != "map" or connector_class(config.systems[flow.system].type).is_shop:
             yield key, message
+    for name in _personal_parts_of_key(flow):
+        reason = f"`{name}` is personal data, but a key is never encrypted, and stays after `hub forget`."
+        yield "key", f"{reason} Choose another `key`, such as an id, or remove pii = true from the field."
+
+
+def _personal_parts_of_key(flow: Flow) -> Iterator[str]:
+    if not flow.inbound or flow.movements or flow.is_keyless:
+        return
+    with suppress(ValueError):  # `checks.py` reports an expression that is not valid
+        key = set(map(expressions.plain_path, flow.key_paths)) - {None}
+        for name in (name for name, field in flow.fields.items() if field.pii and name in (flow.map or flow.fields)):
+            if (expressions.plain_path(flow.map[name]) if flow.map else (name,)) in key:
+                yield name
 
 
 def _fields(flow: Flow, policy: str, without: list[str]) -> set[str]:

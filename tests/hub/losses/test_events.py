@@ -137,3 +137,20 @@ def test_a_dry_run_does_not_stop_live_flows(site):
     execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 0)")
     site.wait(5)
     assert site.record("1"), site.status()
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_refused"),
+    [
+        ('key = "email"', True),
+        ('key = ["shop", "mail"]\nmap = { email = "mail" }', True),
+        ('key = "email"\nmap = { email = "contact.email" }', False),
+        ('key = "id"', False),
+    ],
+)
+def test_the_check_refuses_a_key_that_is_personal_data(tmp_path, keys, is_refused):
+    file, entity = tmp_path / "hub.toml", "[entities.items]\nfields.email = { pii = true }"
+    system = f'[systems.erp]\ntype = "{Database.TYPE}"'
+    file.write_text(f'hub.pii_key = "{"A" * 43}="\n{entity}\n{system}{flow("erp", "in", keys)}')
+    errors = [each["message"] for each in check(file, connect=False) if each["level"] == "error"]
+    assert ["stays after `hub forget`" in each for each in errors] == [True] * is_refused
