@@ -61,14 +61,16 @@ def watch_clashes(config: HubConfig, written: Mapping[str, Row]) -> None:
     for flow in config.flows:
         flow.merges_equal_keys = written.get(flow.entity, {}).get("key_clash") == "merge"
     invited = config.sites.names if config.sites else []  # before one joins, a person confirms the rows that it loses
-    readers = (flow for flow in config.flows if flow.inbound and not (flow.movements or flow.is_keyless))
+    readers = (flow for flow in config.flows if flow.inbound and not flow.movements)
     exact = (flow for flow in readers if connector_class(config.systems[flow.system].type).marks_own_writes)
     for name, flows in grouped(exact, lambda flow: flow.entity).items():
         entity, keys = config.entities[name], written.get(name, {})
         if len({flow.link for flow in flows}) > 1 and entity.ids != "local":
-            entity.key_clash = entity.key_clash if "key_clash" in keys else "conflict"
+            key_clash = keys.get("key_clash", "conflict")
+            if not any(flow.is_keyless for flow in flows):  # their rows under one key differ only in how many they are
+                entity.key_clash = key_clash
             own = {flow.link for flow in flows if flow.system not in invited}
-            if entity.key_clash == "conflict" and "ask_above" not in keys and len(own) > 1:
+            if key_clash == "conflict" and "ask_above" not in keys and len(own) > 1:
                 entity.ask_above = 0
 
 

@@ -228,6 +228,23 @@ def test_rows_that_both_sides_have_are_not_doubled(databases, connect, first, se
     assert is_in_step(running)
 
 
+@pytest.mark.parametrize(("side", "copies"), [(0, 2), (1, 3)], ids=["the source", "the other"])
+@cases("postgres postgres two ways", quick=["sqlite sqlite two ways"])
+def test_a_person_chooses_between_two_numbers_of_copies(databases, connect, first, second, options, side, copies):  # noqa: F811
+    for database, rows in zip(databases, ("(1), (1), (2)", "(1), (1), (1), (2)"), strict=True):
+        database.run("CREATE TABLE log (level int)", f"INSERT INTO log VALUES {rows}")
+    running = connect(*databases, options=options)
+    (question,) = questions(running)
+    clock.sleep(2)
+    assert "how often" in question["reason"]
+    assert [each.run(LEVELS) for each in databases] == [[(1, 2), (2, 1)], [(1, 3), (2, 1)]]
+    system = list(running.config.systems)[side]
+    actions.resolve(running.pipeline.state, question["id"], by="test", reason="counted", side=system, wait=0)
+    for database in databases:
+        has(database, LEVELS, [(1, copies), (2, 1)])
+    assert is_in_step(running)
+
+
 @cases("postgres postgres two ways", quick=["sqlite sqlite two ways"])
 def test_the_application_can_still_migrate_the_table(databases, connect, first, second, options):  # noqa: F811
     source, target = databases

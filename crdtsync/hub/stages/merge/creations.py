@@ -77,6 +77,10 @@ REASON_AT_START = (
     "Two databases had different rows under this key before the hub started. If it is one row that was edited, choose "
     "the side that is right. To keep both, give one of them another id, and check the rows that refer to it."
 )
+REASON_FOR_COPIES = (
+    "The table has no key, and before the hub started, two databases differed in how often they had this row, or in "
+    "its spelling. Choose the side that is right."
+)
 
 
 class Creator(NamedTuple):
@@ -288,7 +292,9 @@ class Creations:
         reason = REASON if _is_generated(work, rows) else REASON_FOR_CHOSEN_KEY
         if parent := self._disputed_parent(work, record, rows):
             reason = REASON_FOR_CHILD.format(parent)
-        self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, REASON_AT_START if _are_old(rows) else reason)
+        if _are_old(rows):
+            reason = REASON_FOR_COPIES if rows[0].route.flow.is_keyless else REASON_AT_START
+        self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, reason)
         record.merged.conflicts[WHOLE_RECORD].since = rows[-1].edit.time
 
 
