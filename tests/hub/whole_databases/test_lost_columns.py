@@ -191,14 +191,45 @@ def test_a_copy_without_a_key_is_held_for_a_column_that_has_returned_to_the_sour
     assert is_held(site)
 
 
-@pytest.mark.parametrize("order", [1, -1], ids=["the source first", "the copy first"])
-def test_a_column_that_both_drop_from_a_table_without_a_key_needs_no_person(site, hub, order):
-    early, late = start(site, hub, KEYLESS, both_migrate=True)[::order]
-    early.run(DROP)
+def test_a_copy_without_a_key_that_migrates_by_itself_takes_no_values_from_the_source(site, hub):
+    source, target = start(site, hub, KEYLESS, both_migrate=True)
+    target.run(DROP)
+    clock.sleep(90)
+    assert source.run(ROWS) == FIRST_ROWS
+    assert is_held(site)
+
+
+def test_a_column_that_the_source_drops_first_from_a_table_without_a_key_needs_no_person(site, hub):
+    source, target = start(site, hub, KEYLESS, both_migrate=True)
+    source.run(DROP)
     clock.sleep(20)
-    early.run("DELETE FROM item WHERE id = 1")
-    late.run("UPDATE item SET name = 'x' WHERE id = 2")
-    for each in early, late:
+    source.run("DELETE FROM item WHERE id = 1")
+    target.run("UPDATE item SET name = 'x' WHERE id = 2")
+    for each in source, target:
         has(each, "SELECT id, name FROM item", [(2, "x")])
-    late.run(DROP)
+    target.run(DROP)
     both_keep(site, [(2, "x")])
+
+
+def test_the_hold_of_a_copy_without_a_key_ends_when_the_source_drops_the_column_too(site, hub):
+    source, target = start(site, hub, KEYLESS, both_migrate=True)
+    target.run(DROP)
+    clock.sleep(20)
+    source.run("UPDATE item SET name = 'x' WHERE id = 2", "DELETE FROM item WHERE id = 1")
+    target.run("INSERT INTO item VALUES (3, 'c')")
+    clock.sleep(20)
+    source.run(DROP)
+    both_keep(site, [(2, "x"), (3, "c")])
+
+
+def test_a_deletion_in_a_held_copy_without_a_key_is_reported(site, hub):
+    source, target = start(site, hub, KEYLESS, both_migrate=True)
+    target.run(DROP, "DELETE FROM item WHERE id = 1")
+    clock.sleep(20)
+    source.run(DROP)
+    clock.sleep(20)
+    (letter,) = views.dead_letters(store := site.running.pipeline.state)
+    assert "Their old versions come back" in letter["reason"]
+    target.run("DELETE FROM item WHERE id = 1")
+    letters.drop(store, [letter["id"]])
+    both_keep(site, [(2, "b")])

@@ -2,14 +2,15 @@
 
 Its rows are known by their values, so they would replace the model's rows, which would lose that column's values.
 
-A table that the hub has not created may just be the first to get a migration, and a hold would double the rows that are
-updated until the model gets it too.  So it is held only if its `map` names the column, which stops the flow anyway.
+A table that the hub has not created may just be the first to get a migration.  Its hold then ends when the model gets
+it too.  The rows that it has deleted meanwhile return, since the model still has them, so a person is told of those.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.migrations.changes import Change, Kind
@@ -17,7 +18,8 @@ from crdtsync.hub.rules.migrations.holds import Hold, load_holds
 from crdtsync.hub.rules.migrations.models import TableModel, load_model
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.logs import dead_letters
+from crdtsync.hub.store.state import DEAD_LETTERS, State
 from crdtsync.hub.tasks.lifecycle import conditions
 
 
@@ -34,8 +36,6 @@ class KeylessCopies:
     def hold_after(self, earlier: Hold | None, flow: Flow, changes: Sequence[Change], now: TableModel) -> Hold | None:
         """Return the hold of a table that the flow reads.  A column that is added again is empty, and so ends none."""
         if not flow.is_keyless or (reader := self._config.model_of(flow)) is None:
-            return None
-        if not (flow.map or is_created_by_hub(self._store, flow)):
             return None
         if (model := load_model(self._store, reader.system, reader.resource)) is None:
             return None
@@ -58,6 +58,18 @@ class KeylessCopies:
             return False
         own = load_model(self._store, flow.system, hold.table)
         return own is not None and self.hold_after(hold, flow, (), own) is None
+
+    def report_unread(self, hold: Hold, flow: Flow, events: Sequence[Event]) -> None:
+        """Call it with the events that a hold drops.  A table that the hub has created is saved and copied again."""
+        if hold.condition != conditions.LOST_COLUMN.name or is_created_by_hub(self._store, flow):
+            return
+        if any(each.resource == flow.resource and not each.own and each.type != "insert" for each in events):
+            reason = (
+                f"{flow.system} has deleted or updated rows of {flow.resource} while the hub could not read that "
+                "table. Their old versions come back once it can. Delete those then, and drop this report."
+            )
+            letter = dead_letters.report(self._store.clock.time(), flow, "", reason)
+            self._store.rows.put(DEAD_LETTERS + letter["id"], letter)
 
     def _is_following(self, flow: Flow) -> bool:
         """Return whether the hub is repeating a migration in the copy.  That lasts until the stream has seen a drop."""
