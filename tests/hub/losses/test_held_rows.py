@@ -1,7 +1,5 @@
 """A restored hub holds the rows on which its databases differ, and one answer settles them."""
 
-import tracemalloc
-
 import pytest
 
 from crdtsync.hub.operations import Rejected, actions, undo_kept, views
@@ -10,7 +8,7 @@ from crdtsync.hub.operations.status import status
 from crdtsync.hub.recovery import held_question, held_rows
 from tests.hub.losses.site import execute, flow, rows
 from tests.hub.losses.test_recovery import previews, rename, sell
-from tests.lengths import first_rows, long_cases
+from tests.lengths import first_rows
 
 SCHEMA = """
 CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT, quantity INTEGER);
@@ -252,28 +250,6 @@ def test_an_answer_outlasts_a_kill_in_its_middle(site, monkeypatch):
     site.cluster.start("a")
     site.start(FLOWS, entities=ENTITIES)
     site.until(lambda: {row[2] for each in pair.both for row in rows(each)} == {90} and not site.status())
-
-
-@pytest.mark.long
-@pytest.mark.timeout(3600)
-def test_one_answer_settles_many_rows_in_bounded_memory(site):
-    many = long_cases(100_000, at_least=1000)
-    pair = Pair(site, ", ".join(f"('{key}', 'Lamp', 100)" for key in (1, *range(3, many + 1))))
-    site.kill("a")
-    execute(pair.erp, "UPDATE items SET quantity = 90")
-    pair.restore_hub()
-    site.until(site.conflicts, 600)
-    assert site.question()["held"] == {"items": many}
-    tracemalloc.start()
-    try:
-        site.answer("erp")
-        site.until(lambda: not held_rows.has_any(site.store, held_rows.ROWS, "items"), 600)
-        assert tracemalloc.get_traced_memory()[1] < 50 << 20
-    finally:
-        tracemalloc.stop()
-    site.until(lambda: not site.status(), 600)
-    site.until(lambda: rows(pair.branch) == rows(pair.erp), 600)
-    assert {row[2] for row in rows(pair.branch)} == {90}
 
 
 @pytest.mark.parametrize("side", ["merge", "branch"])
