@@ -5,9 +5,10 @@ import pytest
 from crdtsync.hub.operations import actions, history, undo, views
 from crdtsync.hub.operations.selection import Selection
 from tests.hub.helpers import until
-from tests.hub.losses.site import rows
+from tests.hub.losses.site import flow, rows
 from tests.hub.ordering import support
 
+SYSTEMS = "erp", "copy"
 CASCADE = "ON DELETE CASCADE"
 TABLES = {
     "customers": "id integer PRIMARY KEY, name text",
@@ -67,6 +68,28 @@ def test_the_order_stays_if_the_deletion_is_undone(pair):
     pair.until(lambda: (3, 1) in rows(pair.erp, "orders"))
     pair.agree()
     assert rows(pair.erp, "customers") == [(1, "Ada"), (2, "Bob")]
+
+
+@pytest.mark.parametrize("stalled", ["stream/copy", "stream/erp"])
+def test_an_order_stays_that_its_branch_only_uploads(pair, stalled):
+    schema = ";".join(f"CREATE TABLE {name} ({columns})" for name, columns in TABLES.items())
+    office, branch = pair.erp, pair.copy = pair.database("erp", schema), pair.database("copy", schema)
+    office.allows_mirror = False
+    pair.run("INSERT INTO customers VALUES (1, 'Ada'), (2, 'Bob')")
+    directions = {"customers": ("in", "out"), "orders": ("out", "in")}
+    flows = (flow(name, each[at], table=table) for table, each in directions.items() for at, name in enumerate(SYSTEMS))
+    pair.start("".join(flows), entities="[entities.customers]\n[entities.orders]\n")
+    pair.run("INSERT INTO orders VALUES (1, 1), (2, 2)", branch)
+    pair.wait(2)
+    pair.stall(stalled)
+    pair.run("DELETE FROM customers")
+    pair.run(NEW_ORDER, branch)
+    pair.wait(2)
+    pair.stall()
+    pair.wait(5)
+    assert rows(branch, "customers") == [(1, "Ada")] and rows(branch, "orders") == [(1, 1), (3, 1)]
+    pair.run("DELETE FROM orders WHERE id = 3", branch)
+    pair.until(lambda: not (rows(branch, "customers") or rows(branch, "orders") or pair.letters()))
 
 
 def test_a_deletion_goes_through_if_its_database_has_seen_all_rows(pair):

@@ -1,10 +1,14 @@
-"""Refuses a deletion whose cascade would delete a row that the deleting database has not deleted.
+"""Refuses a deletion whose cascade would delete a row that the deleting database has not seen.
 
-A database reports the rows that its own cascade has taken.  So a row that is left below the parent here is one that it
-has not seen, such as an order that was entered meanwhile.  The foreign key would delete that row, and the hub would
+Such a row is, for example, an order that was entered meanwhile.  The foreign key would delete it, and the hub would
 carry the loss everywhere.  The deletion becomes a dead letter instead, as it would with `ON DELETE RESTRICT`.
 
-That says nothing about a table whose deletions the deleting database does not report.  There the foreign key decides.
+| the deleting database's table of such rows is | a row is unseen if                                             |
+|-----------------------------------------------|----------------------------------------------------------------|
+| two-way                                       | it is left, since that database's own cascade has taken others |
+| only written                                  | the hub had not delivered it there when it read the deletion   |
+
+In any other case that database never sees these rows, and the foreign key decides.
 """
 
 from __future__ import annotations
@@ -16,7 +20,8 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Result, Write
 from crdtsync.hub.kit.whole_rows import CascadedRows
 from crdtsync.hub.mapping.pages import Invalid
-from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.places import Places, may_have_row
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 
@@ -30,46 +35,60 @@ def refusals(
     pipeline: Pipeline, route: Route, connector: Connector, deletions: Sequence[Write]
 ) -> Iterator[tuple[str, Result]]:
     """Yield the key and the result of each of a flow's deletions that has to wait.  Raises Unavailable."""
-    if not (deletions and route.two_way and connector.can("cascaded_rows")):
+    if not (deletions and connector.can("cascaded_rows")):
         return
-    system, readers = route.flow.system, [each for each in pipeline.routes.values() if _reports_deletions(each)]
-    children = {each.flow.resource: each for each in readers if each.flow.system == system}
-    reported = {(each.flow.system, each.flow.entity) for each in readers}
-    deleters, found = _deleters(pipeline, route, deletions), dict[str, str]()
+    system, routes = route.flow.system, pipeline.routes.values()
+    readers = {each.flow.resource: each for each in routes if each.flow.system == system and _reports_deletions(each)}
+    if not readers:
+        return
+    writers = {(each.flow.system, each.flow.entity): each for each in routes if _gets_rows(each)}
+    parents, found = _with_deleters(pipeline, route, deletions), dict[str, str]()
     with suppress(NotImplementedError):
         for page in connector.cascaded_rows(route.flow, deletions):
-            child, deleter = children.get(page.resource), deleters[page.key]
-            if child is None or page.key in found or (deleter, child.flow.entity) not in reported:
+            (parent, deleter), reader = parents[page.key], readers.get(page.resource)
+            writer = reader and writers.get((deleter, reader.flow.entity))
+            if reader is None or writer is None or page.key in found:
                 continue
-            if name := _name_if_alive(Work(pipeline.state), child, page):
+            if name := _name_if_unseen(Work(pipeline.state), page, reader, writer, parent):
                 found[page.key] = REASON.format(child=name, system=system)
     yield from ((key, Result("rejected", reason, curable=True)) for key, reason in found.items())
 
 
 def _reports_deletions(route: Route) -> bool:
-    return route.flow.inbound and route.two_way and route.exact and route.flow.reads_deletes
+    return route.flow.inbound and route.exact and route.flow.reads_deletes and not route.flow.movements
 
 
-def _deleters(pipeline: Pipeline, route: Route, deletions: Sequence[Write]) -> dict[str, str]:
-    """Return by key the system that has deleted each record, or the store's name if none has."""
-    work, entity, systems = Work(pipeline.state), route.flow.entity, {}
+def _gets_rows(route: Route) -> bool:
+    """Return whether a database gets other systems' rows, and the hub can tell which of them it has had."""
+    if not (route.flow.outbound and route.is_database and route.flow.deliver == "state") or route.flow.dry_run:
+        return False
+    return not route.two_way or (route.exact and route.reading.flow.reads_deletes)
+
+
+def _with_deleters(pipeline: Pipeline, route: Route, deletions: Sequence[Write]) -> dict[str, tuple[Record, str]]:
+    """Return by key each record and the system that has deleted it, or the store's name if none has."""
+    work, entity, found = Work(pipeline.state), route.flow.entity, {}
     for record in work.records(entity, [write.key for write in deletions]):
         for prefix in pipeline.layouts[entity].links:
             work.link(record, prefix)
-        systems[record.key] = pipeline.mergers[entity].voided_edits.deletion(record)[1].system
-    return systems
+        found[record.key] = record, pipeline.mergers[entity].voided_edits.deletion(record)[1].system
+    return found
 
 
-def _name_if_alive(work: Work, route: Route, page: CascadedRows) -> str:
-    """Name a row that the cascade reaches, unless its own deletion is due too.  Nobody has deleted an unread row."""
+def _name_if_unseen(work: Work, page: CascadedRows, reader: Route, writer: Route, parent: Record) -> str:
+    """Name a row that the cascade reaches.  `writer` delivers such rows to the database that has deleted `parent`."""
     try:
-        spelled = route.mapper.key(page.records[page.resource])
+        spelled = reader.mapper.key(page.records[page.resource])
     except Invalid:
         spelled = None
     if spelled is None:
-        return f"a row of {page.table}"
-    if (key := Places(work, route).record_key(spelled)) is None:
+        return f"a row of {page.table}" if writer.two_way else ""
+    if (key := Places(work, reader).record_key(spelled)) is None:
         return ""  # it is being removed
-    record = work.record(route.flow.entity, key)
-    is_due = not record.merged.exists and record.merged.version and work.link(record, route.link_prefix).exists
-    return "" if is_due else record.name
+    record = work.record(reader.flow.entity, key)
+    if not (record.merged.version and work.link(record, reader.link_prefix).exists):
+        return record.name  # the hub has yet to read it
+    if not record.merged.exists:
+        return ""  # its own deletion is due too
+    is_unseen = writer.two_way or record.merged.version > parent.merged.version or may_have_row(work, writer, record)
+    return record.name if is_unseen else ""
