@@ -13,6 +13,7 @@ from contextlib import contextmanager
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations import letters, views
+from crdtsync.hub.schema.tables.recopying.progress import EDITS_LEFT_OUT
 from tests.hub.cases import migrations
 from tests.hub.cases.dimensions import BRANCH, MIGRATIONS, OFFICE, REQUIRE_COLUMN
 from tests.hub.cases.tables import BYSTANDER
@@ -169,6 +170,18 @@ class RestoredDatabase(Restore):
 
 class Migration(Incident):
     def clear_reports(self):
+        self._clear_dropped_values()
+        self._clear_unrepeated_edits()
+
+    def _clear_unrepeated_edits(self):
+        """Without a key, a new copy cannot tell which row the branch has edited if the office has changed it too."""
+        setting, store = self._setting, self._run.hubs.store
+        are_concurrent = setting.key == "keyless" and setting.overlaps and setting.moment == "between"
+        for report in views.dead_letters(store, kind="report") if are_concurrent else ():
+            if EDITS_LEFT_OUT in report["reason"]:
+                letters.drop(store, [report["id"]])
+
+    def _clear_dropped_values(self):
         """The branch's new rows have a value for the column that the office drops."""
         run, store = self._run, self._run.hubs.store
         for report in views.dead_letters(store, kind="report") if self._setting.incident == "drop-column" else ():
