@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Result, Write
 from crdtsync.hub.kit.whole_rows import CascadedRows
@@ -61,6 +62,8 @@ def _reports_deletions(route: Route) -> bool:
 def _gets_rows(route: Route) -> bool:
     """Return whether a database gets other systems' rows, and the hub can tell which of them it has had."""
     if not (route.flow.outbound and route.is_database and route.flow.deliver == "state") or route.flow.dry_run:
+        return False
+    if is_beside(route.flow):  # its application still uses the old table, which has no foreign keys meanwhile
         return False
     return not route.two_way or (route.exact and route.reading.flow.reads_deletes)
 
