@@ -257,8 +257,8 @@ def test_a_scan_follows_the_pages_and_resumes(api, connect, style, options):
     first = next(source.scan(source.flows[0], None))
     rest = [event for page in source.scan(source.flows[0], first.position) for event in page.events]
     assert [event.data for event in first.events + rest] == records
-    seen = {(request.path, request.query["all"], request.headers["authorization"]) for request in api.requests}
-    assert seen == {("/api/items", "1", "Bearer api-token")}
+    seen = {(request.path, request.query["all"], request.headers.get("authorization")) for request in api.requests}
+    assert seen == {("/api/items", "1", "Bearer api-token"), ("/api/items", "1", None)}  # to see what is public
 
 
 @pytest.mark.parametrize(

@@ -34,7 +34,10 @@ PASSWORD = 'user = "hub"\npassword = "word"\nlogin = "POST login"'
 
 
 class PublicView:
-    """Without a valid token, the API shows the records that are not `private`, without `cost`.  It takes no writes."""
+    """Without a valid token, the API shows the records that are not `private`, without `cost`, and a null `price`.
+
+    It then takes no writes.
+    """
 
     def __init__(self, rest):
         self._rest, self._numbers, rest.answer, rest.filters = rest, itertools.count(), self._answer, False
@@ -56,6 +59,7 @@ class PublicView:
             for id, record in records.copy().items():
                 if not record.get("private"):
                     public.tables[table][id] = {name: value for name, value in record.items() if name != "cost"}
+                    public.tables[table][id] |= {"price": None} if "price" in record else {}
         return public.serve(request)
 
 
@@ -122,9 +126,78 @@ def test_a_field_that_a_revoked_token_hides_is_read_with_a_new_one(rest, connect
     connector = connect(file(rest, BY_SKU + 'deleted_when = "!cost"', system=PASSWORD))
     assert [event.deleted for event in scan(connector)] == [False, True]
     view.tokens.clear()
-    with pytest.raises(Unavailable, match="lacks a field that `deleted_when` reads"):
+    with pytest.raises(Unavailable, match="may have expired"):
         scan(connector)
     assert [event.deleted for event in scan(connector)] == [False, True]
+
+
+@pytest.mark.parametrize("options", ["", "read = false"])
+@pytest.mark.parametrize("system", FIXED.values(), ids=FIXED)
+def test_a_value_that_a_lapsed_token_is_shown_is_no_edit(rest, connect, system, options):
+    view, connector = PublicView(rest), connect(file(rest, BY_SKU + options, system=system))
+    lamp = rest.add(sku="A", title="Lamp", price=5)
+    assert [event.data["price"] for event in scan(connector)] == [5]
+    tokens, view.tokens = view.tokens, set()
+    reads = [scan, lambda _: list(connector.poll({"items": 0})), lambda _: are_deleted(connector, "1")]
+    for read in reads + [lambda _: send(connector, update(lamp, price=6))] * (not options):
+        with pytest.raises(Unavailable, match="may have expired"):
+            read(connector)
+    view.tokens, rest.items[1]["price"] = tokens, None
+    rest.add(sku="B", price=7)
+    assert [event.data["price"] for event in scan(connector)] == [None, 7]
+
+
+def test_a_private_value_far_down_the_listing_proves_the_login(rest, connect):
+    view, connector = PublicView(rest), connect(file(rest, system=TOKEN))
+    for number in range(130):
+        rest.add(sku=f"S{number}", price=5 if number == 120 else None)
+    assert [len(scan(connector)) for _ in range(2)] == [130, 130]
+    view.tokens.clear()
+    with pytest.raises(Unavailable, match="may have expired"):
+        scan(connector)
+
+
+@pytest.mark.parametrize("login", [lambda _: PASSWORD, oauth], ids=["password", "oauth"])
+def test_values_are_read_again_with_a_new_token(rest, connect, monkeypatch, login):
+    monkeypatch.setattr(api.Api.renew, "__defaults__", (0,))  # so that every token is old
+    view, _, connector = PublicView(rest), rest.add(sku="A", price=5), connect(file(rest, system=login(rest)))
+    scan(connector)
+    for change, price in (view.tokens.clear, 5), (lambda: rest.edit(1, price=None), None):
+        change()
+        with pytest.raises(Unavailable, match="may have expired"):
+            scan(connector)
+        assert [event.data["price"] for _ in range(2) for event in scan(connector)] == [price] * 2
+
+
+def test_an_api_that_hides_nothing_is_read_without_proof(rest, connect):
+    def echo_key(request):
+        rest.items[1] |= {"views": len(rest.requests), "link": f"/items/1?api_key={request.query.get('api_key')}"}
+        return rest.serve(request)
+
+    rest.add(sku="A")
+    rest.filters, rest.answer = False, echo_key
+    connector = connect(file(rest, system=FIXED["query"]))
+    assert [len(scan(connector)) for _ in range(2)] == [1, 1]
+    assert are_deleted(connector, "1", "99") == [False]
+
+
+def test_a_record_that_goes_before_the_comparison_is_not_taken_for_private(rest, connect):
+    def delete_before_the_anonymous_read(request):
+        if not credentials_of(request):
+            rest.items.pop(1, None)
+        return rest.serve(request)
+
+    rest.add(sku="A"), rest.add(sku="B")
+    rest.answer, connector = delete_before_the_anonymous_read, connect(file(rest, system=TOKEN))
+    assert [are_deleted(connector, ref) for ref in "12"] == [[False], [False]]
+
+
+def test_a_listing_that_demands_a_login_costs_no_further_requests(rest, connect):
+    rest.answer = lambda request: rest.serve(request) if credentials_of(request) else (401, {}, {})
+    for number in range(12):
+        rest.add(sku=f"S{number}")
+    scan(connect(file(rest, system=TOKEN)))
+    assert len({str(each.query) for each in rest.requests}) == len(rest.requests) - 1
 
 
 def test_another_resource_proves_the_login_only_while_the_hub_can_read_it(rest, connect):
@@ -246,12 +319,10 @@ def test_a_lapsed_token_deletes_no_row_and_a_working_one_asks_nothing(hub, shop)
     store = ready(hub(text)).pipeline.state
     until(lambda: shop.names() == (["Ann", "Bob", "Cy", "Di"],) * 2, SECONDS)
     tokens, view.tokens = view.tokens, set()
-    verify_until(store, lambda: open_conflicts(store) or len(shop.names()[0]) < 4)
+    verify_until(store, lambda: "may have expired" in str(status(store)["problems"]) or len(shop.names()[0]) < 4)
     assert shop.names()[0] == ["Ann", "Bob", "Cy", "Di"]
-    assert ["may have expired" in str(each) for each in open_conflicts(store)] == [True]
-    assert "conflict" in str(status(store)["problems"] + status(store)["warnings"])
     view.tokens = tokens
-    verify_until(store, lambda: not open_conflicts(store))
+    verify_until(store, lambda: not status(store)["problems"])
     del rest.items[3]
     verify_until(store, lambda: shop.names()[0] == ["Ann", "Bob", "Cy"])
     assert not open_conflicts(store)

@@ -96,7 +96,7 @@ def test_a_stored_token_that_was_overwritten_asks_for_a_login(hub, provider):
     follows(provider, running.node)
     running.stop()
     rows = running.pipeline.state.rows
-    (key,) = [key for key, value in rows.items(state.NOTES) if isinstance(value, str)]
+    (key,) = [key for key, value in rows.items(state.NOTES) if isinstance(value, str) and "://" not in value]
     rows.put(state.NOTES + key, ["access", "refresh", 0, 0, 9])
     running = hub(running.config)
     reports(running, "needs a new login. The stored refresh token is damaged")

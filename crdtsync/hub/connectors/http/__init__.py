@@ -7,7 +7,7 @@
 | `calls`                         | makes requests of the calls that a flow describes                   |
 | `poller`, `paging`, `records`   | read a listing page by page                                         |
 | `shifts`                        | finds the records that move between pages meanwhile                 |
-| `login_proof`                   | proves that the login works, before a record counts as deleted      |
+| `login_proof`                   | proves that the login works, before an answer is believed          |
 | `cursors`                       | remember how far the polls have read, as a time or a counter        |
 | `rest/`                         | reads and writes the single records of a REST resource              |
 | `receiver`, `gate`              | take webhooks                                                       |
@@ -99,7 +99,8 @@ class Http(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdent
 
     @cached_property
     def _login_proof(self) -> LoginProof:
-        return LoginProof(self.client, self.system.name, lambda: map(self._poller, self._listed.values()))
+        name, notes = self.system.name, self.stored_notes
+        return LoginProof(self.client, name, notes, lambda: map(self._poller, self._listed.values()))
 
     def can(self, method: str) -> bool:
         if method == "receive":
@@ -246,7 +247,7 @@ class Http(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdent
     def _poller(self, flow: Flow) -> Poller:
         if flow.name not in self._pollers:
             parent = self._parent(flow) if PLACEHOLDER.search(flow.options.list_call.path) else None
-            parts = self.client, self.settings, flow, self._login_proof.require
+            parts = self.client, self.settings, flow, self._login_proof.require_for_page
             self._pollers[flow.name] = NestedPoller(*parts, parent) if parent else Poller(*parts)
         return self._pollers[flow.name]
 

@@ -133,6 +133,11 @@ class Api:
         return self._login.tokens().issued_at > began - JUST_NOW
 
     @property
+    def has_young_token(self) -> bool:
+        """Whether the last request had one that the hub has only just got."""
+        return self._sent is not None and self._connector.clock.time() - self._sent.issued_at < FRESH_SECONDS
+
+    @property
     def logs_in(self) -> bool:
         """Whether the hub gets its tokens itself."""
         return self._login is not None
@@ -160,6 +165,10 @@ class Api:
         parts = urlsplit(url)
         kept = [pair for pair in parts.query.split("&") if unquote_plus(pair.partition("=")[0]) not in keys]
         return parts._replace(query="&".join(kept)).geturl()
+
+    def has_key_in(self, text: bytes) -> bool:
+        """Whether it may have a link with one of the `query_keys`."""
+        return any(f"{quote_plus(name)}=".encode() in text for name in self._settings.query_keys)
 
     def close(self) -> None:
         self._client.close()

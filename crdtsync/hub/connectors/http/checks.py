@@ -22,7 +22,7 @@ NAMES_SHOWN = 30
 
 def login_check(api: Api) -> list[Problem]:
     try:
-        if is_login_check_private(api):
+        if is_login_check_private(api, {}):
             return []
     except Unavailable as error:
         return [Problem(str(error), key="login_check", warning=isinstance(error, LoginBelongsToHub))]

@@ -33,7 +33,7 @@ NO_LISTING = (400, 403, 404, 405, 422, 501)
 RECORD_ARRAYS = ("data", "results", "items", "records", "value")
 PAGING_ADVICE = 'Set `paging` and `next` so that the hub reads all pages, or paging = "none" if there is only one'
 
-RequireLogin = Callable[["Poller", float], None]  # `LoginProof.require`
+RequireLogin = Callable[["Poller", Listed], None]  # `LoginProof.require_for_page`
 
 
 class NoListing(Unavailable):
@@ -71,6 +71,7 @@ class Poller:
         self._fields = RecordFields(self._options)
         self._call: Call = self._options.list_call
         self.url, self.id_field = self.url_of(self._target()), self._options.id_field
+        self.view_name = f"list/{flow.resource}"
         self.paging, self._has_warned, self._had_records = Paging(self._options, self.url), False, False
 
     def _target(self) -> str:
@@ -192,9 +193,9 @@ class Poller:
             raise NoListing(str(self.failure(reason)))
         return Listed(url, response, document, records, asked)
 
-    def request_page(self, url: str, *, without: str = "") -> Response:
+    def request_at(self, address: str, *, without: str = "") -> Response:
         """Ask for one page of the listing, `without` one of the API's credentials if that is given."""
-        return self._request(self._call.method, url, self._call.content(), without)
+        return self._request(self._call.method, address, self._call.content(), without)
 
     def records_in(self, response: Response) -> list[Any]:
         """An answer that is no page of the listing has none."""
@@ -233,17 +234,20 @@ class Poller:
         self._fields.apply(event)
         return event.deleted
 
+    def is_deleted_by_omission(self, record: Any) -> bool:
+        return isinstance(record, dict) and self._fields.is_deleted_by_omission(record)
+
     def event(self, record: Any, asked: float) -> Event:
-        """Raises Unavailable."""
         if not isinstance(record, dict):
             return messages.unreadable(self._flow.resource, messages.text_of(record), "The record is not a JSON object")
         event = Event(self._flow.resource, record, time=asked, current=True)
         self._fields.apply(event)
-        if event.deleted and self._flow.inbound and self._fields.is_deleted_by_omission(record):
-            self._require_login(self, asked)
         return event
 
     def events(self, page: Listed) -> list[Event]:
+        """Raises Unavailable."""
+        if self._flow.inbound:
+            self._require_login(self, page)
         return [self.event(record, page.asked) for record in page.records]
 
     def failure(self, reason: str, retry_after: float = 0) -> Unavailable:

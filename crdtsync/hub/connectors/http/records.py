@@ -37,11 +37,14 @@ class RecordFields:
         self._marks = expressions.roots(options.deleted_when) if is_plain else set()
 
     def is_deleted_by_omission(self, record: dict[str, Any]) -> bool:
-        """For a record that counts as deleted: whether that may be only because it lacks a field."""
+        """Return whether the record lacks a field that `deleted_when` reads, and lacking it means deleted.
+
+        An example is `deleted_when = "!active"` and a record without `active`.  An expired token may hide that field.
+        """
         if self.deleted is None or self._marks <= record.keys():
             return False
         try:
-            return self.deleted({})
+            return self.deleted({}) and self.deleted(record)
         except ValueError:
             return False
 

@@ -45,6 +45,8 @@ class Editor:
         if self._pairs is not None and self._pairs.has_lost(write.key, ref):
             return self._gone(write, Reading(ref, None, time.time(), is_replaced=True))
         reading = self._resource.read(ref) if self._calls.read and self._needs_read(write, ref) else None
+        if reading is not None and self._takes_values(write, reading):
+            self._resource.require_login(reading, self._resource.api.login_number)
         self._require_same_record(write, ref, reading)
         if reading is not None:
             if reading.record is None:
@@ -74,6 +76,14 @@ class Editor:
         is_nested = any(isinstance(value, dict) for value in write.changed.values())
         may_differ = bool(refs.stamp_in(ref)) or self._preconditions.are_required
         return self._is_read or is_nested or may_differ or not self._is_partial
+
+    def _takes_values(self, write: Write, reading: Reading) -> bool:
+        """Whether what was read may become an edit, or be sent back with a token that has replaced a lapsed one."""
+        if reading.record is None:
+            return False
+        is_news = self._resource.is_deleted(reading.record) or not shows(reading.record, write.known)
+        is_sent_back = not self._is_partial or any(isinstance(value, dict) for value in write.changed.values())
+        return (self._is_read and is_news) or (is_sent_back and self._resource.api.logs_in)
 
     def _body(self, write: Write, reading: Reading | None) -> Record:
         present, record = reading and reading.record, whole(write, self._flow)

@@ -108,7 +108,11 @@ class Reader:
     def _read(self, wanted: Sequence[str], *, is_hint: bool) -> list[Reading]:
         if self.resource.calls.read is None:
             return self.resource.read_in_listing(list(wanted))
-        return [each for ref in wanted if (each := self._hinted(ref) if is_hint else self.resource.read(ref))]
+        read = self._hinted if is_hint else self.resource.read
+        answers = [(each, self.resource.api.login_number) for ref in wanted if (each := read(ref))]
+        for reading, login in answers:  # after the last, so that one proof serves all
+            self.resource.require_login(reading, login)
+        return [reading for reading, _ in answers]
 
     def _hinted(self, id: str) -> Reading | None:
         """One odd id must not hold up the inbox.  What it stands for is left to polls and verification."""

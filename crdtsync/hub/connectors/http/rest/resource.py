@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -13,7 +14,7 @@ import msgspec
 from crdtsync.hub.connector import Result, Unavailable
 from crdtsync.hub.connectors.http.api import Api
 from crdtsync.hub.connectors.http.calls import Call
-from crdtsync.hub.connectors.http.login_proof import LoginProof
+from crdtsync.hub.connectors.http.login_proof import Answer, LoginProof
 from crdtsync.hub.connectors.http.options import HttpOptions
 from crdtsync.hub.connectors.http.poller import JSON, Poller
 from crdtsync.hub.connectors.http.records import search
@@ -50,6 +51,7 @@ class Resource:
         """`parent` is the resource under whose path it is."""
         self.api, self.login_proof, self.poller, self.flow, self.parent = api, login_proof, poller, flow, parent
         self.options: HttpOptions = flow.options
+        self.view_name, self.id_field = f"read/{flow.resource}", self.options.id_field
         field = next(iter(shape.unique_fields(flow)), "key")
         self.calls = self.options.calls(".".join(expressions.plain_path(field) or ["key"]))
         self._parent_field = self.options.parent_field
@@ -96,17 +98,19 @@ class Resource:
     # -- requests
 
     def send(
-        self, call: Call, ref: str, record: Record | None = None, headers: Mapping[str, str] | None = None
-    ) -> Response:
+        self, call: Call, ref: str, record: Record | None = None, headers: Mapping[str, str] | None = None,
+        *, without: str = "",
+    ) -> Response:  # fmt: skip
         """Raises Unavailable if there is no response."""
+        request = partial(self.api.request_without, without) if without else self.api.request
         content, sent = call.content(**self._placeholders(ref)), {"accept": JSON, **(headers or {})}
         if record is not None:
             path = expressions.plain_path(self.options.wrap) if self.options.wrap else None
             content = with_value(content or {}, path, record) if path else (content or {}) | record
         if content is None:
-            return self.api.request(call.method, self.url(call, ref), headers=sent)
+            return request(call.method, self.url(call, ref), headers=sent)
         sent["content-type"] = JSON
-        return self.api.request(call.method, self.url(call, ref), headers=sent, body=self._encode.encode(content))
+        return request(call.method, self.url(call, ref), headers=sent, body=self._encode.encode(content))
 
     def url(self, call: Call, ref: str) -> str:
         return self.poller.url_of(call.target(**self._placeholders(ref)))
@@ -135,10 +139,26 @@ class Resource:
         parent = refs.parent_and_id(ref)[0] if self._parent_field else ""
         return records[0] | {self._parent_field: refs.value_of(parent)} if parent else records[0]
 
+    def records_in(self, response: Response) -> list[Any]:
+        """For the answer to a `read`."""
+        record = self.record_in(response, "") if response.status == 200 else None
+        return [] if record is None else [record]
+
+    def request_at(self, address: str, *, without: str = "") -> Response:
+        """Send `read` for a ref, `without` one of the API's credentials if that is given."""
+        assert self.calls.read is not None
+        return self.send(self.calls.read, address, headers={"cache-control": "no-cache"}, without=without)
+
+    def require_login(self, reading: Reading, login: int) -> None:
+        """Raise Unavailable unless its values can be believed.  `login` is the `login_number` of its answer."""
+        if reading.record is not None:
+            record = {name: value for name, value in reading.record.items() if name != self._parent_field}
+            self.login_proof.require(self.poller, Answer(self, reading.ref, [record]), reading.time, login)
+
     def read(self, ref: str) -> Reading:
         """The resource must have the call.  Raises Unavailable."""
         assert self.calls.read is not None
-        asked, response = time.time(), self.send(self.calls.read, ref, headers={"cache-control": "no-cache"})
+        asked, response = time.time(), self.request_at(ref)
         if response.status in GONE:
             return Reading(ref, None, self.time_of_absence(response, asked))
         where = without_secrets(self.url(self.calls.read, ref))
@@ -186,6 +206,8 @@ class Resource:
         """What the listing has under these refs.  Raises Unavailable."""
         ids, found, absent_at = set(map(refs.id_in, wanted)), dict[str, tuple[Record, float]](), time.time()
         for number, (page, _) in enumerate(self.poller.pages(self.poller.url, rechecks=True)):
+            if self.flow.inbound and not ids.isdisjoint(map(self.id_of, page.records)):
+                self.login_proof.require_for_page(self.poller, page)
             absent_at = absent_at if number else self.time_of_absence(page.response, page.asked)
             found |= {id: (record, page.asked) for record in page.records if (id := self.id_of(record)) and id in ids}
             if len(found) == len(ids):
