@@ -11,6 +11,7 @@ seconds, since only that finds a deletion.
 """
 
 import itertools
+import json
 import os
 import random
 import subprocess
@@ -20,6 +21,7 @@ import time
 import crdtsync
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.store import state
+from tests.cli.running import call
 from tests.hub.servers.postgres import execute
 from tests.lengths import KILLS
 from tests.system.integration.waiting import until
@@ -76,6 +78,13 @@ class HubProcess:
         if self.process is not None:
             self.process.kill()
             self.process.wait()
+
+    def replay_unanswered_creations(self):
+        """A kill just before a creation's request looks like one during it, so the hub asks."""
+        node = ["--node", str(self.folder / "node")]
+        listed = call("hub", "dlq", "list", "--output", "ndjson", *node).out.splitlines()
+        if ids := [json.loads(each)["id"] for each in listed if "answer to this record's creation was lost" in each]:
+            call("hub", "dlq", "replay", *ids, *node)
 
     def wait(self, find_missing, pause):
         """Until the function returns nothing."""
@@ -155,7 +164,9 @@ def survive_kills(
             hub.kill()
             after_kill(number)
             hub.start()
-        hub.wait(traffic.differences, 0.5)
+        marker = traffic.create(database)  # so that the hub has the node open before a command asks it
+        hub.wait(lambda: {marker} - {each["code"] for each in api.records()}, 0.1)
+        hub.wait(lambda: hub.replay_unanswered_creations() or traffic.differences(), 0.5)
         for _ in range(2):  # whatever was still under way comes before these
             traffic.create(api)
             traffic.create(database)

@@ -290,6 +290,20 @@ def test_a_lost_creation_is_not_doubled(rest, connect, restart, monkeypatch, opt
     assert [event.data["id" if entity else "sku"] for event in scan(connector)] == ["A"]
 
 
+def test_only_a_replay_repeats_a_creation_whose_sender_was_killed(rest, connect, restart, monkeypatch):
+    def kill_at_a_post(self, call, *arguments):
+        raise KeyboardInterrupt
+
+    connector, write = connect(file(rest)), creation("A", title="Lamp")
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr("crdtsync.hub.connectors.http.rest.resource.Resource.send", kill_at_a_post)
+        send(connector, write)
+    connector, later = restart(connector, file(rest)), time.time() + 3600
+    monkeypatch.setattr("time.time", lambda: later)
+    assert ("replay this letter" in send(connector, write).reason, rest.items) == (True, {})
+    assert (send(connector, replace(write, id="replay")).status, len(rest.items)) == ("ok", 1)
+
+
 @pytest.mark.parametrize("direction", ["both", "out"])
 def test_without_a_way_to_find_out_a_lost_creation_waits_for_a_replay(rest, connect, direction):
     connector, write = connect(file(rest, "", LOCAL, direction)), creation("7", "id", title="Lamp")

@@ -166,6 +166,7 @@ def test_after_a_kill_the_hub_waits_for_a_request_that_the_shop_may_still_work_o
         handle(slow[0])
     else:
         monkeypatch.setattr("crdtsync.hub.connectors.woocommerce.api.WORKING_SECONDS", 0)
+        assert ("may still be working" in send().reason, shop.emails()) == (True, [])  # only a replay repeats it
     assert (send().status, len(shop.shipments()), len(shop.emails())) == ("ok", 1, 1)
 
 

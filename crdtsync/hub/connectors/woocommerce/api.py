@@ -27,7 +27,7 @@ from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 PAGE = 100  # the most items in a page or a batch
-WORKING_SECONDS = 30  # for which a shop is taken to go on with a request.  It is PHP's default limit
+WORKING_SECONDS = 30  # for which a killed hub's request is awaited before a person is asked.  PHP's default limit
 ADVICE = {
     401: "Check `key`, `key_secret` and the key's permissions. If the web server drops headers, set query_auth = true.",
     403: "The key's user must be an administrator or a shop manager.",
@@ -116,17 +116,19 @@ class Api:
     def add(self, path: str, body: Item) -> Any:
         """Add to an order what the caller has not found there.  Only a person repeats an unanswered request."""
         name = f"unanswered {path} {body!a}"
-        if (sent := self.notes.get(name)) is True:
+        sent = self.notes.get(name)  # True, or the time at which a hub has sent it that was then killed
+        if sent and sent is not True and 0 <= self.clock.time() - sent < WORKING_SECONDS:
+            raise Unavailable(f"The shop may still be adding to {path}. The hub waits, and looks again.", retry_after=2)
+        if sent:
             self.notes.put(name, None)
             raise Rejected(
                 f"The shop has not answered the request to add to {path}, and may still be working on it. Wait until "
                 "it is idle, and replay this letter, which adds only what is missing."
             )
-        if sent and 0 <= self.clock.time() - sent < WORKING_SECONDS:  # its sender was killed
-            raise Unavailable(f"The shop may still be adding to {path}. The hub waits, and looks again.", retry_after=2)
         self.notes.put(name, self.clock.time())
         is_unanswered = False
         try:
+            self.notes.sync()
             return self.call("POST", path, body=body)
         except Unanswered as error:
             is_unanswered = True

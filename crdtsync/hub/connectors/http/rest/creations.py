@@ -18,7 +18,7 @@ class Creation(NamedTuple):
     began: float  # when the token was first sent
     time: float  # since when the last attempt may still be under way in the API.  0: the API has answered it
     is_open: bool = True  # False: the writer has left it to a person
-    is_overdue: bool = False  # the API has got the last attempt and has not answered, so it may take any time
+    is_overdue: bool = False  # the API may have got the last attempt and has not answered, so it may take any time
 
 
 class Creations:

@@ -100,7 +100,7 @@ class Creator:
     def _send(self, key: str, creation: Creation, earlier: Creation | None, target: str, body: Record) -> Response:
         headers = {self._options.idempotency_header: creation.token} if self._options.idempotency_header else {}
         try:
-            self._creations.begin(key, creation)
+            self._creations.begin(key, creation._replace(is_overdue=True))  # as a kill would leave it
         except Unavailable:
             self._restore(key, earlier)
             raise
