@@ -10,6 +10,7 @@ policy of the core, since services and tills post to it without any shop.
 | `preset/`    | the `[shop]` section, which stands for the usual tables, entities and flows                  |
 | `flows`      | chooses each flow's traits, mapper and reader                                                |
 | `catalogue`  | leaves a parent's fields out of a variation; the connectors translate the rest               |
+| `families`   | lets an edit of a variation hold back the deletion of its parent                             |
 | `follower`   | sees each commit's changes of shipments and order lines                                      |
 | `orders/`    | reads one state of a document as several records: the order, its lines and its buyer         |
 | `customers/` | recognises one person across shops and databases                                             |

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 from crdtsync.hub.commerce import flows, reviews, shops
 from crdtsync.hub.commerce.customers.pairing import customer_tables
+from crdtsync.hub.commerce.families import doomed_variations
 from crdtsync.hub.commerce.follower import Follower
 from crdtsync.hub.commerce.orders import checks, readers
 from crdtsync.hub.commerce.orders.stage import Documents
@@ -17,7 +20,7 @@ COMMERCE = Extension(
     shorthands={"shop": Shorthand(section.Shop, section.mistakes, section.document)},
     flow_defaults=shops.with_defaults,
     complete=readers.settle_element_flows,
-    problems=checks.problems,
+    problems=lambda config: chain(checks.problems(config), reviews.problems(config)),
     traits=flows.traits_of,
     mapper=flows.mapper_for,
     reader=flows.reader_for,
@@ -26,6 +29,7 @@ COMMERCE = Extension(
     follow_rename=follow_rename,
     posted_at=Posted.time_of,
     level_planner=LevelWrites,
+    doomed_parts=doomed_variations,
     equip=reviews.equip,
     paired_entities=shops.paired_entities,
     row_matchers=customer_tables,

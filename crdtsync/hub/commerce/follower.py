@@ -1,4 +1,4 @@
-"""Follows the changes of shipments, orders and their lines, and notes what their present state would not show."""
+"""Follows the changes of shipments, orders, lines and products, and notes what their present state would not show."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from crdtsync.hub.commerce.actions.line_index import LineIndex
+from crdtsync.hub.commerce.families import families_of
 from crdtsync.hub.commerce.orders.found_lines import FoundLines
 from crdtsync.hub.commerce.shops import is_action, is_shop
 from crdtsync.hub.config.routes import Route
@@ -26,12 +27,15 @@ class Follower:
         self._indexes = [(flow, LineIndex(config, flow)) for flow in config.flows if flow.lines]
         self._conditional = [routes[flow.name] for flow in config.flows if flow.where and is_action(config, flow)]
         self._found_lines = FoundLines(config, routes)
+        self._families = families_of(config, routes)
         self._shops = {name for name in config.systems if is_shop(config, name)}
         self.entities = {flow.lines for flow, _ in self._indexes} | {each.flow.entity for each in self._conditional}
 
     def note(self, work: Work) -> None:
         self._note_lines(work)
         self._found_lines.note(work)
+        for families in self._families:
+            families.review(work)
         for route in self._conditional:
             if (records := work.entities.get(route.flow.entity)) is not None:
                 self._note_passing(route, records)

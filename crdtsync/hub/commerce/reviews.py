@@ -1,4 +1,7 @@
-"""Decides which products a shop gets as drafts; see `connectors/other_shops.py`."""
+"""Decides which products a shop gets as drafts, and refuses catalogues that would be sold on different terms.
+
+See `connectors/other_shops.py`.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +9,12 @@ from crdtsync.hub.commerce.shops import is_shop
 from crdtsync.hub.config.checks import StoredNotes
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.other_shops import OtherShops, SharesProducts
-from crdtsync.hub.connectors.shop_catalogue import OBJECT, PARENTS, CatalogueColumns
+from crdtsync.hub.connectors.shop_catalogue import OBJECT, PARENTS, CatalogueColumns, is_catalogue
 from crdtsync.hub.connectors.shop_terms import SALE_DATES
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.records.merged import Winner
 from crdtsync.hub.records.stored import read_merged
-from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.spec import Findings, Flow, HubConfig
 from crdtsync.hub.store.links.edit import EXISTS, NEVER
 from crdtsync.hub.store.state import State, merged_prefix
 
@@ -20,6 +23,28 @@ NEEDED_TERMS = {"tax_class", "visibility", *SALE_DATES}
 
 def has_products(config: HubConfig, flow: Flow) -> bool:
     return flow.resource in ("products", PARENTS) and is_shop(config, flow.system)
+
+
+def problems(config: HubConfig) -> Findings:
+    """The hub publishes the products of a catalogue, so it has to know when another shop changes their terms."""
+    flows = [flow for flow in config.whole.flows if has_products(config.whole, flow) and not flow.dry_run]
+    for index, flow in enumerate(config.flows):
+        partners = [each for each in flows if flow in flows and (_feeds(each, flow) or _feeds(flow, each))]
+        own = CatalogueColumns([each for each in flows if each.link == flow.link]).mapped
+        needed = {"visibility"} if flow.resource == PARENTS else NEEDED_TERMS
+        if partners and (missing := sorted(needed - own)):
+            entries = ", ".join(f'{name} = "{OBJECT}.{name}"' for name in missing)
+            message = (
+                f"{flow.system} shares its catalogue with {partners[0].system}, so they could sell a product on "
+                f"different terms. Add these fields to [entities.{flow.entity}], and to this flow's `map`: {entries}. "
+                "List them in `read_only` of each flow whose table has no such columns."
+            )
+            yield ("flows", index, "map" if flow.map else "entity"), message
+
+
+def _feeds(source: Flow, target: Flow) -> bool:
+    is_other_shop = source.entity == target.entity and source.system != target.system
+    return is_other_shop and source.inbound and not source.movements and target.outbound and is_catalogue(target)
 
 
 def note_start(store: State, flow: Flow) -> None:
@@ -53,12 +78,10 @@ class _KnownShops(OtherShops):
     def __init__(self, store: State, names: set[str], *, lacks_terms: bool) -> None:
         self._store, self._names, self.lacks_terms = store, names, lacks_terms
 
-    def has_unknown_terms(self, flow: Flow, key: str) -> bool:
-        return self.lacks_terms and self._creation(flow, key).system in self._names
-
     def needs_review(self, flow: Flow, key: str) -> bool:
         start = StoredNotes(self._store, flow.system).get(_start_of(flow))
-        return self.has_unknown_terms(flow, key) or (start is not None and self._creation(flow, key).time < start)
+        creation = self._creation(flow, key)
+        return (self.lacks_terms and creation.system in self._names) or (start is not None and creation.time < start)
 
     def _creation(self, flow: Flow, key: str) -> Winner:
         (row,) = self._store.rows.packed(merged_prefix(flow.entity), [key])

@@ -7,16 +7,12 @@ Until then it shows the status that it was given, so the draft does not travel b
 from __future__ import annotations
 
 import logging
+from typing import Any
 
 from crdtsync.hub.connector import Notes
 from crdtsync.hub.spec import Flow
 
 log = logging.getLogger("crdtsync.hub")
-
-UNKNOWN_TERMS = (
-    "This variation comes from another shop, and would be on sale at once although the hub does not know its tax class "
-    "and the dates of its sale. Map those in the shops' flows, or create it in this shop, and replay this letter."
-)
 
 
 class OtherShops:
@@ -24,12 +20,8 @@ class OtherShops:
 
     lacks_terms = False  # there are some, and the flows do not carry the terms of sale between them
 
-    def has_unknown_terms(self, flow: Flow, key: str) -> bool:
-        """Whether another shop has created the record, and its terms have not come along."""
-        return False
-
     def needs_review(self, flow: Flow, key: str) -> bool:
-        """Whether it has unknown terms, or is older than this shop, whose taxes and shipping nobody has checked."""
+        """Whether it is another shop's and lacks its terms, or is older than this shop, which nobody has checked."""
         return False
 
 
@@ -37,6 +29,11 @@ class SharesProducts:
     """Marks a connector whose products other shops may sell too."""
 
     other_shops = OtherShops()
+
+    @staticmethod
+    def alias_of_variations(parent_ref: Any) -> str:
+        """Return the alias that the events of all variations of a parent have."""
+        return str(parent_ref)
 
 
 def announce_review(system: str, key: str) -> None:

@@ -7,7 +7,7 @@ Every `HubConfig` has an `Extension`, and each stage asks it for what a flow nee
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any, Protocol, cast
@@ -108,6 +108,10 @@ class Extension(FileExtension):
     posted_at: Callable[[Any], float]  # of a row under `state.DOCUMENTS`, for retention
     # -- from a record to a write.  `FlowParts` in `stages/outbound/delivery.py` has the rest
     level_planner: Callable[[Route], LevelPlanner]
+    # The references of the rows that a shop deletes together with those of these records, by their route.
+    doomed_parts: Callable[
+        [HubConfig, Mapping[str, Route], Work, Route, list[Record]], Iterable[tuple[Route, list[Any]]]
+    ]
     equip: Callable[[HubConfig, State, Connector], None]  # gives a new connector what it needs of the hub
     # -- local ids
     paired_entities: Callable[[HubConfig], set[str]]  # whose tables need pairs even if they are only read

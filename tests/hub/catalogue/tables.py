@@ -16,6 +16,9 @@ class Tables:
     def __repr__(self):
         return "the database"
 
+    def run(self, statement):
+        return self._db.execute(statement).fetchall()
+
     def close(self):
         self._db.close()
 

@@ -4,9 +4,10 @@ from decimal import Decimal
 
 import pytest
 
+from crdtsync.hub.operations import letters, views
 from crdtsync.hub.store import state
 from tests.hub.catalogue import events
-from tests.hub.catalogue.oracle import PARENT, PRODUCTS, SIMPLE, VARIATION, Key
+from tests.hub.catalogue.oracle import PARENT, PARENTS, PRODUCTS, SIMPLE, VARIATION, Key
 from tests.hub.catalogue.site import wait
 from tests.hub.catalogue.trial import POLL_SECONDS
 from tests.hub.clock import clock
@@ -23,7 +24,7 @@ def started(trial):
     """Both sides have the simple product `pen`, and `tee` with two variations."""
     trial.shop.add_product(PEN.sku, events.new_values(trial, SIMPLE) | FIRST)
     variations = {sku: events.new_values(trial, VARIATION) | FIRST for sku in (TEE_S.sku, "tee-m")}
-    trial.shop.add_parent("tee", events.new_values(trial, PARENT), variations)
+    trial.shop.add_parent("tee", events.new_values(trial, PARENT) | {"status": "published"}, variations)
     trial.begin()
     wait(POLL_SECONDS)
 
@@ -236,3 +237,58 @@ def test_a_deletion_after_delivered_edits_equal_edits_and_sales_is_quiet(trial, 
     wait(SETTLING_SECONDS)
     check_agreement(trial, [], None)
     assert not rows(trial.site._hub, state.CLOSED_CONFLICTS)
+
+
+# -- a parent's deletion and an edit of its variation
+
+TEE, TEE_M = Key(PARENTS, "tee"), Key(PRODUCTS, "tee-m")
+
+
+@pytest.fixture(params=["parent alone", "whole family", "during an outage"])
+def family_sides(request, trial, sides):
+    """Like `sides`, after the first has deleted `tee` and the second has edited `tee-s`."""
+    deleter, editor = sides
+    if request.param == "during an outage":
+        trial.site.stop()
+    if deleter is trial.tables:
+        edit(editor, "sale_price", 3, [TEE_S])
+        for key in (TEE_S, TEE_M, TEE) if request.param == "whole family" else [TEE]:
+            deleter.delete(key)
+    else:
+        deleter.trash(TEE) if name_of(trial, deleter) == "woo" else deleter.delete(TEE)
+        edit(editor, "sale_price", 3, [TEE_S])
+    if not trial.site.is_running:
+        trial.site.start()
+    wait(SETTLING_SECONDS)
+    assert ("tee", "") in asked(trial) and "`sale_price` of 'tee-s'" in str(trial.site.questions())
+    assert (shown(editor, "sale_price", keys=[TEE_S]), shown(editor, keys=[TEE])) == ((3,), ())
+    return sides
+
+
+def test_a_variation_that_is_kept_against_its_parents_deletion_has_its_edit_and_its_parent(trial, family_sides):
+    answer(trial, family_sides[1])
+    if name_of(trial, family_sides[0]) == "woo":
+        assert "Restore it or delete it permanently" in str(trial.site.letters())
+        trial.shop.restore(TEE)
+        letters.replay(trial.site.state, [each["id"] for each in views.dead_letters(trial.site.state)], wait=0)
+        wait(SETTLING_SECONDS)
+    check_agreement(trial, ["sale_price", "parent"], (3, "tee"), [TEE_S])
+    check_agreement(trial, ["status"], ("published",), [TEE])
+
+
+def test_a_person_confirms_the_deletion_of_a_parent_with_an_edited_variation(trial, family_sides):
+    answer(trial, family_sides[0])
+    check_agreement(trial, [], None, [TEE, TEE_S, TEE_M])
+
+
+def test_a_parent_goes_quietly_after_delivered_edits_equal_edits_and_sales(trial, sides):
+    deleter, editor = sides
+    edit(editor, "price", 12, [TEE_S])
+    wait(POLL_SECONDS)
+    for side in sides:
+        edit(side, "sale_price", 3, [TEE_S, TEE_M])
+    wait(POLL_SECONDS)
+    trial.shop.sell(TEE_S, 1)
+    deleter.trash(TEE) if name_of(trial, deleter) == "woo" else deleter.delete(TEE)
+    wait(SETTLING_SECONDS)
+    check_agreement(trial, [], None, [TEE, TEE_S, TEE_M])

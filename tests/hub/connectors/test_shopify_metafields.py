@@ -111,4 +111,4 @@ def test_they_travel_both_ways_and_outlast_webhooks_without_them(hub, shop, syst
     shop.set_metafield("A", "custom.care", "single_line_text_field", "Oil it")
     until(lambda: erp.get("A", "tags", "products") == "Oil it", SECONDS)
     erp.put("A", "products", price="3.75")
-    until(lambda: shop.metafields("A", variant=True) == {"custom.cost": ("number_decimal", "3.75")}, SECONDS)
+    until(lambda: shop.metafields("A", variant=True).get("custom.cost") == ("number_decimal", "3.75"), SECONDS)

@@ -107,8 +107,11 @@ def test_a_write_spares_what_a_product_has_become_before_the_hub_has_heard_of_it
     pen = shop.shop.skus["PEN"]
     shop.shop.store(pen, **edit)  # without a new date, so no poll finds it
     world.run(f"{statement} WHERE sku = 'PEN'")
-    assert pen.status == "publish"
-    assert pen.type == "simple" or (pen.name, pen.stock_quantity, "PEN" in stock(world)) == ("Pen", None, False)
+    is_deleted = statement.startswith("DELETE")
+    assert pen.status == ("trash" if is_deleted and "sku" in edit else "publish")  # a deletion wins against a new SKU
+    if "type" in edit:  # which ends the record, so a person decides about the row's edit
+        assert (pen.name, pen.stock_quantity, "PEN" in stock(world)) == ("Pen", None, not is_deleted)
+        assert [each["key"] for each in rows(world.running, state.OPEN_CONFLICTS)] == ["PEN"] * (not is_deleted)
     assert world.letters() == {}
 
 

@@ -193,21 +193,14 @@ def test_shopify_asks_for_a_later_tax_class_for_which_the_tables_have_no_column(
 
 
 @pytest.mark.parametrize("second", ["woo", "shopify"], indirect=True)
-def test_flows_without_the_terms_publish_nothing_from_another_shop(site, second, hub, monkeypatch):
+def test_catalogues_that_do_not_share_the_terms_are_refused(site, second, monkeypatch):
+    site.init()
+    use_parts(site, WITHOUT_TERMS)
+    add_shop(site, second)
     monkeypatch.setattr(section, "_share_terms", lambda *_: None)  # as if a user had written the flows
-    first = site.shop
-    running = start_with_both(site, second, hub, WITHOUT_TERMS)
-    fill(first)
-    site("INSERT INTO parent_products (sku, title) VALUES ('TEE', 'T-shirt')")
-    site("INSERT INTO products (sku, parent, options, price) VALUES ('TEE-S', 'TEE', 'Size: S', 19)")
-    site("INSERT INTO products (sku, title, price) VALUES ('OWN', 'Own', 5)")
-    eventually(lambda: [status(second, sku) for sku in (*SKUS, "OWN")], ["draft"] * 4 + ["published"])
-    eventually(lambda: site("SELECT sale_price FROM products WHERE sku = 'LAMP'"), [(None,)])
-    eventually(lambda: "TEE-S" in first.products() and "TEE-S" in second.products(), True)
-    eventually(lambda: status(second, "TEE"), "published")
-    first.add_variation("TEE", "TEE-M", {"Size": "M"}, 19, 1)
-    eventually(lambda: "does not know its tax class" in str(letters(running)), True)
-    assert "TEE-M" not in second.products()
+    done = call("hub", "check", str(site.file))
+    text = " ".join((done.out + done.err).split())
+    assert done.code and "sell a product on different terms" in text and 'tax_class = "catalogue.tax_class"' in text
 
 
 def test_a_person_decides_if_an_erp_and_a_shop_have_different_tax_classes_at_the_start(site, hub):

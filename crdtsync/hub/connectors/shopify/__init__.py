@@ -137,7 +137,12 @@ class Shopify(
         return receipt
 
     def complete_webhooks(self, events: list[Event]) -> list[Event]:
-        return self._adapted(completed(self.reader, events))
+        creating = [flow for flow in self.flows if flow.resource == "products" and flow.outbound and flow.creates]
+
+        def is_new_sku(sku: str) -> bool:
+            return not all(self.has_record(flow, sku) for flow in creating)
+
+        return self._adapted(completed(self.reader, events, is_new_sku))
 
     def lag(self) -> float:
         return float(self.settings.overlap)

@@ -4,12 +4,13 @@
 |---|---|
 | an order | which location fulfils a line, what became of a return, or metafields |
 | a stock level | how many units are held back |
-| a product or a customer | metafields |
+| a product or a customer | metafields, one of which says whether the hub has created a variant |
 | a product in the catalogue | its collections, whether it is a parent, or where its images came from |
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain
@@ -26,14 +27,24 @@ HIDDEN = (
 )
 
 
-def completed(reader: Reader, events: list[Event]) -> list[Event]:
+def completed(reader: Reader, events: list[Event], is_new_sku: Callable[[str], bool]) -> list[Event]:
     """Raises Unavailable if an order or a product has to be read, and cannot be."""
+    events = _with_creations(reader, events, is_new_sku)
     events = _with_held_units(reader, _with_products(reader, _with_orders(reader, events)))
     return events + _metafields(reader, events)
 
 
 def _is_record(event: Event, resource: str) -> bool:
     return event.resource == resource and not (event.deleted or event.error or event.current)
+
+
+def _with_creations(reader: Reader, events: list[Event], is_new_sku: Callable[[str], bool]) -> list[Event]:
+    """A variant with a SKU that the hub does not know may be one that it has just created under another."""
+    plain = (event for event in events if _is_record(event, "products") and not event.data.get(INCOMPLETE))
+    if new := [event for event in plain if event.ref and (sku := event.data.get("sku")) and is_new_sku(sku)]:
+        for event, present in zip(new, reader.variants([event.ref for event in new]), strict=True):
+            event.aliases = present.aliases if present else event.aliases
+    return events
 
 
 def _with_orders(reader: Reader, events: list[Event]) -> list[Event]:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from crdtsync.hub.connectors.shopify import metafields
 from crdtsync.hub.connectors.shopify.documents import Lookup, listing, search
-from crdtsync.hub.connectors.shopify.records import QUANTITIES, VariantShape, gid
+from crdtsync.hub.connectors.shopify.records import CREATION, QUANTITIES, VariantShape, gid
 
 VARIANTS_PER_PAGE = 100
 PRODUCTS_PER_PAGE = 100
 
 CUSTOMER = """id firstName lastName note state updatedAt
     defaultEmailAddress { emailAddress } defaultPhoneNumber { phoneNumber }"""
+CREATED = CREATION.select(CREATION.alias, "value")
 PRODUCT = "title descriptionHtml vendor productType status"
 
 CHANGED_PRODUCTS = search("products", "id updatedAt", "sortKey: UPDATED_AT", PRODUCTS_PER_PAGE)
@@ -42,7 +43,7 @@ class VariantQueries:
         stock = f"{'' if shape.location else 'inventoryQuantity'} inventoryItem {{ {self.items.fields} }}"
         product = f"product {{ id {PRODUCT} handle tags updatedAt {metafields.selection(shape.product_metafields)} }}"
         own = f"id sku title price compareAtPrice barcode updatedAt {metafields.selection(shape.variant_metafields)}"
-        self.by_id = Lookup("ProductVariant", f"{own} {stock} {product} {shape.further_fields}")
+        self.by_id = Lookup("ProductVariant", f"{own} {CREATED} {stock} {product} {shape.further_fields}")
         self.search = search("productVariants", self.by_id.fields, most=VARIANTS_PER_PAGE)
         self.bulk = f"{{ productVariants {{ edges {{ node {{ {self.by_id.fields} }} }} }} }}"
 

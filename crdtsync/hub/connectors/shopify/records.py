@@ -17,6 +17,7 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.shop_catalogue import PARENTS
 from crdtsync.hub.connectors.shopify import metafields, prices
 from crdtsync.hub.connectors.shopify.api import Node
+from crdtsync.hub.kit.alias_scopes import CREATED, creation_mark, split_mark
 
 # flat name -> name in GraphQL
 PRODUCT_FIELDS = {
@@ -33,6 +34,7 @@ CUSTOMER_FIELDS = {"email": "email", "first_name": "firstName", "last_name": "la
 HELD = ("reserved", "damaged", "safety_stock", "quality_control")  # on hand, but neither sold nor for sale
 QUANTITIES = ("available", *HELD)
 END_OF_SECOND = 0.999
+CREATION = metafields.Name("crdtsync", "created")  # of a variant that the hub has created: its `creation_mark`
 
 
 @dataclass(frozen=True)
@@ -162,6 +164,11 @@ def levels_of(item: Node, shape: VariantShape) -> tuple[Node, str | None]:
     return data, max((level["updatedAt"] for level in stocked.values()), default=None)
 
 
+def creation_of(variant: Node) -> tuple[str, str]:
+    """The id and the key of the write that has created it, or empty texts."""
+    return split_mark((variant.get(CREATION.alias) or {}).get("value"))
+
+
 def variant_from_node(node: Node, shape: VariantShape) -> Event:
     product, item = node["product"], node["inventoryItem"]
     levels, levels_updated = levels_of(item, shape)
@@ -174,6 +181,9 @@ def variant_from_node(node: Node, shape: VariantShape) -> Event:
         levels_updated,
     )
     event.data |= levels
+    write_id, key = creation_of(node)
+    if key and key.strip() != event.data["sku"]:  # the last alias stays the inventory item
+        event.aliases = [*event.aliases[:-1], CREATED + creation_mark(write_id, key), event.aliases[-1]]
     if shape.null_levels and not item["tracked"]:
         event.data["stock"] = None
     if shape.product_metafields:

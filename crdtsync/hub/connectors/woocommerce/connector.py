@@ -39,6 +39,7 @@ from crdtsync.hub.connectors.woocommerce.cancellations import CancellationWriter
 from crdtsync.hub.connectors.woocommerce.catalogue.families import held_back
 from crdtsync.hub.connectors.woocommerce.catalogue.own_forms import OwnForms
 from crdtsync.hub.connectors.woocommerce.catalogue.writer import CatalogueWriter, writes_catalogue
+from crdtsync.hub.connectors.woocommerce.creations import UnansweredCreations
 from crdtsync.hub.connectors.woocommerce.customers import CustomerWriter
 from crdtsync.hub.connectors.woocommerce.events import DESCRIPTIONS, Item, deletion, is_record, translate
 from crdtsync.hub.connectors.woocommerce.order_writes import NoteWriter
@@ -95,6 +96,10 @@ class WooCommerce(
         self._completing = min(shipping, key=lambda flow: (flow.options.complete, flow.options.capture), default=None)
         self.warned: set[int] = set()
         self._has_seen_webhooks = False
+
+    @staticmethod
+    def alias_of_variations(parent_ref: Any) -> str:
+        return f"products:{parent_ref[1]}"
 
     @cached_property
     def api(self) -> Api:
@@ -264,6 +269,12 @@ class WooCommerce(
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if flow.resource in (*ACTIONS, "customers"):
             return self._write_one_by_one(self.api, flow, writes, self._warn)
+        results = UnansweredCreations(self.api, flow).results(self.reader, writes)
+        others = [write for write in writes if write.key not in results]
+        written = iter(self._write_products(flow, others) if others else ())
+        return [results.get(write.key) or next(written) for write in writes]
+
+    def _write_products(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         writer = self._catalogue_writer(flow) if writes_catalogue(flow) else self._product_writer(flow)
         if not shop_catalogue.is_catalogue(flow):
             writes = [self._as_draft_for_review(flow, write) for write in writes]

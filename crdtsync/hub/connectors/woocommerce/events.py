@@ -12,14 +12,15 @@ from urllib.parse import unquote
 
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.woocommerce.catalogue.marks import mark_of
-from crdtsync.hub.connectors.woocommerce.texts import from_html, unrendered
-from crdtsync.hub.kit.alias_scopes import ITSELF
+from crdtsync.hub.connectors.woocommerce.texts import from_html, is_same_key, unrendered
+from crdtsync.hub.kit.alias_scopes import CREATED, ITSELF, creation_mark, split_mark
 
 Item = dict[str, Any]
 
 NUMBERS_AS_TEXT = ("price", "regular_price", "sale_price", "weight")  # empty where there is none
 DESCRIPTIONS = ("description", "short_description")
 STAFF = ("administrator", "shop_manager", "editor", "author", "contributor")  # the roles that are no customers
+CREATION = "_crdtsync_created"  # in the metadata of a product that a two-way flow has created: its `creation_mark`
 MALFORMED = (KeyError, TypeError, ValueError, AttributeError, ArithmeticError)
 
 
@@ -34,6 +35,11 @@ def seconds(text: str | None) -> int:
 
 def meta_of(item: Item) -> dict[str, Any]:
     return {entry["key"]: entry["value"] for entry in item.get("meta_data") or ()}
+
+
+def creation_of(product: Item) -> tuple[str, str]:
+    """The id and the key of the write that has created it, or empty texts."""
+    return split_mark(meta_of(product).get(CREATION))
 
 
 def deletion(resource: str, number: int, when: float, *, parent: int = 0) -> Event:
@@ -87,6 +93,11 @@ def translate(resource: str, item: Item, parent: Item | None = None, *, null_lev
         event = Event(resource, item, time=at or None, version=at, ref=[0, number], aliases=[f"{resource}:{number}"])
         if resource == "products":
             _product(event, parent, null_levels)
+            write_id, key = creation_of(item)
+            if key:
+                event.data["meta_data"] = [each for each in item["meta_data"] if each["key"] != CREATION]
+            if key and not is_same_key(key, key_of(item)):
+                event.aliases = [*event.aliases, CREATED + creation_mark(write_id, key)]
         elif resource == "customers":
             event.data = _customer(item)
     except MALFORMED as error:

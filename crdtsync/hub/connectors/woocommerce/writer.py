@@ -14,7 +14,9 @@ from crdtsync.hub.connectors.shop_catalogue import OBJECT, PARENTS, is_catalogue
 from crdtsync.hub.connectors.woocommerce import product_values as values
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Gone, Refused, is_gone, path_of
 from crdtsync.hub.connectors.woocommerce.catalogue.marks import mark_of
+from crdtsync.hub.connectors.woocommerce.creations import UnansweredCreations
 from crdtsync.hub.connectors.woocommerce.events import (
+    CREATION,
     DESCRIPTIONS,
     NUMBERS_AS_TEXT,
     Item,
@@ -28,6 +30,7 @@ from crdtsync.hub.connectors.woocommerce.events import (
 from crdtsync.hub.connectors.woocommerce.product_values import STOCK
 from crdtsync.hub.connectors.woocommerce.reader import QUERIES, Reader
 from crdtsync.hub.connectors.woocommerce.texts import as_text, is_another_name, is_same_key, stored_sku, to_html
+from crdtsync.hub.kit.alias_scopes import creation_mark
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.spec import Flow
@@ -274,7 +277,7 @@ class Writer:
             return
         actions = {"create": [w for w in writes if not w.ref], "update": [w for w in writes if w.ref]}
         body = {action: [self._fields(write) for write in group] for action, group in actions.items() if group}
-        response, locked = self._api.call("POST", f"{path_of('products', parent_id)}/batch", body=body), []
+        response, locked = self._post(parent_id, body, actions["create"] if self._two_way else []), []
         for action in body:
             items = response.get(action) if isinstance(response, dict) else None
             if not isinstance(items, list) or len(items) != len(actions[action]):
@@ -284,6 +287,15 @@ class Writer:
                 if not write.ref and (item.get("error") or {}).get("code") == SKU_IS_LOCKED:
                     locked.append(write)
         self._restore(locked)
+
+    def _post(self, parent_id: int, body: Item, created: list[Write]) -> Any:
+        unanswered = UnansweredCreations(self._api, self._flow)
+        if created:
+            unanswered.begin(created, parent_id)
+        response = self._api.call("POST", f"{path_of('products', parent_id)}/batch", body=body)
+        if created:
+            unanswered.end(created)
+        return response
 
     def _restore(self, writes: list[Write]) -> None:
         """The SKU of a product in the trash cannot be used again, so that product is taken out and overwritten.
@@ -318,6 +330,9 @@ class Writer:
 
     def _fields(self, write: Write) -> Item:
         fields = {**write.changed, "id": write.ref[1]} if write.ref else {**write.data, **write.key_data}
+        if self._two_way and write.id and not write.ref:
+            mark = {"key": CREATION, "value": creation_mark(write.id, write.key)}
+            fields["meta_data"] = [*(fields.get("meta_data") or ()), mark]
         for name in fields.keys() & TEXT:
             text = values.amount_text(fields[name]) if name in values.AMOUNTS else as_text(fields[name])
             fields[name] = to_html(text) if name == "name" else text

@@ -6,7 +6,7 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit.alias_scopes import ITSELF, split_scope
+from crdtsync.hub.kit.alias_scopes import CREATED, ITSELF, split_mark, split_scope
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
@@ -22,7 +22,7 @@ def _row(route: Route, alias: str) -> str:
 
 
 def note_aliases(work: Work, route: Route, key: str, event: Event) -> None:
-    for alias in event.aliases:
+    for alias in (each for each in event.aliases if not each.startswith(CREATED)):
         refs = work.get(row := _row(route, alias)) or {}
         if key not in refs or (event.ref is not None and refs[key] != event.ref):
             work.early[row] = dict([*list(refs.items())[-KEYS_MAX:], (key, event.ref)])
@@ -70,12 +70,23 @@ def keys_under(work: Work, route: Route, event: Event) -> list[str]:
     refs, scope = work.get(_row(route, event.aliases[0])) or {}, split_scope(event.aliases[0])[1]
     if scope:
         refs = {key: ref for key, ref in refs.items() if (ref == event.ref) == (scope == ITSELF)}
-    return _records(work, route, refs, even_deleted=event.erase)
+    return _records(work, route, refs, even_deleted=event.erase) or _being_created(work, route, event)
 
 
-def keys_with_alias(work: Work, route: Route, alias: str) -> list[str]:
+def _being_created(work: Work, route: Route, event: Event) -> list[str]:
+    """The record whose unanswered creation has made the event's row.  It indexes the row, as the answer would have."""
+    for alias in (each for each in event.aliases if each.startswith(CREATED)):
+        write_id, created = split_mark(alias.removeprefix(CREATED))
+        for record in work.records(route.flow.entity, list(Places(work, route).records_at(created))):
+            if (intent := work.link(record, route.link_prefix).intent) and intent.id == write_id:
+                note_aliases(work, route, created, event)
+                return [record.key]
+    return []
+
+
+def keys_with_alias(work: Work, route: Route, alias: str, *, even_deleted: bool = False) -> list[str]:
     """Like `keys_under`, for any alias."""
-    return _records(work, route, work.get(_row(route, alias)) or {}, even_deleted=False)
+    return _records(work, route, work.get(_row(route, alias)) or {}, even_deleted=even_deleted)
 
 
 def _records(work: Work, route: Route, refs: dict[str, Any], *, even_deleted: bool) -> list[str]:

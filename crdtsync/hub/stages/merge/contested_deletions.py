@@ -6,6 +6,7 @@ from the rows that are left.  Between databases the deletion wins, and `voided_e
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Any
 
@@ -15,15 +16,19 @@ from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records.flow_conflicts import result
 from crdtsync.hub.records.merged import WHOLE_RECORD
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.ledgers import AFTER_OWN_SALES
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.stages.merge.voided_edits import VoidedEdits
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Time, fields_of
 from crdtsync.hub.store.links.link import Link
 
+NAMES_MAX = 20  # of edits, in the reason
 LEVELS = "levels"  # in such a conflict: by ledger, a level that a row had when the question opened, and its time
+PARTS = "parts"  # in such a conflict: it is also about edits of records that would go with this one
 REASON = (
     "{deleter} has deleted this record without having seen the edit of {fields} in {editors}. "
     "Choose {deleter} to delete it everywhere, or {editor} to keep it with that edit."
@@ -40,7 +45,7 @@ class ContestedDeletions:
 
     def __init__(self, fields: Fields, routes: Sequence[Route], voided: VoidedEdits, conflicts: Conflicts) -> None:
         self._fields, self._voided, self._conflicts = fields, voided, conflicts
-        self._routes = [route for route in routes if route.two_way]
+        self._readers, self._routes = routes, [route for route in routes if route.two_way]
         self._has_shop = any(route.is_shop for route in self._routes)
 
     def review(self, record: Record) -> None:
@@ -51,29 +56,59 @@ class ContestedDeletions:
         if asked is not None and not is_about_edits(asked):
             return
         if edits := self._contesting(record):
-            self._ask(record, edits, asked[LEVELS] if asked else self._levels(record))
-        else:
+            self._ask(record, [(f"`{name}`", edit) for name, edit in edits], asked)
+        elif not (asked and PARTS in asked and self._deleter(record) and self._rows(record)):
             self._conflicts.close(record, EXISTS, "lapsed", None, reason="A later edit settled it.")
 
-    def _contesting(self, record: Record) -> list[tuple[str, Candidate]]:
-        """Return the edits with their fields, oldest first."""
+    def deleter(self, work: Work, record: Record) -> Route | None:
+        """Return the two-way system whose deletion of the record can still be contested, if any."""
+        self._load(work, record)
+        return self._deleter(record) if self._rows(record) else None
+
+    def unseen_by(self, work: Work, record: Record, system: str) -> list[tuple[str, Candidate]]:
+        """Return the edits that would contest a deletion by this system, with their fields."""
+        self._load(work, record)
+        deleter = next((each for each in self._routes if each.flow.system == system), None)
+        is_decided = not (record.merged.exists or record.merged.open_conflict(EXISTS))
+        return [] if deleter is None or is_decided else self._unseen(record, deleter)
+
+    def ask_about_parts(self, record: Record, edits: list[tuple[str, Candidate]]) -> None:
+        """Hold a deletion for edits of records that would go with this one.  Each comes with a description."""
+        asked = self._conflicts.open_row(record, EXISTS)
+        if edits and (asked is None or is_about_edits(asked)):
+            self._ask(record, edits, asked)
+            row = self._conflicts.open_row(record, EXISTS) or {}
+            record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {PARTS: True}
+
+    def _load(self, work: Work, record: Record) -> None:
+        for route in self._readers:
+            work.link(record, route.link_prefix)
+
+    def _deleter(self, record: Record) -> Route | None:
         merged, (deleter, _) = record.merged, self._voided.deletion(record)
         is_deleted = not (merged.exists or merged.moved or merged.open_conflict(WHOLE_RECORD))
-        if not is_deleted or deleter is None or not deleter.two_way:
-            return []
+        return deleter if is_deleted and deleter is not None and deleter.two_way else None
+
+    def _contesting(self, record: Record) -> list[tuple[str, Candidate]]:
+        deleter = self._deleter(record)
+        return [] if deleter is None else self._unseen(record, deleter)
+
+    def _unseen(self, record: Record, deleter: Route) -> list[tuple[str, Candidate]]:
+        """Return the edits with their fields, oldest first."""
         refused = record.links[deleter.link_prefix].refused
         edits = [
             (name, edit)
-            for route, name, edit in self._voided.unseen(record)
+            for route, name, edit in self._voided.unseen_by(record, deleter, until=math.inf)
             if (route.is_shop or deleter.is_shop) and name in _shared_fields(record, route, deleter)
             if not equal(refused.get(name, UNKNOWN), edit.value)
         ]
         return sorted(edits, key=lambda each: each[1].time)
 
-    def _ask(self, record: Record, edits: list[tuple[str, Candidate]], levels: dict[str, Any]) -> None:
+    def _ask(self, record: Record, edits: list[tuple[str, Candidate]], asked: dict[str, Any] | None) -> None:
+        levels = asked[LEVELS] if asked else self._levels(record)
         deletion = self._voided.deletion(record)[1]._replace(value=False)
         keepers = {edit.system: edit._replace(value=True) for _, edit in edits}
-        sides, names = [*keepers.values(), deletion], ", ".join(sorted({f"`{name}`" for name, _ in edits}))
+        sides, names = [*keepers.values(), deletion], ", ".join(sorted({name for name, _ in edits})[:NAMES_MAX])
         editors = " and ".join(keepers)
         reason = REASON.format(deleter=deletion.system, fields=names, editors=editors, editor=sides[0].system)
         now = {route.flow.system: record.links[route.link_prefix].exists for route in self._routes}

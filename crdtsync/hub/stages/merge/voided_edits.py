@@ -45,11 +45,15 @@ class VoidedEdits:
 
     def unseen(self, record: Record) -> Iterator[tuple[Route, str, Candidate]]:
         """Yield the void edits that the deleting system had not got, each with its route and its field."""
-        merged, (deleter, _) = record.merged, self.deletion(record)
+        return self.unseen_by(record, self.deletion(record)[0], until=record.merged.deleted_at)
+
+    def unseen_by(self, record: Record, deleter: Route | None, until: Time) -> Iterator[tuple[Route, str, Candidate]]:
+        """Like `unseen`, for any system.  If the record exists, only its edits `until` that time count."""
+        merged = record.merged
         for route, name, side in self._edits_in_rows(record, deleter):
             link, is_void = (
                 _link(record, route),
-                name != EXISTS and (side.time <= merged.deleted_at or not merged.exists),
+                name != EXISTS and (side.time <= until or not merged.exists),
             )
             is_lost = is_void and self._is_in_row(link, name) and not _is_restored(record, name, side)
             if is_lost and not _was_known(record, link, deleter, name):

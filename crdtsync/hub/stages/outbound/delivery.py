@@ -16,6 +16,7 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.mapping.pages import Item, Plan
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker, backoff
 from crdtsync.hub.stages.gate.gate import WITHHELD, Gate
@@ -380,7 +381,8 @@ class Delivery:
         elif rows is not None and isinstance(self.planner, OneWay):
             plan = self.planner.plan(keys, force=force, read=rows)
         else:
-            self._read_again(doomed_refs(self._pipeline, self.route, keys))
+            for route, refs in doomed_refs(self._pipeline, self.route, keys):
+                self._read_again(route.flow, refs)
             plan = self.planner.plan(keys, force=force)
         if plan.waits_for is not None:
             return Postponement(plan.waits_for)
@@ -402,18 +404,18 @@ class Delivery:
     def _read_first(self, keys: Sequence[str], plan: Plan) -> Postponement | None:
         """Make the reads that a plan asks for.  The plan is postponed for those that another task makes."""
         source = self.source
-        self._read_again(plan.refs)
+        self._read_again(self.flow, plan.refs)
         if plan.catch_up and source.polls_orders(self.flow):
             self._postponed = list(keys), plan
             poll = source.poll(self.worker, "Stock is corrected only after reading the orders")
             return Postponement(conditions.ORDERS.about(self.flow.system), poll)
         return None
 
-    def _read_again(self, refs: Sequence[Any]) -> None:
+    def _read_again(self, flow: Flow, refs: Sequence[Any]) -> None:
         if refs:
             with self._blamed():
                 if self.worker.connector.can("fetch"):
-                    self.source.take_fetched(self.flow, fetch(self.worker.connector, self.flow, refs))
+                    self.source.take_fetched(flow, fetch(self.worker.connector, flow, refs))
 
     def _log_dry_run(self, items: list[Item]) -> None:
         flow = self.flow

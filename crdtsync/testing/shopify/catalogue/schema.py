@@ -69,6 +69,7 @@ extend input ProductIdentifierInput { customId: UniqueMetafieldValueInput }
 extend input ProductUpdateInput {
   handle: String, collectionsToJoin: [ID!], collectionsToLeave: [ID!], metafields: [MetafieldInput!]
 }
+extend input ProductVariantSetInput { metafields: [MetafieldInput!] }
 extend input ProductVariantsBulkInput { mediaId: ID, metafields: [MetafieldInput!], published: Boolean }
 extend input VariantOptionValueInput { id: ID }
 input ProductSetIdentifiers { id: ID }

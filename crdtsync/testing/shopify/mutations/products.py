@@ -104,7 +104,7 @@ class ProductMutations:
             levels = {number(level["locationId"]): level["quantity"] for level in given.get("inventoryQuantities", ())}
             tracked = given.get("inventoryItem", {}).get("tracked")
             variant = self.shop.new_variant(product, given.get("sku"), money(0), levels if tracked else {})
-            vars(variant).update(values)
+            vars(variant).update(values, metafields=metafields_in(given))
         return product
 
     def productUpdate(self, _: Any, product: Node) -> Node:

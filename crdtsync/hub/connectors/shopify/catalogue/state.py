@@ -21,6 +21,7 @@ from crdtsync.hub.connectors.shopify.api import Node
 from crdtsync.hub.connectors.shopify.catalogue import terms
 from crdtsync.hub.connectors.shopify.documents import Lookup, Nested
 from crdtsync.hub.connectors.shopify.metafields import Name
+from crdtsync.hub.connectors.shopify.queries import CREATED
 from crdtsync.hub.connectors.shopify.records import seconds
 
 KEY = Name("crdtsync", "parent_sku")
@@ -43,7 +44,7 @@ def product_lookup(further_fields: str, variation: str) -> Lookup:
     """`variation` is what it selects of each variant.  If that is empty, it reads the product alone."""
     if not variation:
         return Lookup("Product", f"{_FIELDS} {further_fields}", _LISTS)
-    variants = Nested("Product", "variants", f"id sku {variation}", 8)
+    variants = Nested("Product", "variants", f"id sku {CREATED} {variation}", 8)
     return Lookup("Product", f"{_FIELDS} {_LINKS} {further_fields}", (*_LISTS, variants))
 
 

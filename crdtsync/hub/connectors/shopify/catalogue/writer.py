@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from crdtsync.hub.connector import Notes, Write
-from crdtsync.hub.connectors.other_shops import UNKNOWN_TERMS, OtherShops, announce_review
+from crdtsync.hub.connector import Notes, Result, Write
+from crdtsync.hub.connectors.other_shops import OtherShops, announce_review
 from crdtsync.hub.connectors.shop_catalogue import OBJECT, PARENTS, Data, Entry, Kind, spellings
 from crdtsync.hub.connectors.shopify import prices
 from crdtsync.hub.connectors.shopify.api import Node
@@ -28,7 +28,7 @@ from crdtsync.hub.connectors.shopify.products.items import Item, by_product, var
 from crdtsync.hub.connectors.shopify.products.stock import StockWriter
 from crdtsync.hub.connectors.shopify.products.variants import ADD_VARIANTS, in_bulk, opening_levels
 from crdtsync.hub.connectors.shopify.reader import Reader
-from crdtsync.hub.connectors.shopify.records import VARIANT_FIELDS, canonical
+from crdtsync.hub.connectors.shopify.records import VARIANT_FIELDS, canonical, creation_of
 from crdtsync.hub.spec import Flow
 
 NO_PARENT = "A product with `options` is a variation, and needs a `parent`."
@@ -99,11 +99,11 @@ class CatalogueWriter:
             product.note.is_empty = False
             present = {variant["sku"]: id for id, variant in product.variants.items()}
             ids |= {item: present[item.sku] for item in items if item.sku in present}
+            created = {creation_of(variant)[0]: id for id, variant in product.variants.items()}
+            ids |= {item: created[item.write.id] for item in items if item.write.id and item.write.id in created}
             for item in (item for item in items if item not in ids):
                 if not product.is_on_sale:
                     product.note.needs_review = product.note.needs_review or self._needs_review(item)
-                elif self._other_shops.has_unknown_terms(self._flow, item.write.key):
-                    item.fail("rejected", UNKNOWN_TERMS)
                 product.note.begin(item.sku, {EXISTENCE} | (self._given(item, "variation").keys() & {"images"}))
         failed = save(self._api, writes)
         inputs: dict[Item, tuple[str, Node]] = {}
@@ -118,11 +118,13 @@ class CatalogueWriter:
         added = in_bulk(self._api, ADD_VARIANTS, inputs)
         ids |= {item: variant["id"] for item, variant in added.items()}
         for item, event in zip(ids, self._reader.variants(list(ids.values())), strict=True):
-            if event:
+            if event and event.data["sku"] != item.sku and item not in added:
+                item.result = Result("stale", "The variant has got another SKU in Shopify.", event)
+            elif event:
                 item.found(event)
                 item.is_new, known = item in added, _first_values(item.write, added.get(item))
                 item.write = replace(item.write, changed=without_nulls(item.write.data), known=known)
-        for item in (item for items in writes.values() for item in items if not item.id):
+        for item in (item for items in writes.values() for item in items if not item.id and item.ok):
             item.fail("retry", "Shopify does not show the variation that it has created.")
 
     def _variation(self, stock: StockWriter, item: Item, tracked: Sequence[str]) -> Node | None:
@@ -138,7 +140,7 @@ class CatalogueWriter:
         own = terms.variant_input(entry.terms, entry.terms)
         own["inventoryItem"] = own.get("inventoryItem", {}) | {"sku": item.sku, "tracked": bool(levels)}
         hidden = {} if entry.is_published else {"published": False}
-        note = {"metafields": [json_metafield(NOTE, spellings({}, data))]}
+        note = {"metafields": [json_metafield(NOTE, spellings({}, data)), *creation.marks_for(self._reader, item)]}
         return variant_input(values) | opening_levels(levels) | own | hidden | note
 
     # -- deleting

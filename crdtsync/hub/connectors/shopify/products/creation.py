@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from crdtsync.hub.connectors.shopify import prices
+from crdtsync.hub.connector import Result
+from crdtsync.hub.connectors.shopify import prices, queries
 from crdtsync.hub.connectors.shopify.api import Api, Node
 from crdtsync.hub.connectors.shopify.mutations import Call, Mutation
 from crdtsync.hub.connectors.shopify.products.identifiers import by_identifiers, handle_for
@@ -19,7 +20,8 @@ from crdtsync.hub.connectors.shopify.products.items import (
 )
 from crdtsync.hub.connectors.shopify.products.stock import StockWriter
 from crdtsync.hub.connectors.shopify.reader import Reader
-from crdtsync.hub.connectors.shopify.records import gid, variant_from_node
+from crdtsync.hub.connectors.shopify.records import CREATION, creation_of, gid, variant_from_node
+from crdtsync.hub.kit.alias_scopes import creation_mark
 
 ONLY_OPTION = {"optionName": "Title", "name": "Default Title"}  # of a product without options
 
@@ -27,6 +29,12 @@ ONLY_OPTION = {"optionName": "Title", "name": "Default Title"}  # of a product w
 def product_set(variant: str) -> Mutation:
     fields = f"product {{ variants(first: 1) {{ nodes {{ {variant} }} }} }}"
     return Mutation("productSet", {"input": "ProductSetInput!"}, fields)
+
+
+def marks_for(reader: Reader, item: Item) -> list[Node]:
+    """The metafields by which a flow that reads the shop recognises a variant that it has created."""
+    value = {"type": "single_line_text_field", "value": creation_mark(item.write.id, item.write.key)}
+    return [CREATION._asdict() | value] if "products" in reader.usage.inbound else []
 
 
 def first_values(item: Item) -> Node | None:
@@ -64,11 +72,16 @@ def create(
     handles = set(taken)
     for item, values, handle in wanted:
         first = taken.get(handle, {})
-        if first.get("sku") == item.sku and (event := reader.variants([first["id"]])[0]):
-            item.found(event)
+        is_own = first.get("sku") == item.sku or (item.write.id and creation_of(first)[0] == item.write.id)
+        if is_own and (event := reader.variants([first["id"]])[0]):
+            if event.data["sku"] == item.sku:
+                item.found(event)
+            else:
+                item.result = Result("stale", "The variant has got another SKU in Shopify.", event)
             continue
         levels = first_levels(stock, values, tracked)
         variant = {"sku": item.sku, "optionValues": [ONLY_OPTION], "inventoryItem": {"tracked": bool(levels)}}
+        variant |= {"metafields": marks} if (marks := marks_for(reader, item)) else {}
         product = new_product(values, variant | variant_input(values), levels) | inputs.get(item, {})
         if handle and handle not in handles:
             handles.add(product.setdefault("handle", handle))
@@ -86,7 +99,8 @@ def create(
 
 def _first_variants(api: Api, handles: Sequence[str]) -> dict[str, Node]:
     """By handle, the first variant of each product that has one of these."""
-    found = by_identifiers(api, [{"handle": handle} for handle in handles], "variants(first: 1) { nodes { id sku } }")
+    fields = f"variants(first: 1) {{ nodes {{ id sku {queries.CREATED} }} }}"
+    found = by_identifiers(api, [{"handle": handle} for handle in handles], fields)
     return {handle: node["variants"]["nodes"][0] for handle, node in zip(handles, found, strict=True) if node}
 
 

@@ -38,7 +38,6 @@ class Change:
     faults: list[str] = field(default_factory=list)
     may_pass: bool = False  # its fault goes away with a write that is probably on its way
     is_curable: bool = False  # its fault goes away if another product is deleted
-    has_unknown_terms: bool = False  # of a new variation; see `other_shops.py`
 
     @property
     def item(self) -> Item:

@@ -11,7 +11,6 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from crdtsync.hub.connector import Notes
-from crdtsync.hub.connectors.other_shops import UNKNOWN_TERMS
 from crdtsync.hub.connectors.shop_catalogue import OBJECT, folded
 from crdtsync.hub.connectors.woocommerce import product_values
 from crdtsync.hub.connectors.woocommerce.api import Api, Refused, path_of
@@ -121,10 +120,6 @@ class Families:
             sku, options = change.write.key_data["sku"], change.wanted.options
             if change.is_new and parent["status"] != "publish" and sku not in mark.awaited:
                 mark.awaited.append(sku)
-            if change.has_unknown_terms and parent["status"] == "publish":
-                change.fail(UNKNOWN_TERMS)
-            elif change.has_unknown_terms:
-                mark.needs_review = True
             if change.is_new and change.faults:
                 continue
             try:

@@ -83,9 +83,7 @@ class CatalogueWriter:
 
     def _note_review(self, change: Change) -> None:
         key = change.write.key
-        if change.is_new and change.kind == "variation":
-            change.has_unknown_terms = self._other_shops.has_unknown_terms(self._flow, key)
-        elif change.is_new and self._other_shops.needs_review(self._flow, key):
+        if change.is_new and change.kind != "variation" and self._other_shops.needs_review(self._flow, key):
             change.mark.needs_review = True
             announce_review(self._flow.system, key)
 
