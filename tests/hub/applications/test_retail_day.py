@@ -111,7 +111,8 @@ def await_next_second():
 class Day:
     """What happens in the shops and the warehouse, with books of its own."""
 
-    def __init__(self, erp, schema, shops):
+    def __init__(self, erp, schema, shops, data):
+        self.data = data  # the directory of the hub's node
         self.erp, self.schema, self.shops, self.random = erp, schema, shops, random.Random(7)
         self.levels, self.sold = dict.fromkeys(GOODS, LEVEL), dict.fromkeys(GOODS, 0)
         self.bills, self.refunds, self.refundable = [], [], []
@@ -152,8 +153,15 @@ class Day:
         self.erp.run(self.schema.stock_change.format(sku=sku, level=level))
         self.levels[sku] -= missing
 
+    def answer_erased_sales(self):
+        """WooCommerce cannot compare and set, so a write can erase a sale of the same moment.  The hub then asks."""
+        for question in ask(self.data, "conflicts", "list"):
+            assert "may have erased a sale" in question["cause"]
+            ask(self.data, "conflicts", "resolve", question["id"], "--side", "hub", "--reason", "It has")
+
     def await_agreement(self):
         def levels():
+            self.answer_erased_sales()
             in_shops = [{sku: each["stock"] for sku, each in shop.products().items()} for shop in self.shops]
             return [
                 {sku: found.get(sku) for sku in GOODS} for found in (dict(self.erp.run(self.schema.levels)), *in_shops)
@@ -186,7 +194,7 @@ def ask(directory, *command):
 @pytest.mark.parametrize("application", [oscar, sql_ledger])
 def test_a_day_ends_with_stock_and_tax_right(application, databases, original, shops, tmp_path):
     (erp, schema), file, data = application(databases, original), tmp_path / "hub.toml", tmp_path / "data"
-    day, running = Day(erp, schema, shops), partial(started, data, "--hub", str(file))
+    day, running = Day(erp, schema, shops, data), partial(started, data, "--hub", str(file))
     init(file, shops[0], erp, *schema.options)
     assert settle(file, schema.answers) <= 10
     planned = call("hub", "plan", str(file), "--first-start")
