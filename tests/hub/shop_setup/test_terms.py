@@ -381,7 +381,7 @@ def test_a_person_decides_if_a_later_change_hides_when_the_shop_has_changed_a_pr
     site("UPDATE products SET price = 12")
     site.await_next_second()
     site.shop.edit("MUG", title="Cup")
-    site.shop.edit("TEA", price=13)
+    site.shop.edit("TEA", price=13)  # which looks just like an earlier edit and a later save
     running = site.start(hub)
     prices = "SELECT title, CAST(price AS float) FROM products ORDER BY sku"
-    eventually(lambda: (site(prices), len(rows(running, state.OPEN_CONFLICTS))), ([("Cup", 12), ("TEA", 13)], 1))
+    eventually(lambda: (site(prices), len(rows(running, state.OPEN_CONFLICTS))), ([("Cup", 12), ("TEA", 12)], 2))
