@@ -41,11 +41,14 @@ Fast paths and API:
     fast_read   single reads
     fast_write  single writes, and the store's lock
     drafts      several operations in one transaction
+    transactions  reading, writing and removing the rows of a transaction
     records     dicts written to maps
     batches     opening a batch, adding an operation, and applying a small batch
     bulk        columnar reads and writes
     feed        the change feed's inner loops
-    requests    parsing write requests without protobuf objects
+    messages    protobuf's wire format, and a client's requests
+    requests    a node's reader of requests
+    responses   the values in responses
     tokens      the text form of tokens
 """
 
@@ -141,6 +144,7 @@ include "sync_queue.pxi"
 include "handles.pxi"
 include "fast_read.pxi"
 include "drafts.pxi"
+include "transactions.pxi"
 include "containers.pxi"
 include "records.pxi"
 include "encoded_records.pxi"
@@ -152,11 +156,12 @@ include "sorting.pxi"
 include "bulk.pxi"
 include "page_writes.pxi"
 include "encoded_pages.pxi"
+include "messages.pxi"
 include "requests.pxi"
+include "responses.pxi"
 include "tokens.pxi"
 include "frames.pxi"
 include "pages.pxi"
 include "expiry.pxi"
 include "request_writes.pxi"
-include "small_calls.pxi"
 include "tombstones.pxi"

@@ -89,6 +89,37 @@ def maps_read(Writer writer not None, str bucket not None, list keys not None):
     return found
 
 
+def cached_rows(Writer writer not None, str name not None, PlaceState place not None, Py_ssize_t limit):
+    """Return up to `limit` rows of a place in the bucket `name` through the object cache, or None.
+
+    It declines a large key, one in which a deadline may hide something, and one that has a summary.
+    """
+    cdef BucketState bucket
+    cdef bytes packed = None
+    if writer.forks != FORKS or not place.name:
+        return None
+    enter_to_read(writer)
+    try:
+        bucket = readable(writer, name, "")
+        if bucket is not None and is_unexpired(bucket, writer.core, place.name):
+            summarized = (<object>bucket).summaries.by_name
+            if not summarized or place.name.encode() not in summarized:
+                packed = bucket.objects.get(bucket, place.name, True)
+    finally:
+        writer.lock.leave()
+    return None if packed is None else unpacked(packed, place.prefix, b"", limit)
+
+
+cdef bint is_unexpired(BucketState bucket, core, str key) except -1:
+    """Return True only if no deadline hides anything under a key."""
+    scopes = bucket.expiring.get(key)
+    if scopes is None:
+        return True
+    if type(scopes) is not _SoleDeadline or (<_SoleDeadline>scopes).scope in (<object>bucket).deadlines.listed:
+        return False
+    return (<_SoleDeadline>scopes).deadline.at > core.hybrid.now_us()
+
+
 def items_read(
     Writer writer not None, BucketState bucket not None, bytes low not None, bytes high not None, list recent not None,
     type item not None, dict type_names not None,

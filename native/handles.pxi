@@ -53,6 +53,20 @@ cdef class Places:
             self.slots[slot] = place
         return place
 
+    cpdef PlaceState at(self, name, path, bytes code, Py_ssize_t depth_max):
+        """Like `of`, for the field that `path` leads to, if any. Without a `code`, the place covers every type."""
+        cdef Py_ssize_t left = len(path)
+        cdef PlaceState place = self.of(name, b"m" if left else code)
+        if left == 0 or code is None:
+            return None if left else place
+        for field in path:
+            left -= 1
+            if place is not None:
+                place = place_inside(place, field, b"m" if left else code, depth_max, self.most)
+        if place is not None and not code:
+            place.levels = EMPTY
+        return place
+
     cdef inline PlaceState make(self, name, bytes code):
         """Return a new place without caching it, or None for an invalid name."""
         cdef bytes prefix = name_prefix(name, code, self.most)

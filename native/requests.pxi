@@ -1,216 +1,206 @@
-# A parser for write requests that avoids a protobuf message object per operation.
+# The node's reader of requests that write and read.
 #
-# An ApplyRequest is split into its operations and its other fields (see `proto/data.proto`). The head of an operation,
-# its place and verb, repeats often, so its parsed form is cached by its bytes. Anything not in the usual encoding that
-# every protobuf encoder produces is left to protobuf's own parser: the entire request, or one of its operations.
+# An ApplyRequest is split into its operations and its other fields. An operation is decoded here if it is certainly
+# valid, and has its fields in the order that every protobuf encoder gives them. Any other is left to the generated code
+# in service/operations.py, which also converts values from their own kinds of message, and words the errors.
+# The queries of a ReadRequest are treated in the same way.
 
 cdef enum:
     TAKES_NOTHING = 0
     TAKES_GROWTH = 1
     TAKES_STEP = 2
     TAKES_VALUE = 3
-    TAG_OPERATIONS = 0x12
-    TAG_PLACE = 0x0A
-    TAG_KEY = 0x0A
-    TAG_VERB = 0x12
-    TAG_ARGUMENT = 0x1A
-    TAG_INTEGER = 0x18
-    TAG_TEXT = 0x32
-    TAG_PACKED = 0x7A
+    TAKES_ELEMENT = 4
+    TAKES_ARGUMENTS = 5
+    TAKES_ELEMENTS = 6
+    TAKES_FIELD = 7
+    TAG_BUCKET = 0x0A  # of both requests
+    TAG_INSTANCE = 0x79
+    TAG_REQUEST_ID = 0x1A  # of ApplyRequest
+    TAG_SYNC = 0x20
+    TAG_AFTER = 0x2A
+    TAG_WITHOUT_TOKEN = 0x30
+    TAG_WANTS_PACKED = 0x20  # of ReadRequest
+    OTHER_FIELDS_MAX = 8
     TEXT_HEAD_MAX = 5
-    WIRE_VARINT = 0
-    WIRE_FIXED64 = 1
-    WIRE_LENGTH = 2
-    WIRE_FIXED32 = 5
+    ARGUMENT_WEIGHT = 32  # bytes of an undecoded operation that cost as much as applying one argument
 
-cdef object UNUSUAL = object()  # marks an argument that is not simple
-
-
-cdef struct Span:
-    const unsigned char* at
-    const unsigned char* end
+cdef dict TAKES = {
+    "nothing": TAKES_NOTHING, "growth": TAKES_GROWTH, "step": TAKES_STEP, "value": TAKES_VALUE,
+    "element": TAKES_ELEMENT, "arguments": TAKES_ARGUMENTS, "elements": TAKES_ELEMENTS, "field": TAKES_FIELD,
+}
 
 
-cdef inline bint take_number(Span* span, uint64_t* value) noexcept:
-    """Read a varint of up to nine bytes (63 bits). Returns False if there is none."""
-    cdef int shift = 0
-    cdef unsigned char byte
-    value[0] = 0
-    while span.at < span.end and shift < 63:
-        byte = span.at[0]
-        span.at += 1
-        value[0] |= <uint64_t>(byte & 0x7F) << shift
-        if byte < 0x80:
-            return True
-        shift += 7
-    return False
+@cython.final
+cdef class RequestReader:
+    """Reads the ApplyRequests and ReadRequests of one node."""
+    cdef dict verbs
+    cdef dict codes
+    cdef Places places
+    cdef Py_ssize_t depth_max
+    cdef Py_ssize_t bytes_max
+    cdef Py_ssize_t most
 
+    def __cinit__(
+        self, dict verbs not None, dict codes not None, Places places not None, Py_ssize_t depth_max,
+        Py_ssize_t bytes_max, Py_ssize_t most,
+    ):
+        """`verbs` has the type byte that each verb needs, or None for any. `codes` has that of each type's name.
 
-cdef inline bint take_size(Span* span, Py_ssize_t* size) noexcept:
-    """Read a length prefix. Returns False if fewer bytes follow."""
-    cdef uint64_t value
-    if not take_number(span, &value) or value > <uint64_t>(span.end - span.at):
-        return False
-    size[0] = <Py_ssize_t>value
-    return True
+        `depth_max` and `bytes_max` limit a value, and `most` the number of operations.
+        """
+        self.verbs = {verb.name.encode(): (verb, code, TAKES[verb.takes]) for verb, code in verbs.items()}
+        self.codes = {name.encode(): code for name, code in codes.items()}
+        self.places, self.depth_max, self.bytes_max, self.most = places, depth_max, bytes_max, most
 
+    def operations(self, bytes data not None):
+        """Return an ApplyRequest's other fields, its operations, the indexes of the undecoded ones, and its weight.
 
-cdef inline bint take_tag(Span* span, unsigned char tag) noexcept:
-    if span.at == span.end or span.at[0] != tag:
-        return False
-    span.at += 1
-    return True
-
-
-def operations_read(
-    bytes data not None, dict heads not None, other, Py_ssize_t most, Py_ssize_t bytes_max, Places places=None
-):
-    """Split an ApplyRequest into (its other fields, its operations as (verb, place, argument)).
-
-    `heads` maps encoded heads to parsed ones. An operation with an unknown head, or an argument that is not simple, is
-    passed to `other(message, head)`, which returns the same triple, or None for a no-op. `head` is None unless the
-    message is exactly one place, one verb and at most one argument, in this order: only then may it be cached by
-    `head`. Simple values are strings and packed scalars of up to `bytes_max` bytes.
-
-    `heads` may also map (the encoded type of a top-level place, the encoded verb) to a parsed head. That then serves
-    for any key, with a place from `places`, which is a `Places`.
-
-    Returns None if the request is not in the usual encoding, or has more than `most` operations.
-    """
-    cdef Span span
-    cdef const unsigned char* begin
-    cdef Py_ssize_t size = 0, number = 0
-    cdef uint64_t ignored
-    cdef unsigned char tag
-    cdef list found = []
-    cdef Buffer rest
-    span.at = <const unsigned char*>PyBytes_AS_STRING(data)
-    span.end = span.at + PyBytes_GET_SIZE(data)
-    open_buffer(&rest)
-    try:
+        The fields are in the order of their numbers. An operation is (verb, place, argument), or its bytes if it is
+        undecoded. The weight estimates the work that is left, in bytes of a request that the generated code would read.
+        Returns None for a request that is malformed, has an unknown field, or has too many operations.
+        """
+        cdef Span span = span_over(data), content
+        cdef uint64_t tag, number, instance = 0
+        cdef unsigned char first
+        cdef Py_ssize_t weight = 0
+        cdef list found = [], undecoded = []
+        cdef str bucket = "", request_id = "", after = ""
+        cdef bint sync = False, without_token = False
         while span.at < span.end:
-            begin = span.at
-            tag = begin[0]
-            span.at += 1
-            if tag >= 0x80 or tag < 8:
+            first = span.at[0]
+            if not take_wire_field(&span, &tag, &number, &content) or tag != first:
                 return None
-            if tag & 7 == WIRE_VARINT:
-                if not take_number(&span, &ignored):
-                    return None
-            elif tag & 7 == WIRE_LENGTH:
-                if not take_size(&span, &size):
-                    return None
-                if tag == TAG_OPERATIONS:
-                    if number == most:
-                        return None
-                    operation = operation_read(span.at, span.at + size, heads, other, bytes_max, places)
-                    number += 1
-                    if operation is not None:
-                        found.append(operation)
-                    span.at += size
-                    continue
-                span.at += size
-            elif tag & 7 == WIRE_FIXED64 or tag & 7 == WIRE_FIXED32:
-                size = 8 if tag & 7 == WIRE_FIXED64 else 4
-                if size > span.end - span.at:
-                    return None
-                span.at += size
+            if tag == TAG_OPERATIONS and len(found) < self.most:
+                if (operation := self.operation(content)) is None:
+                    undecoded.append(len(found))
+                    found.append(span_bytes(content))
+                    weight += ARGUMENT_WEIGHT + number
+                else:
+                    found.append(operation)
+                    weight += ARGUMENT_WEIGHT * (1 + len(operation[2]) if type(operation[2]) is list else 1)
+            elif tag == TAG_INSTANCE:
+                instance = fixed64_of(content)
+            elif tag == TAG_SYNC:
+                sync = number != 0
+            elif tag == TAG_WITHOUT_TOKEN:
+                without_token = number != 0
+            elif tag == TAG_BUCKET and is_utf8(content.at, content.end):
+                bucket = span_text(content)
+            elif tag == TAG_REQUEST_ID and is_utf8(content.at, content.end):
+                request_id = span_text(content)
+            elif tag == TAG_AFTER and is_utf8(content.at, content.end):
+                after = span_text(content)
             else:
                 return None
-            reserve(&rest, span.at - begin)
-            put_bytes(&rest, begin, span.at - begin)
-        return taken(&rest), found
-    finally:
-        close_buffer(&rest)
+        return (bucket, request_id, sync, after, without_token, instance), found, undecoded, weight
 
+    def queries(self, bytes data not None):
+        """Return a ReadRequest's bucket, instance and `packed`, its other fields, and its queries.
 
-cdef inline bint is_only_argument(const unsigned char* at, const unsigned char* end) noexcept:
-    """Return whether the rest is empty or one argument. A second place or verb would override the head."""
-    cdef Span span
-    cdef Py_ssize_t size = 0
-    span.at, span.end = at, end
-    return at == end or (take_tag(&span, TAG_ARGUMENT) and take_size(&span, &size) and span.at + size == end)
+        A query for a value is its place, and any other is undecoded. Returns None for a request that is
+        malformed, or has more fields than a ReadRequest knows.
+        """
+        cdef Span span = span_over(data), content, query, where
+        cdef const unsigned char* begin
+        cdef uint64_t tag, number, instance = 0
+        cdef bint packed = False
+        cdef list found = [], rest = []
+        cdef str bucket = ""
+        where = span
+        while span.at < span.end:
+            begin = span.at
+            if not take_wire_field(&span, &tag, &number, &content):
+                return None
+            if tag == TAG_QUERIES:
+                query, place = content, None
+                if take_content(&query, TAG_PLACE, &where) and query.end - query.at == 2:
+                    place = None if memcmp(query.at, b"\x10\x01", 2) else self.place(where)  # its `value` is true
+                found.append(span_bytes(content) if place is None else place)
+            elif tag == TAG_BUCKET and is_utf8(content.at, content.end):
+                bucket = span_text(content)
+            elif tag == TAG_INSTANCE:
+                instance = fixed64_of(content)
+            elif tag == TAG_WANTS_PACKED:
+                packed = number != 0
+            elif len(rest) < OTHER_FIELDS_MAX:
+                rest.append(PyBytes_FromStringAndSize(<const char*>begin, span.at - begin))
+            else:
+                return None
+        return bucket, instance, packed, b"".join(rest), found
 
+    cdef tuple operation(self, Span span):
+        cdef Span where, name
+        if not take_content(&span, TAG_PLACE, &where) or not take_content(&span, TAG_VERB, &name):
+            return None
+        known = self.verbs.get(span_bytes(name))
+        cdef PlaceState place = None if known is None else self.place(where)
+        if place is None:
+            return None
+        verb, code, takes = <tuple>known
+        if code is not None and code != place.code:
+            return None
+        if takes == TAKES_NOTHING:
+            return (verb, place, None) if span.at == span.end else None
+        argument = self.argument(span, takes)
+        return None if argument is None else (verb, place, argument)
 
-cdef object operation_read(
-    const unsigned char* at, const unsigned char* end, dict heads, other, Py_ssize_t bytes_max, Places places
-):
-    cdef Span span
-    cdef const unsigned char* place_end
-    cdef Py_ssize_t size = 0
-    cdef PyObject* known
-    cdef tuple meant
-    cdef bytes head = None
-    span.at, span.end = at, end
-    if take_tag(&span, TAG_PLACE) and take_size(&span, &size):
-        span.at += size
-        place_end = span.at
-        if take_tag(&span, TAG_VERB) and take_size(&span, &size) and is_only_argument(span.at + size, end):
-            span.at += size
-            head = PyBytes_FromStringAndSize(<const char*>at, span.at - at)
-            known = PyDict_GetItemWithError(heads, head)
-            meant = <tuple?><object>known if known != NULL else None
-            if meant is None and places is not None:
-                meant = head_with_new_key(at, place_end, span.at, heads, places)
-            if meant is not None:
-                argument = argument_read(&span, meant[2], bytes_max)
-                if argument is not UNUSUAL:
-                    return meant[0], meant[1], argument
-    return other(PyBytes_FromStringAndSize(<const char*>at, end - at), head)
+    cdef PlaceState place(self, Span span):
+        cdef Span key, part = span
+        cdef list path = []
+        if not take_content(&span, TAG_KEY, &key) or not is_utf8(key.at, key.end):
+            return None
+        while take_content(&span, TAG_PATH, &part):
+            if len(path) == self.depth_max or not is_utf8(part.at, part.end):
+                return None
+            path.append(span_text(part))
+        code = self.codes.get(span_bytes(part)) if take_content(&span, TAG_TYPE, &part) else b""
+        if code is None or span.at != span.end:
+            return None
+        return self.places.at(span_text(key), path, code, self.depth_max)
 
+    cdef object argument(self, Span span, int takes):
+        cdef Span value, text
+        cdef uint64_t tag, number
+        cdef bint is_list = takes == TAKES_ARGUMENTS or takes == TAKES_ELEMENTS
+        if not take_content(&span, TAG_ARGUMENTS if is_list else TAG_ARGUMENT, &value) or span.at != span.end:
+            return None
+        if is_list:
+            return self.payloads(value, takes == TAKES_ELEMENTS)
+        if takes == TAKES_VALUE or takes == TAKES_ELEMENT:
+            return self.payload(value, takes == TAKES_ELEMENT)
+        if not take_wire_field(&value, &tag, &number, &text) or value.at != value.end:
+            return None
+        if takes == TAKES_FIELD:
+            if tag != TAG_TEXT or number > <uint64_t>self.places.most or memchr(text.at, 0, number) != NULL:
+                return None
+            return span_bytes(text) if is_utf8(text.at, text.end) else None
+        if tag != TAG_INTEGER or number == 0 or number == ~<uint64_t>0 or (number & 1 and takes == TAKES_GROWTH):
+            return None
+        return unzigzagged(number)
 
-cdef tuple head_with_new_key(
-    const unsigned char* at, const unsigned char* place_end, const unsigned char* end, dict heads, Places places
-):
-    """Parse a head that differs from a known one only in its key, or return None."""
-    cdef Span span
-    cdef Py_ssize_t size = 0
-    span.at, span.end = at, place_end
-    take_tag(&span, TAG_PLACE)
-    take_size(&span, &size)
-    if not take_tag(&span, TAG_KEY) or not take_size(&span, &size) or not is_utf8(span.at, span.at + size):
+    cdef list payloads(self, Span span, bint are_elements):
+        cdef Span value
+        cdef list found = []
+        while span.at < span.end:
+            payload = self.payload(value, are_elements) if take_content(&span, TAG_EACH, &value) else None
+            if payload is None:
+                return None
+            found.append(payload)
+        return (list(dict.fromkeys(found)) or None) if are_elements else found
+
+    cdef bytes payload(self, Span value, bint is_element):
+        """Return the canonical bytes of a Value that has them, or has text."""
+        cdef Span content
+        cdef BlockText rest
+        cdef uint64_t tag, size
+        cdef unsigned char[9] head
+        if not take_wire_field(&value, &tag, &size, &content) or value.at != value.end:
+            return None
+        if tag == TAG_PACKED and size <= <uint64_t>self.bytes_max:
+            rest = text_from(content.at, size)
+            if take_canonical(&rest, 0 if is_element else self.depth_max) and rest.size == 0:
+                return span_bytes(content)
+        elif tag == TAG_TEXT and size + TEXT_HEAD_MAX <= <uint64_t>self.bytes_max and is_utf8(content.at, content.end):
+            return joined((<char*>head)[: text_head(head, size)], content.at, size)
         return None
-    cdef const char* type_field = <const char*>span.at + size
-    cdef const char* verb_field = <const char*>place_end
-    known = heads.get((type_field[: verb_field - type_field], verb_field[: end - place_end]))
-    if known is None:
-        return None
-    verb, like, takes = <tuple?>known
-    place = places.of(PyUnicode_DecodeUTF8(<const char*>span.at, size, NULL), (<PlaceState?>like).code)
-    return None if place is None else (verb, place, takes)
-
-
-cdef object argument_read(Span* span, int takes, Py_ssize_t bytes_max):
-    """Return the next argument, or UNUSUAL if it is not simple."""
-    cdef Py_ssize_t size = 0
-    cdef uint64_t zigzag
-    cdef int64_t step
-    cdef unsigned char tag
-    cdef Buffer out
-    if takes == TAKES_NOTHING:
-        return None if span.at == span.end else UNUSUAL
-    if not take_tag(span, TAG_ARGUMENT) or not take_size(span, &size) or size == 0 or span.at + size != span.end:
-        return UNUSUAL
-    tag = span.at[0]
-    span.at += 1
-    if takes != TAKES_VALUE:
-        if tag != TAG_INTEGER or not take_number(span, &zigzag) or span.at != span.end:
-            return UNUSUAL
-        step = <int64_t>(zigzag >> 1) ^ -<int64_t>(zigzag & 1)
-        if step == 0 or (step < 0 and takes == TAKES_GROWTH):
-            return UNUSUAL
-        return step
-    if (tag != TAG_TEXT and tag != TAG_PACKED) or not take_size(span, &size) or span.at + size != span.end:
-        return UNUSUAL
-    if tag == TAG_PACKED:
-        return PyBytes_FromStringAndSize(<const char*>span.at, size) if is_plain(span.at, size, bytes_max) else UNUSUAL
-    if size == 0 or size + TEXT_HEAD_MAX > bytes_max or not is_utf8(span.at, span.end):
-        return UNUSUAL
-    open_buffer(&out)
-    try:
-        reserve(&out, size + TEXT_HEAD_MAX)
-        put_text_head(&out, size)
-        put_bytes(&out, span.at, size)
-        return taken(&out)
-    finally:
-        close_buffer(&out)

@@ -1,13 +1,22 @@
 # Canonical encoding and decoding of scalars. crdtsync/rows/values.py defines the rules and handles other values.
 
 
-def value_pack(value, Py_ssize_t most):
+def value_pack(value, Py_ssize_t most, unsigned char depth=0):
     """Encode None, a bool, a signed 64-bit int, a float, a str, bytes, a datetime, a date, a Decimal or a UUID.
+
+    It also encodes lists and dicts of those, which may nest up to `depth` deep.
 
     Returns None for anything that needs the full encoder: other types, subclasses, NaN, lone surrogates, values of more
     than `most` bytes, a time zone that raises, and a Decimal that is infinite or beyond the limits in extensions.pxi.
     """
-    return packed_value(value, most)
+    cdef Buffer out
+    if depth == 0:
+        return packed_value(value, most)
+    open_buffer(&out)
+    try:
+        return taken(&out) if put_canonical(&out, value, depth, most) else None
+    finally:
+        close_buffer(&out)
 
 
 cdef bytes packed_value(object value, Py_ssize_t most):

@@ -11,7 +11,7 @@ from typing import Any
 
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue
-from crdtsync.kernels import BY_ELEMENT, presence_add, row_dead
+from crdtsync.kernels import BY_ELEMENT, presence_add, rows_elements
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -36,12 +36,15 @@ def update(txn: Txn, place: Place, elements: Sequence[bytes]) -> None:
 
 def members(rows: Sequence[Row], skip: int) -> list[bytes]:
     """Return the encoded elements that are present, in order. `skip` is the length of the object's prefix."""
-    return [rowkey[skip:] for rowkey, image in rows if not row_dead(image)]
+    return rows_elements(list(rows), skip)
 
 
 def _present(rows: Sequence[Row], skip: int) -> list[Any]:
-    """Like `members`, but decoded. It keeps no encodings, since freeing them all at once would hold the GIL."""
-    return [values.load(rowkey[skip:]) for rowkey, image in rows if not row_dead(image)]
+    """Like `members`, but decoded. One call for all rows would hold the GIL, and so keep every writer waiting."""
+    found: list[Any] = []
+    for at in range(0, len(rows), SLICE):
+        found += rows_elements(list(rows[at : at + SLICE]), skip, values.load)
+    return found
 
 
 def value(rows: Sequence[Row], skip: int) -> set[Any]:

@@ -22,13 +22,14 @@ was last known to be in step.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue
-from crdtsync.kernels import VALUES, row_payloads, values_set
+from crdtsync.kernels import VALUES, rows_remove, values_set
 from crdtsync.rows import times, values
 from crdtsync.rows.amounts import STEP_MAX
 from crdtsync.rows.keys import Place, check_name
@@ -40,11 +41,11 @@ from crdtsync.rows.txn import (
     VALUE,
     Txn,
     Verb,
+    all_siblings,
     arguments_of,
     put_value,
-    remove_row,
-    rows_below,
     siblings,
+    slices_below,
 )
 
 NAME = "ledger"
@@ -82,6 +83,19 @@ def _count_of(image: bytes | None) -> Count:
 def _movement_of(image: bytes | None) -> Movement | None:
     versions = siblings(image)
     return _winner(versions) if versions else None
+
+
+def _movements(rows: list[Row]) -> list[tuple[Row, int, int, int]]:
+    """Return the row, the revision, the time and the amount of each movement that is not removed."""
+    return [
+        (row, *(versions[0] if len(versions) == 1 else _winner(versions)))  # type: ignore[misc]
+        for row, versions in zip(rows, all_siblings(rows), strict=True)
+        if versions
+    ]
+
+
+def _all_movements(txn: Txn, place: Place) -> Iterator[tuple[Row, int, int, int]]:
+    return chain.from_iterable(map(_movements, slices_below(txn, place.prefix + MOVEMENT_TAIL)))
 
 
 def _winner(versions: list[Any]) -> Movement:
@@ -172,10 +186,8 @@ def _count(txn: Txn, place: Place, level: Any, at: Any) -> None:
 
 def _backdate(txn: Txn, place: Place, beyond: int, to: int) -> None:
     """Give another time to the movements that are dated `beyond` a time."""
-    for rowkey, image in list(rows_below(txn, place.prefix + MOVEMENT_TAIL)):
-        movement = _movement_of(image)
-        if movement is not None and movement.at > beyond:
-            put_value(txn, rowkey, values.encode([movement.revision + 1, to, movement.amount]))
+    for (rowkey, _), revision, _, amount in [each for each in _all_movements(txn, place) if each[2] > beyond]:
+        put_value(txn, rowkey, values.encode([revision + 1, to, amount]))
 
 
 def _now(txn: Txn, place: Place) -> int:
@@ -197,25 +209,21 @@ def fold(txn: Txn, place: Place, arguments: list[bytes], is_stable: RowTest | No
     if cursor is None and counted.at < until:
         counted = _put_folded_count(txn, place, counted, until, is_stable)
     rows = txn.scan(head, b"" if cursor is None else head + check_id(cursor), SLICE)
-    for rowkey, image in rows:
-        movement = _movement_of(image)
-        if movement is not None and movement.at <= min(until, counted.at):
-            remove_row(txn, rowkey, image)
+    until = min(until, counted.at)
+    rows_remove(txn, [row for row, _, at, _ in _movements(rows) if at <= until])
     return rows[-1][0][len(head) :].decode() if len(rows) == SLICE else None
 
 
 def _put_folded_count(txn: Txn, place: Place, counted: Count, until: int, is_stable: RowTest | None) -> Count:
     """Add the movements up to a time to the count, as far as no replica can still have one. Return the new count."""
-    now, older = txn.now_us(), []
+    now, since, older = txn.now_us(), counted.at, []
     settled = until if is_stable is None else NEVER  # what a replica has yet to send happened after this
-    for _, image in rows_below(txn, place.prefix + MOVEMENT_TAIL):
-        if (movement := _movement_of(image)) is None:
-            continue
-        if counted.at < movement.at <= until:
-            older.append(movement)
-        if is_stable and settled < until and settled < movement.at <= now and is_stable(image):
-            settled = min(movement.at, until)
-    if amounts := [movement.amount for movement in older if movement.at <= settled]:
+    for (_, image), _, at, amount in _all_movements(txn, place):
+        if since < at <= until:
+            older.append((at, amount))
+        if is_stable and settled < until and settled < at <= now and is_stable(image):
+            settled = min(at, until)
+    if amounts := [amount for at, amount in older if at <= settled]:
         counted = Count(settled, check_amount(counted.level + sum(amounts), "level"))
         put_value(txn, place.prefix + COUNT_TAIL, values.encode(list(counted)))
     return counted
@@ -247,8 +255,13 @@ class Total:
         self.moved = 0
         self._live = 0  # number of live movements
         self._latest = NEVER  # no movement is later
-        for rowkey, image in rows:  # the count comes first
-            self.apply(rowkey[skip:], None, image)
+        rest = iter(rows)
+        while some := list(islice(rest, SLICE)):
+            if some[0][0][skip:] == COUNT_TAIL:  # it comes first
+                self.apply(COUNT_TAIL, None, some.pop(0)[1])
+            if some and some[-1][0][skip:] == SUM_TAIL:  # it comes last, and has no value once the key has expired
+                self.moved += sum(siblings(some.pop()[1]))
+            self._add(1, some)
 
     def apply(self, tail: bytes, before: bytes | None, after: bytes | None) -> bool:
         """Update the summary for one changed row. Returns False if it must be rebuilt from the rows."""
@@ -259,23 +272,20 @@ class Total:
                 self.moved = 0
                 return True
             return self.count.at == stored.at
-        if tail == SUM_TAIL:
-            self.moved += sum(siblings(after))
-            return True
         if before is not None:
-            self._add(-1, row_payloads(before))
+            self._add(-1, [(tail, before)])
         if after is not None:
-            self._add(1, row_payloads(after))
+            self._add(1, [(tail, after)])
         return True
 
-    def _add(self, sign: int, payloads: list[bytes]) -> None:
-        if payloads:
-            _, at, amount = unpack(payloads[0]) if len(payloads) == 1 else _winner(list(map(unpack, payloads)))
-            self._live += sign
-            if at > self._latest:
-                self._latest = at
-            if at > self.count.at:
-                self.moved += sign * amount
+    def _add(self, sign: int, rows: list[Row]) -> None:
+        since, latest, moved, movements = self.count.at, self._latest, 0, _movements(rows)
+        for _, _, at, amount in movements:
+            if at > latest:
+                latest = at
+            if at > since:
+                moved += amount
+        self._latest, self._live, self.moved = latest, self._live + sign * len(movements), self.moved + sign * moved
 
     def read(self, view: str) -> Any:
         """Return the level, or for the view "counted_at" the time of the count."""
@@ -290,18 +300,9 @@ class Total:
 
 
 def value(rows: Sequence[Row], skip: int) -> int:
-    """Return the level. The change feed calls it with up to a slice of movements, so it builds no `Total`."""
-    counted, moved = Count(), 0
-    for rowkey, image in rows:  # the count comes first
-        tail = rowkey[skip:]
-        if tail == COUNT_TAIL:
-            counted = _count_of(image)
-        elif tail == SUM_TAIL:
-            moved += sum(siblings(image))  # it has no value once the key has expired
-        elif versions := siblings(image):
-            _, at, amount = versions[0] if len(versions) == 1 else _winner(versions)
-            moved += amount if at > counted.at else 0
-    return counted.level + moved
+    """Return the level."""
+    level: int = Total(rows, skip).read("")
+    return level
 
 
 def counted_at(rows: Sequence[Row], skip: int) -> Any:
@@ -313,13 +314,15 @@ def counted_at(rows: Sequence[Row], skip: int) -> Any:
 def dump(rows: Sequence[Row], skip: int) -> list[dict[str, Any]]:
     """Return the count, followed by the movements in the order of their ids."""
     entries: list[dict[str, Any]] = []
-    for rowkey, image in rows:
-        if rowkey[skip:] == COUNT_TAIL:
-            if (counted := _count_of(image)).at != NEVER:
-                entries.append({"level": counted.level, "at": times.datetime_of(counted.at)})
-        elif (movement := _movement_of(image)) is not None:
-            id = rowkey[skip + len(MOVEMENT_TAIL) :].decode()
-            entries.append({"id": id, "amount": movement.amount, "at": times.datetime_of(movement.at)})
+    has_count = bool(rows) and rows[0][0][skip:] == COUNT_TAIL
+    if has_count and (counted := _count_of(rows[0][1])).at != NEVER:
+        entries.append({"level": counted.level, "at": times.datetime_of(counted.at)})
+    skip += len(MOVEMENT_TAIL)
+    for first in range(has_count, len(rows), SLICE):
+        entries += [
+            {"id": rowkey[skip:].decode(), "amount": amount, "at": times.datetime_of(at)}
+            for (rowkey, _), _, at, amount in _movements(list(rows[first : first + SLICE]))
+        ]
     return entries
 
 

@@ -37,8 +37,8 @@ from crdtsync.datatypes.removal import DELETE as DELETE
 from crdtsync.datatypes.removal import DELETE_STEP
 from crdtsync.datatypes.typeinfo import TypeInfo as TypeInfo
 from crdtsync.errors import InvalidValue
-from crdtsync.kernels import row_dead
-from crdtsync.rows.keys import Place, check_name
+from crdtsync.kernels import name_prefix, row_dead
+from crdtsync.rows.keys import NAME_MAX, Place, check_name
 from crdtsync.rows.packed import Row
 
 
@@ -86,6 +86,7 @@ _ALL = (
 )
 TYPES.update((info.code, info) for info in _ALL)
 BY_NAME = {info.name: info for info in _ALL if not info.system}  # the types that users can name
+TYPE_NAMES = {code: info.name for code, info in TYPES.items()}
 # These are valid for any place, typed or not.
 UNTYPED = {verb.name: verb for verb in (DELETE, DELETE_STEP, expiry.EXPIRE, *entries.VERBS, *conditions.VERBS)}
 VERBS = {verb.name: verb for info in BY_NAME.values() for verb in info.verbs} | UNTYPED
@@ -96,6 +97,8 @@ def everything_under(key: str, type: str | None = None) -> Place:
 
     Raises InvalidKey or InvalidValue.
     """
+    if type is None and (prefix := name_prefix(key, b"", NAME_MAX)) is not None:
+        return Place(key, (), b"", prefix, ())
     text = check_name(key)
     key, prefix = text.decode(), text + b"\0"  # a plain str, also for a subclass
     if type is None:

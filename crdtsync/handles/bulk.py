@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 from crdtsync.datatypes import flag, gcounter, gset, lwwregister, mvregister, orset, pncounter
 from crdtsync.datatypes.registry import BY_NAME, TYPES
 from crdtsync.errors import CrdtsyncError, InvalidValue
+from crdtsync.handles.base import SLICE
 from crdtsync.handles.key_calls import KeyCalls
 from crdtsync.handles.lazy_numpy import load_columns
 from crdtsync.handles.results import Item
 from crdtsync.kernels import batch_registers
 from crdtsync.rows import values
 from crdtsync.rows.amounts import STEP_MAX
-from crdtsync.rows.keys import Place, top
+from crdtsync.rows.keys import top
 from crdtsync.rows.txn import Verb
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ class Backend(Protocol):
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError: ...
 
-    def write(self, verb: Verb, place: Place, argument: Any) -> None: ...
+    def write_all(self, operations: list[Operation]) -> None: ...
 
     def batch(self) -> AbstractContextManager[Any]: ...
 
@@ -188,9 +189,10 @@ def operations_of(verb: Verb, code: bytes, keys: Texts, arguments: Arguments) ->
 
 def write_each(backend: Backend, operations: Iterable[Operation]) -> None:
     """Write operations in a new batch, or add them to the open one."""
+    rest = iter(operations)
     with backend.batch():
-        for operation in operations:
-            backend.write(*operation)
+        while some := list(islice(rest, SLICE)):  # so that a batch that is too large fails before all are made
+            backend.write_all(some)
 
 
 def column_of(code: bytes, found: Iterable[Any], keys: Sized) -> Array:

@@ -102,8 +102,7 @@ class KeyCalls:
             while operations := removal.operations(list(islice(keys, KEYS_AT_ONCE))):
                 try:
                     with bucket.batch():
-                        for operation in operations:
-                            bucket.write(*operation)
+                        bucket.write_all(operations)
                 except BatchTooLarge:
                     for operation in operations:  # a single deletion is split further if necessary
                         bucket.write(*operation)

@@ -20,9 +20,6 @@ PRESENCE, VALUES, LATEST, CELL, PACKED_RECORD = range(5)
 SLOW_PATH, BY_GROWTH, BY_STEP, BY_ELEMENT, BY_PRESENCE, BY_VALUE, BY_VALUES = range(7)
 BY_FIELDS = 101  # the `fast_path` of a record operation
 
-# An operation's argument in a request: none, a positive step, a non-zero step, or a value.
-TAKES_NOTHING, TAKES_GROWTH, TAKES_STEP, TAKES_VALUE = range(4)
-
 # -- the row table
 
 PLAIN_MAX = 506  # longest row key that is stored verbatim, after the bucket number

@@ -23,7 +23,17 @@ from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_item
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.records import FAST
 from crdtsync.handles.removal import remove_in_steps
-from crdtsync.kernels import BY_FIELDS, Handles, maps_read, row_dead, singles_gather, texts_pack
+from crdtsync.kernels import (
+    BY_FIELDS,
+    Handles,
+    cached_rows,
+    maps_read,
+    row_dead,
+    rows_elements,
+    rows_live,
+    singles_gather,
+    texts_pack,
+)
 from crdtsync.membership.placement import PARTITION
 from crdtsync.node import bulk_reads, large_reads
 from crdtsync.node.bulk_reads import COUNTERS, SINGLE
@@ -303,6 +313,10 @@ class Bucket(TypedAccessors, BulkCalls):
 
         An object that has a summary is represented by the summary's rows.
         """
+        writer = self._store.core.writer
+        rows = None if place.code.isupper() else cached_rows(writer, self.name, place, limit or SLICE)
+        if rows is not None and (len(rows) <= large_reads.FEW or not large_reads.needs_summary(rows)):
+            return rows
         if limit is None and place.code not in SINGLE:
             rows = large_reads.read_rows(self._local, self.name, place)
             if rows is not None:
@@ -343,13 +357,13 @@ class Bucket(TypedAccessors, BulkCalls):
         if size is not None:
             return size
         slices = self.slices(place.prefix, b"")
-        return sum(not row_dead(image) for rows in slices for _, image in rows)
+        return sum(len(rows_live(rows)) for rows in slices)
 
     def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
         """Return the next `limit` elements after `after`, in byte order. Only the last page is shorter."""
         skip, found = len(place.prefix), list[bytes]()
         for rows in self.slices(place.prefix, place.prefix + after if after else b""):
-            found += [rowkey[skip:] for rowkey, image in rows if not row_dead(image)]
+            found += rows_elements(rows, skip)
             if len(found) >= limit:
                 break
         return found[:limit]

@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.kernels import SetSize, row_dead
+from crdtsync.kernels import SetSize, row_dead, rows_live
 from crdtsync.node.chunked_read import ChunkedRead
-from crdtsync.rows.keys import Place, is_extension, name_of, object_prefix
+from crdtsync.rows.keys import Place, name_of, object_prefix
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import SLICE
 from crdtsync.storage.summaries import SUMMARIZED
@@ -31,10 +31,6 @@ def read_rows(local: LocalReplica, name: str, place: Place) -> list[Row] | None:
         bucket = _unexpired(local, name, prefix)
         if bucket is None:
             return None
-        summarized = place.code in SUMMARIZED and name_of(prefix) in bucket.summaries.by_name
-        rows = None if summarized or is_extension(place.code) else bucket.objects.scan(bucket, prefix, b"", SLICE)
-        if rows is not None and not _needs_summary(rows):
-            return rows
         if place.code in SUMMARIZED:
             rows = bucket.summarized(prefix, SLICE)
             complete = len(rows) < SLICE
@@ -51,7 +47,7 @@ def read_summary(local: LocalReplica, name: str, prefix: bytes, view: str) -> An
         return UNREAD if bucket is None else bucket.summaries.of(bucket, prefix).read(view)
 
 
-def _needs_summary(rows: list[Row]) -> bool:
+def needs_summary(rows: list[Row]) -> bool:
     """Return whether more than a few of the rows belong to a ledger, sampling one in every FEW."""
     return any(TYPES[object_prefix(rowkey)[-1:]].summary is not None for rowkey, _ in rows[FEW::FEW])
 
@@ -90,7 +86,7 @@ def set_size(local: LocalReplica, name: str, prefix: bytes) -> int | None:
             size = SetSize(0, b"") if known is None else known
             if size.start is not None:
                 rows, rest = bucket.scan_page(prefix, size.start, SLICE)
-                size.live, size.start = size.live + sum(not row_dead(image) for _, image in rows), rest
+                size.live, size.start = size.live + len(rows_live(rows)), rest
                 if known is None and (rest is not None or len(rows) > FEW):
                     bucket.cache.keep_size(prefix, size)
             if size.start is None:

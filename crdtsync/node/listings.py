@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from crdtsync.datatypes.registry import TYPES
+from crdtsync.datatypes.registry import TYPE_NAMES, TYPES
 from crdtsync.handles import Item
 from crdtsync.kernels import PrefixFilter, items_read, maps_read, row_dead
 from crdtsync.rows import keys
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Object = tuple[bytes, list[Row]]  # the prefix of its row keys, and its rows
-TYPE_NAMES = {code: info.name for code, info in TYPES.items()}
 FEW = 32  # objects from the kernel, below which the slow path goes on for a slice
 FIRST, END = b"\x01", b"\xff"  # the row keys of every key are between these; UTF-8 has no 0xFF
 

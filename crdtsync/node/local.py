@@ -125,6 +125,14 @@ class LocalReplica:
             return cast("Rows", Unexpired(rows, now))
         return rows
 
+    def count_rows(self, bucket: str, place: Place, most: int) -> int:
+        """Return how many rows a place has, up to `most`. It is also `most` if they cannot be counted quickly."""
+        with self.store.lock:
+            if self.refusal is not None or (rows := self.store.core.named.get(bucket)) is None:
+                return 0
+            found = rows.objects.scan(rows, place.prefix, b"", most)
+        return most if found is None else len(found)
+
     def change(self, bucket: str, run: Callable[[StoreTxn], T], wait: bool = True) -> T:
         """Run one transaction. On return it is committed, and as durable as the `durability` setting requires.
 

@@ -4,23 +4,11 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
+from itertools import chain
 from typing import Any, NamedTuple, Protocol
 
 from crdtsync.errors import BatchTooLarge, InvalidValue
-from crdtsync.kernels import (
-    CELL,
-    LATEST,
-    PRESENCE,
-    SLOW_PATH,
-    cell_reset,
-    latest_set,
-    presence_remove,
-    row_dead,
-    row_kind,
-    row_latest,
-    row_payloads,
-    values_set,
-)
+from crdtsync.kernels import SLOW_PATH, prefix_remove, row_dead, row_payloads, rows_payloads, rows_remove, values_set
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -97,9 +85,14 @@ class Scanner(Protocol):
 
 def rows_below(source: Scanner, prefix: bytes, after: bytes = b"") -> Iterator[Row]:
     """Yield all rows that start with `prefix`, slice by slice. The caller may overwrite rows already yielded."""
+    return chain.from_iterable(slices_below(source, prefix, after))
+
+
+def slices_below(source: Scanner, prefix: bytes, after: bytes = b"") -> Iterator[list[Row]]:
+    """Like `rows_below`, but yield the slices."""
     while True:
         rows = source.scan(prefix, after, SLICE)
-        yield from rows
+        yield rows
         if len(rows) < SLICE:
             return
         after = rows[-1][0]
@@ -134,6 +127,12 @@ def siblings(image: bytes | None) -> list[Any]:
     return [] if image is None else [values.load(payload) for payload in row_payloads(image)]
 
 
+def all_siblings(rows: list[Row]) -> list[list[Any]]:
+    """Return the `siblings` of each row, in no particular order within a row."""
+    found: list[list[Any]] = values.load(rows_payloads(rows))
+    return found
+
+
 def put_value(txn: Txn, rowkey: bytes, payload: bytes) -> None:
     """Replace all values of a multi-value row by one."""
     actor, seq = txn.next_event()
@@ -153,15 +152,8 @@ def remove_below(txn: Txn, prefix: bytes) -> None:
     A concurrent write has dots that these removals have not seen, so it survives the merge. Raises BatchTooLarge before
     writing anything if the row keys alone exceed the transaction's size limit.
     """
-    live, budget = [], size_limit(txn)
-    for row in rows_below(txn, prefix):
-        if not row_dead(row[1]):
-            live.append(row)
-            budget -= len(row[0]) + ROW_BYTES
-            if budget < 0:
-                raise BatchTooLarge(f"A removal writes over {size_limit(txn):,} bytes of rows.")
-    for row in live:
-        remove_row(txn, *row)
+    if not prefix_remove(txn, prefix, size_limit(txn), ROW_BYTES, SLICE):
+        raise BatchTooLarge(f"A removal writes over {size_limit(txn):,} bytes of rows.")
 
 
 def size_limit(txn: Txn) -> int:
@@ -171,19 +163,7 @@ def size_limit(txn: Txn) -> int:
 
 def remove_row(txn: Txn, rowkey: bytes, image: bytes) -> None:
     """Replace one live row with a tombstone."""
-    kind = row_kind(image)
-    if kind == LATEST:
-        stamp = txn.stamp(row_latest(image)[0])
-        actor, seq = txn.next_event()
-        txn.put(rowkey, latest_set(image, actor, seq, stamp, None))
-        return
-    actor, seq = txn.next_event()
-    if kind == CELL:
-        txn.put(rowkey, cell_reset(image, actor, seq))
-    elif kind == PRESENCE:
-        txn.put(rowkey, presence_remove(image, actor, seq))
-    else:
-        txn.put(rowkey, values_set(image, actor, seq, None))
+    rows_remove(txn, [(rowkey, image)])
 
 
 class BoundedTxn:

@@ -28,6 +28,7 @@ from uuid import UUID
 import msgspec
 
 from crdtsync.errors import InvalidValue, ValueTooLarge
+from crdtsync.kernels import value_pack
 from crdtsync.rows import msgpack_ext
 from crdtsync.rows.coercion import Unstorable, coerce, type_name
 from crdtsync.rows.msgpack_ext import BIG_INT, DECIMAL, FROZEN_SET, SET, TUPLE, UNIQUE, Ext, unpack
@@ -58,8 +59,7 @@ def encode(value: Any, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX, p
         if kind is str or kind is bytes or is_number:
             packed = _pack(value)
         else:
-            is_ready = kind is list and depth_max > 1 and _is_flat(value, bytes_max)
-            packed = _pack(value if is_ready else _Normalizer(bytes_max).normalize(value, depth_max))
+            packed = value_pack(value, bytes_max, min(depth_max, 255)) or _converted(value, depth_max, bytes_max)
     except Unstorable as error:
         raise _invalid(error, path) from error.__cause__
     except UnicodeEncodeError:
@@ -71,21 +71,9 @@ def encode(value: Any, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX, p
     return packed
 
 
-def _is_flat(items: list[Any], room: int) -> bool:
-    """Return whether a list has only small plain values, or dicts of them, which need no conversion."""
-    room -= len(items)
-    for item in items:
-        for name, value in item.items() if type(item) is dict else (("", item),):
-            kind = type(value)
-            if type(name) is not str:
-                return False
-            if kind is str:
-                room -= len(value)
-            elif not (value is None or kind is bool or (kind is int and _INT_MIN <= value < _INT_END)):
-                return False
-            if (room := room - 1 - len(name)) < 0:
-                return False
-    return room >= 0
+def _converted(value: Any, depth_max: int, bytes_max: int) -> bytes:
+    """Encode any value. The kernel takes only the commonest types, and cannot say what is wrong with a value."""
+    return _pack(_Normalizer(bytes_max).normalize(value, depth_max))
 
 
 def encode_element(value: Any, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX) -> bytes:
@@ -114,9 +102,7 @@ def set_of(elements: list[Any]) -> set[Any]:
     return set(elements)
 
 
-def load(payload: bytes) -> Any:
-    """Decode bytes that this node wrote or has validated. Use `decode` for untrusted bytes."""
-    return unpack(payload)
+load: Callable[[bytes], Any] = unpack  # for bytes that this node wrote or has validated; `decode` is for untrusted ones
 
 
 def decode(payload: bytes, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX) -> Any:

@@ -6,7 +6,6 @@
     gate         access control: the rule of each method, and who is calling
     workers      decides whether work runs on the event loop or on a thread
     data         the Data service, with `apply`, `apply_stream`, `read`, `scan`, `sql`, `watch`, `consumers`, `tokens`
-    shortcuts    answers its commonest small calls at once, for the socket of a directory
     sync_state   its calls for offline use
     admin        the Admin service, with `access`
     values       Value messages <-> Python values and canonical bytes; `encode` builds them from rows

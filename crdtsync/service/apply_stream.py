@@ -35,8 +35,8 @@ class ApplyStream:
         self._queue: deque[bytes] = deque()
         self._queued = 0  # bytes in the queue
         self._ended = False  # no more requests will come
-        self._refusal: pb.ApplyResponse | None = None  # the response to all further requests
-        self._not_held: dict[str, pb.ApplyResponse] = {}  # the same, for single buckets
+        self._refusal: bytes | None = None  # the response to all further requests
+        self._not_held: dict[str, bytes] = {}  # the same, for single buckets
         self._changed = asyncio.Event()  # the queue or `_ended` has changed
 
     async def run(self) -> None:
@@ -85,7 +85,7 @@ class ApplyStream:
 
     async def _process(self, batch: list[bytes]) -> None:
         """Apply and answer requests, with one disk sync for all of them."""
-        done: list[tuple[pb.ApplyResponse, bool]] = []
+        done: list[tuple[bytes, bool]] = []
         size = 0
         for data in batch:
             done.append(await self._apply_one(data))
@@ -95,10 +95,9 @@ class ApplyStream:
                 await asyncio.sleep(0)  # yield to other tasks
         failure = await self._durable() if any(waits for _, waits in done) else None
         for response, waits in done:
-            reply = failure if waits and failure is not None else response
-            await write(self._context, reply.SerializeToString())
+            await write(self._context, failure if waits and failure is not None else response)
 
-    async def _apply_one(self, data: bytes) -> tuple[pb.ApplyResponse, bool]:
+    async def _apply_one(self, data: bytes) -> tuple[bytes, bool]:
         if self._refusal is not None:
             return self._refusal, False
         try:
@@ -112,15 +111,15 @@ class ApplyStream:
         except Exception as error:
             return self._refused(error), False
 
-    def _refused(self, error: Exception) -> pb.ApplyResponse:
-        response = pb.ApplyResponse(error=self._calls.record_error(error))
+    def _refused(self, error: Exception) -> bytes:
+        response: bytes = pb.ApplyResponse(error=self._calls.record_error(error)).SerializeToString()
         if isinstance(error, BucketNotHeld) and len(self._not_held) < NOT_HELD_MAX:
             self._not_held[error.bucket] = response
         elif isinstance(error, (*TRANSIENT_ERRORS, BucketNotHeld)):
             self._refusal = response
         return response
 
-    async def _durable(self) -> pb.ApplyResponse | None:
+    async def _durable(self) -> bytes | None:
         """Wait for the disk. Return an error response if that fails."""
         try:
             await self._applier.durable()

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 from msgspec import DecodeError, msgpack
 
 from crdtsync.access import RESERVED_BUCKETS
-from crdtsync.errors import BadRequest, CrdtsyncError, JournalFailed, NotDurable
-from crdtsync.handles.cache_calls import READS, AnyCall, CacheCall, DeleteMatching
+from crdtsync.errors import BadRequest, JournalFailed, NotDurable
+from crdtsync.handles.cache_calls import READS, Add, AnyCall, CacheCall, DeleteMatching, Set
 from crdtsync.service.workers import INLINE_BYTES, Workers
 
 if TYPE_CHECKING:
@@ -24,29 +24,17 @@ class CacheMethod:
     """Answers the cache calls of one server."""
 
     def __init__(self, node: Node, calls: Interceptor, workers: Workers, gate: Gate) -> None:
-        self._node, self._store, self._calls = node, node.local.store, calls
-        self._workers, self._gate, self._registry = workers, gate, gate.guard.registry
+        self._node, self._workers, self._gate = node, workers, gate
         self._always_sync = node.config.durability == "each"
         self.handler = calls.unary(NAME, self._answer)
 
-    def at_once(self, data: bytes) -> bytes | None:
-        """Answer a small call on the thread that has read it, or return None if it needs the handler."""
-        store = self._store
-        if len(data) > INLINE_BYTES or self._calls.stopping or self._registry.policy.enabled:
+    def at_once(self, data: bytes, may_write: bool = True) -> bytes | None:
+        """Answer a call if it is little work. See `local.at_once`."""
+        call = _read(data)
+        if type(call) is DeleteMatching or not (may_write or type(call) in READS):
             return None
-        try:
-            call = _read(data)
-            waits = type(call) not in READS and (self._always_sync or store.core.dirty >= store.config.dirty_bytes_max)
-            if waits or type(call) is DeleteMatching or not store.lock.acquire(blocking=False):
-                return None
-            try:
-                answer = self._node.caches.answer(call)
-            finally:
-                store.lock.release()
-        except CrdtsyncError:  # the handler meets it again, and reports it
-            return None
-        self._calls.stats_by_method[NAME].calls += 1
-        return msgpack.encode(answer)
+        is_one_value = isinstance(call, Add) or (isinstance(call, Set) and len(call.values) == 1)
+        return msgpack.encode(self._node.caches.answer(call)) if is_one_value or len(data) <= INLINE_BYTES else None
 
     async def _answer(self, data: bytes, context: Any) -> bytes:
         call = _read(data)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.access import ANONYMOUS, READ, RESERVED_BUCKETS, VIEW_CLUSTER, WRITE, Principal
@@ -17,13 +16,13 @@ from crdtsync.service.directory import endpoints
 from crdtsync.service.gate import Gate
 from crdtsync.service.interceptor import Interceptor, write
 from crdtsync.service.places import Places
-from crdtsync.service.read import QUICK_QUERIES, QueryRunner, TooManyRows
+from crdtsync.service.read import QueryRunner
 from crdtsync.service.scan import Scan
-from crdtsync.service.shortcuts import Shortcut, Shortcuts
 from crdtsync.service.sql import Sql
 from crdtsync.service.sync_state import SyncState
 from crdtsync.service.tokens import Tokens
 from crdtsync.service.watch import Watches
+from crdtsync.service.workers import INLINE_BYTES
 from crdtsync.transport.pb import data_pb2 as pb
 from crdtsync.version import __version__ as VERSION
 
@@ -43,9 +42,8 @@ class Data:
         self._gate = gate = Gate(node)
         self._guard = gate.guard
         self._tokens = Tokens(node, config, calls, workers)
-        self._applier = Applier(node, calls, workers, operations, self._tokens, gate)
-        self._queries = QueryRunner(config, places, operations)
-        self._shortcuts = Shortcuts(node, config, calls, gate.guard.registry, operations, places, self._queries)
+        self.applier = Applier(node, calls, workers, operations, self._tokens, gate)
+        self.queries = QueryRunner(node, config, calls, places, operations)
         self._sql = Sql(node, config, calls, workers, gate)
         self._sync_state = SyncState(node, config, calls, workers, gate)
         self._watches = Watches(node, config, calls, workers, gate)
@@ -70,10 +68,6 @@ class Data:
             "SyncState": calls.unary("Data.SyncState", self._sync_state.state),
             "SyncNow": calls.unary("Data.SyncNow", self._sync_state.sync_now),
         }
-
-    def shortcuts(self) -> dict[str, Shortcut]:
-        """Return {method name: its shortcut}."""
-        return {"Apply": self._shortcuts.apply, "Read": self._shortcuts.read}
 
     @property
     def watching(self) -> int:
@@ -117,15 +111,15 @@ class Data:
 
     async def apply(self, data: bytes, context: Any) -> bytes:
         """Apply one batch."""
-        response, waits = await self._applier.apply(data, context)
+        response, waits = await self.applier.apply(data, context)
         if waits:
-            await self._applier.durable()
-        return response.SerializeToString()
+            await self.applier.durable()
+        return response
 
     async def apply_stream(self, context: Any) -> None:
         """Apply a stream of batches."""
         self._calls.admit_lane(context)
-        await ApplyStream(self._applier, self._calls, self._workers, context).run()
+        await ApplyStream(self.applier, self._calls, self._workers, context).run()
 
     # -- reading
 
@@ -137,11 +131,12 @@ class Data:
         bucket = self._node.bucket(request.bucket or DEFAULT_BUCKET)
         if (who := self._gate.caller(context)) is not None or bucket.name in RESERVED_BUCKETS:
             await self._workers.run_by_size(len(data), self._check_queries, who or ANONYMOUS, bucket.name, request)
-        answer = self._queries.answer
-        if len(request.queries) <= QUICK_QUERIES:
-            with suppress(TooManyRows):
-                return self._calls.serialize(await self._workers.run_short(answer, bucket, request, True))
-        return self._calls.serialize(await self._workers.run(answer, bucket, request, False))
+        answer = self.queries.answer_parsed
+        response = await self._workers.run_short(answer, request, True) if len(data) <= INLINE_BYTES else None
+        if response is None:
+            response = await self._workers.run(answer, request, False)
+        assert response is not None
+        return response
 
     def _check_queries(self, who: Principal, bucket: str, request: pb.ReadRequest) -> None:
         scope = self._guard.scope(who, bucket)
@@ -163,8 +158,7 @@ class Data:
             listing.scope = self._gate.readable(context, bucket.name, request.prefix)
             if self._calls.stopping:
                 raise Unavailable("The server is stopping.", hint="Resume at another node from the last cursor.")
-            page = await self._workers.run(listing.page)
-            await write(context, page.SerializeToString())
+            await write(context, await self._workers.run(listing.page))
 
     async def sql(self, data: bytes, context: Any) -> bytes:
         """Run a SQL query."""

@@ -211,10 +211,13 @@ class Interceptor:
     def read(self, kind: type[M], data: bytes) -> M:
         """Parse a Data request. Raises BadRequest, or OtherInstance if it names another incarnation."""
         message = read(kind, data)
-        meant: int = message.instance  # type: ignore[attr-defined]  # every Data request has it
+        self.check_instance(message.instance)  # type: ignore[attr-defined]  # every Data request has it
+        return message
+
+    def check_instance(self, meant: int) -> None:
+        """Raise OtherInstance if a request names another incarnation."""
         if meant and meant != self.instance:
             raise OtherInstance(f"The call was meant for another node or an earlier run of {self._local.store.node}.")
-        return message
 
     # -- admission and counters
 

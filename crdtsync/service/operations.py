@@ -2,33 +2,42 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from typing import Any
 
 from google.protobuf.message import DecodeError
+from msgspec import Struct
 
 from crdtsync.config import ClusterSettings
-from crdtsync.datatypes import expiry, large_strings, lwwregister
+from crdtsync.datatypes import large_strings, lwwregister
 from crdtsync.datatypes.registry import BY_NAME, UNTYPED, VERBS
 from crdtsync.errors import BadRequest, BatchTooLarge, CrdtsyncError, ValueTooLarge
 from crdtsync.handles.base import Operation
 from crdtsync.handles.batches import OPERATION_BYTES
-from crdtsync.kernels import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE, operations_read
-from crdtsync.rows import hub_keys, txn, values
+from crdtsync.kernels import RequestReader
+from crdtsync.rows import hub_keys, txn
 from crdtsync.rows.amounts import STEP_MAX, check_step
 from crdtsync.rows.keys import Place, check_field
 from crdtsync.rows.txn import Verb
-from crdtsync.service.places import KEPT_BYTES_MAX, KEPT_MAX, Places
+from crdtsync.service.places import Places
 from crdtsync.service.values import Limits, at, read_value
 from crdtsync.transport.pb import data_pb2 as pb
 
 NONE = object()  # marks a no-op: an increment of 0, or an update without elements
 Reader = Callable[[pb.Operation], Any]
-# The kinds of argument that the kernel decodes by itself.
-TAKES = {
-    txn.NOTHING: TAKES_NOTHING, txn.GROWTH: TAKES_GROWTH, txn.STEP: TAKES_STEP, txn.ELEMENT: TAKES_VALUE,
-    txn.VALUE: TAKES_VALUE,
-}  # fmt: skip
+
+
+class Batch(Struct, gc=False):
+    """A decoded ApplyRequest."""
+
+    operations: list[Operation]
+    bucket: str
+    request_id: str
+    sync: bool
+    after: str
+    without_token: bool
+    instance: int
 
 
 class Operations:
@@ -37,10 +46,7 @@ class Operations:
     def __init__(self, cluster: ClusterSettings, places: Places) -> None:
         self._places, self._most = places, cluster.batch_bytes_max // OPERATION_BYTES
         self._key_max = cluster.key_bytes_max
-        self._heads: dict[Any, tuple[Verb, Place, int]] = {}  # see `operations_read`
         self._limits = Limits(cluster.depth_max, cluster.value_bytes_max)
-        # characters that always fit: up to four bytes each, plus a header
-        self._text_max = cluster.value_bytes_max // 4 - 2
         self._readers: dict[str, Reader] = {
             txn.NOTHING: _nothing,
             txn.GROWTH: _growth,
@@ -55,36 +61,40 @@ class Operations:
         self._verbs: dict[str, tuple[Verb, bytes, Reader]] = {
             verb.name: (verb, info.code, self._readers[verb.takes]) for info in BY_NAME.values() for verb in info.verbs
         }
+        self.reader = RequestReader(
+            {verb: code for verb, code, _ in self._verbs.values()} | dict.fromkeys(UNTYPED.values()),
+            {name: info.code for name, info in BY_NAME.items()},
+            places.cache, cluster.depth_max, cluster.value_bytes_max, self._most,
+        )  # fmt: skip
         self._verbs[large_strings.SET.name] = large_strings.SET._replace(run=_set_large), lwwregister.CODE, self._large
         self._large_limits = Limits(cluster.depth_max, large_strings.payload_bytes_max(cluster.value_bytes_max))
 
-    def read(self, data: bytes) -> tuple[bytes, list[Operation]] | None:
-        """Decode an ApplyRequest on the fast path. Return (its other fields as bytes, its operations).
+    def read(self, data: bytes, work_max: int = sys.maxsize) -> Batch | None:
+        """Decode an ApplyRequest without its message object.
 
-        Return None if the request is invalid or unusually encoded; `of` then decodes it or raises the error.
+        Return None if the request is invalid or unusually encoded; `parse` then decodes it or raises the error. Also
+        return None if it is more work than the generated code has with a request of `work_max` bytes.
         """
+        if (split := self.reader.operations(data)) is None:
+            return None
+        fields, operations, undecoded, weight = split
+        if weight > work_max and len(data) > work_max:
+            return None
+        if not undecoded:
+            return Batch(operations, *fields)
         try:
-            return operations_read(data, self._heads, self._other, self._most, self._limits.bytes_max, self._places.top)
+            for number in undecoded:
+                operations[number] = self._operation(pb.Operation.FromString(operations[number]))
         except (CrdtsyncError, DecodeError):
             return None
+        return Batch([operation for operation in operations if operation[2] is not NONE], *fields)
 
-    def _other(self, data: bytes, head: bytes | None) -> Operation | None:
-        """Decode one operation for the kernel, when its head is not cached or its argument is not simple."""
-        message = pb.Operation.FromString(data)
-        found = self._operation(message)
-        if found[2] is NONE:
-            return None
-        verb = found[0]
-        is_reused = verb.name not in UNTYPED or verb is expiry.EXPIRE  # a key is deleted only once
-        if head is not None and verb.takes in TAKES and is_reused and len(head) <= KEPT_BYTES_MAX:
-            if len(self._heads) >= KEPT_MAX:
-                self._heads.clear()
-            self._heads[head] = parsed = verb, found[1], TAKES[verb.takes]
-            like_any_key = self._places.top.of(message.place.key, found[1].code)  # unlike a field, or a cursor
-            if like_any_key is not None and like_any_key.prefix == found[1].prefix:
-                kind, name = pb.Place(type=message.place.type), pb.Operation(verb=message.verb)
-                self._heads[kind.SerializeToString(), name.SerializeToString()] = parsed
-        return found
+    def parse(self, request: pb.ApplyRequest) -> Batch:
+        """Decode any request. Raises as `of`."""
+        return Batch(
+            self.of(request.operations), request.bucket, request.request_id, request.sync, request.after,
+            request.without_token, request.instance,
+        )  # fmt: skip
 
     def of(self, messages: Any) -> list[Operation]:
         """Decode the operations of a parsed request.
@@ -122,23 +132,16 @@ class Operations:
         verb = UNTYPED.get(message.verb)
         if verb is None:
             raise BadRequest(f"There is no verb {message.verb[:64]!r}.", hint=f"Verbs are {', '.join(VERBS)}.")
-        place = self._places.of(message.place) if message.place.type else self._places.every(message.place)
-        return verb, place, self._readers[verb.takes](message)
+        return verb, self._places.any(message.place), self._readers[verb.takes](message)
 
     def element(self, message: pb.Value, where: str) -> bytes:
         """Return the canonical bytes of a queried element. Raises InvalidValue or ValueTooLarge."""
         return self._limits.element(message, where)
 
     def _element(self, message: pb.Operation) -> bytes:
-        text = message.argument.text
-        if 0 < len(text) <= self._text_max:  # set, and certainly within the size limit
-            return values.pack_text(text)
         return self._limits.element(message.argument, "argument")
 
     def _value(self, message: pb.Operation) -> bytes:
-        text = message.argument.text
-        if 0 < len(text) <= self._text_max:
-            return values.pack_text(text)
         return self._limits.payload(message.argument, "argument")
 
     def _large(self, message: pb.Operation) -> bytes:
@@ -180,13 +183,11 @@ def _set_large(transaction: txn.Txn, place: Place, payload: bytes) -> None:
 
 
 def _growth(message: pb.Operation) -> Any:
-    step = message.argument.integer
-    return step if step > 0 else _checked_step(message, 0)
+    return _checked_step(message, 0)
 
 
 def _step(message: pb.Operation) -> Any:
-    step = message.argument.integer
-    return step if step > 0 else _checked_step(message, -STEP_MAX)
+    return _checked_step(message, -STEP_MAX)
 
 
 def _checked_step(message: pb.Operation, least: int) -> Any:

@@ -1,17 +1,18 @@
-"""Decodes Place messages with the same validation as handles, and caches the results."""
+"""Decodes Place messages with the same validation as handles."""
 
 from __future__ import annotations
+
+from typing import cast
 
 from crdtsync import kernels
 from crdtsync.config import ClusterSettings
 from crdtsync.datatypes.registry import BY_NAME
-from crdtsync.errors import BadRequest, InvalidValue
+from crdtsync.errors import BadRequest, InvalidValue, InvariantViolated
 from crdtsync.rows import keys
 from crdtsync.rows.keys import MAP, Place
 from crdtsync.transport.pb import data_pb2 as pb
 
-KEPT_MAX = 16_384  # cached places; a full cache is cleared
-KEPT_BYTES_MAX = 512  # size of the largest cached place, for 8 MiB in total
+KEPT_MAX = 16_384  # cached places
 
 
 class Places:
@@ -19,38 +20,27 @@ class Places:
 
     def __init__(self, cluster: ClusterSettings) -> None:
         self._depth_max, self._key_max = cluster.depth_max, cluster.key_bytes_max
-        self.top = kernels.Places(Place, cluster.key_bytes_max, KEPT_MAX)  # makes top-level places from plain keys
-        self._cache: dict[bytes, Place] = {}  # keyed by the serialized message: one lookup instead of three
+        self.cache = kernels.Places(Place, cluster.key_bytes_max, KEPT_MAX)
 
     def of(self, message: pb.Place) -> Place:
         """Decode a typed place. Raises InvalidKey, BadRequest, or InvalidValue for an unknown type."""
-        return self._cache.get(message.SerializeToString()) or self._decode(message)
-
-    def _decode(self, message: pb.Place) -> Place:
-        if message.path:
-            place = self.inner(message, message.type)
-        else:
-            place = keys.top(message.key, code_of(message.type), self._key_max)
-        if message.ByteSize() <= KEPT_BYTES_MAX:
-            if len(self._cache) >= KEPT_MAX:
-                self._cache.clear()
-            self._cache[message.SerializeToString()] = place
-        return place
-
-    def inner(self, message: pb.Place, kind: str) -> Place:
-        """Decode a place inside a map."""
-        place = keys.top(message.key, MAP, self._key_max)
-        *around, last = message.path
-        for field in around:
-            place = place.inside(field, MAP, self._depth_max, self._key_max)
-        return place.inside(last, code_of(kind), self._depth_max, self._key_max)
+        return self._with_code(message, code_of(message.type))
 
     def every(self, message: pb.Place) -> Place:
         """Decode an untyped place: everything under a key or in a field."""
-        if not message.path:
-            return Place(message.key, (), b"", keys.check_name(message.key, "A key", self._key_max) + b"\0", ())
-        inner = self.inner(message, "map")
-        return Place(inner.name, inner.fields, b"", inner.levels[0], ())
+        return self._with_code(message, b"")
+
+    def any(self, message: pb.Place) -> Place:
+        """Decode a place that may have a type."""
+        return self._with_code(message, code_of(kind) if (kind := message.type) else b"")
+
+    def _with_code(self, message: pb.Place, code: bytes) -> Place:
+        if (found := self.cache.at(message.key, message.path, code, self._depth_max)) is not None:
+            return cast("Place", found)
+        place = keys.top(message.key, MAP, self._key_max)  # one of these steps says what is wrong
+        for field in message.path:
+            place = place.inside(field, MAP, self._depth_max, self._key_max)
+        raise InvariantViolated(f"The kernels have refused a valid place in {place.name!r}.")
 
 
 def code_of(kind: str) -> bytes:

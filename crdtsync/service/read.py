@@ -3,170 +3,201 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import TYPE_CHECKING
 
+from crdtsync.access import RESERVED_BUCKETS
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import BadRequest, BucketNotHeld, CrdtsyncError, InvalidToken, ValueTooLarge
-from crdtsync.kernels import row_dead
+from crdtsync.handles.batches import DEFAULT_BUCKET
+from crdtsync.kernels import field_pack, rows_elements, rows_live, rows_size
 from crdtsync.rows.keys import ROW_KEY_MAX, Place, after_name
 from crdtsync.rows.packed import Row
-from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
+from crdtsync.service.encode import PACKED, PLAIN, TEXT, RowEncoder
+from crdtsync.service.interceptor import Interceptor, read
 from crdtsync.service.values import at
+from crdtsync.service.workers import INLINE_BYTES
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
     from crdtsync.node.bucket import Bucket
+    from crdtsync.node.node import Node
     from crdtsync.service.operations import Operations
     from crdtsync.service.places import Places
 
 SETS = (BY_NAME["gset"].code, BY_NAME["orset"].code)
 MAP = BY_NAME["map"].code
-QUICK_ROWS = 64  # rows that a query may read on the event loop
-QUICK_QUERIES = 16  # queries per request that may run on the event loop
+QUICK_ROWS = 256  # rows that a query may read, or a removal may write, without a worker thread
+FIRST_ROWS = 16  # in which to look for a live one
+QUICK_QUERIES = 16  # queries per request that may run without a worker thread
+# Field tags of data.proto: (number << 3) | wire type.
+RESULTS, TOKEN, VALUE, ELEMENTS, EACH, CURSOR = 0x0A, 0x12, 0x0A, 0x22, 0x0A, 0x12
+TRUTHS = {truth: pb.Result(truth=truth).SerializeToString() for truth in (False, True)}
 
 
 class TooManyRows(Exception):
-    """An object has too many rows to read on the event loop. Retry on a thread."""
+    """An object has too many rows for a thread that others wait for. Retry on a worker thread."""
 
 
 class QueryRunner:
     """Runs the queries of one server."""
 
-    def __init__(self, config: ServeConfig, places: Places, operations: Operations) -> None:
-        self._config, self._places, self._operations = config, places, operations
+    def __init__(
+        self, node: Node, config: ServeConfig, calls: Interceptor, places: Places, operations: Operations
+    ) -> None:
+        self._node, self._config, self._calls, self._places, self._operations = node, config, calls, places, operations
+        self._split = operations.reader.queries
 
-    def answer(self, bucket: Bucket, request: pb.ReadRequest, quick: bool) -> pb.ReadResponse:
-        """Run all queries. Raises BadRequest, InvalidKey, ValueTooLarge, KeyLocked, and with `quick` `TooManyRows`."""
-        encoder = PACKED if request.packed else PLAIN
-        response = pb.ReadResponse()
+    def at_once(self, data: bytes) -> bytes | None:
+        """Answer a ReadRequest if it is little work. See `local.at_once`."""
+        if len(data) > INLINE_BYTES or (split := self._split(data)) is None:
+            return None
+        name, instance, packed, rest, queries = split
+        if name in RESERVED_BUCKETS or (instance and instance != self._calls.instance):
+            return None
+        options = read(pb.ReadRequest, rest) if rest else None
+        return None if options is not None and options.after else self._answer(name, packed, options, queries, True)
+
+    def answer_parsed(self, request: pb.ReadRequest, quick: bool) -> bytes | None:
+        """Answer a request that its handler has admitted. With `quick`, return None if it is much work."""
+        request.DiscardUnknownFields()  # so that the kernel reads exactly what the handler has checked
+        split = self._split(request.SerializeToString())
+        assert split is not None
+        return self._answer(request.bucket, request.packed, request, split[-1], quick)
+
+    def _answer(
+        self, name: str, packed: bool, options: pb.ReadRequest | None, queries: list[Place | bytes], quick: bool
+    ) -> bytes | None:
+        """Raises BadRequest, InvalidKey, ValueTooLarge and KeyLocked."""
+        if quick and len(queries) > QUICK_QUERIES:
+            return None
+        bucket, encoder = self._node.bucket(name or DEFAULT_BUCKET), PACKED if packed else PLAIN
+        if options is not None and options.HasField("lock"):
+            self._lock(bucket, options.lock)
+        results: list[bytes] = []
         left = self._config.message_bytes_max
-        if request.HasField("lock"):
-            key = self._places.every(pb.Place(key=request.lock.key)).name
-            if request.lock.release:
-                bucket.unlock(key, request.lock.owner)
-            else:
-                bucket.lock(key, request.lock.owner, [])
-        for number, query in enumerate(request.queries):
+        for query in queries:
             try:
-                result = self._result(bucket, query, encoder, quick)
+                if isinstance(query, bytes):
+                    result = self._result(bucket, read(pb.Query, query), encoder, quick)
+                else:
+                    result = self._value(bucket, query, encoder, quick)
+            except TooManyRows:
+                return None
             except BucketNotHeld:  # not about this query, and its holders must reach the client
                 raise
             except CrdtsyncError as error:
-                raise at(f"queries[{number}]", error) from None
-            left -= result.ByteSize()
-            if left < 0:
-                raise ValueTooLarge(
-                    f"The results of the first {number + 1} queries exceed the size limit of a response.",
-                    hint="Ask for fewer objects at a time; read large sets page by page, with elements.",
-                )
-            response.results.append(result)
-        if request.token:
-            response.token = bucket.token()
-        return response
+                raise at(f"queries[{len(results)}]", error) from None
+            results.append(result)
+            if (left := left - len(result)) < 0:
+                raise _too_large(len(results))
+        if options is not None and options.token:
+            results.append(field_pack(TOKEN, bucket.token()))
+            if len(results[-1]) > left:
+                raise _too_large(len(queries))
+        return b"".join(results)
 
-    def _result(self, bucket: Bucket, query: pb.Query, encoder: RowEncoder, quick: bool) -> pb.Result:
+    def _lock(self, bucket: Bucket, lock: pb.Lock) -> None:
+        key = self._places.every(pb.Place(key=lock.key)).name
+        if lock.release:
+            bucket.unlock(key, lock.owner)
+        else:
+            bucket.lock(key, lock.owner, [])
+
+    def _value(self, bucket: Bucket, place: Place, encoder: RowEncoder, quick: bool) -> bytes:
+        rows = bucket.rows(place, QUICK_ROWS + 1 if quick else None)
+        if quick and len(rows) > QUICK_ROWS:
+            raise TooManyRows
+        if (size := rows_size(rows)) > self._config.message_bytes_max:
+            raise ValueTooLarge(
+                f"The object takes {size:,} bytes, which exceeds the size limit of a response.",
+                hint="Read it in parts: elements of a set, fields of a map.",
+            )
+        return encoder.result(place, rows)
+
+    def _result(self, bucket: Bucket, query: pb.Query, encoder: RowEncoder, quick: bool) -> bytes:
+        """Answer a query that the kernel has not decoded. Like `_value`, it returns a field of ReadResponse."""
+        if query.value:
+            return self._value(bucket, self._places.any(query.place), encoder, quick)
+        return field_pack(RESULTS, self._other(bucket, query, encoder, quick))
+
+    def _other(self, bucket: Bucket, query: pb.Query, encoder: RowEncoder, quick: bool) -> bytes:
+        if query.exists:
+            return TRUTHS[_exists(bucket, self._places.any(query.place), quick)]
         what = query.WhichOneof("what")
         if what is None:
             raise BadRequest("The query's `what` is not set.")
         if what in ("value", "exists", "count", "fields") and not getattr(query, what):
             raise BadRequest(f"{what} is false; it is always true.")
-        if what == "value":
-            return self._value(bucket, query.place, encoder, quick)
-        if what == "view":
-            if quick and query.view == "dump":
-                raise TooManyRows
-            return pb.Result(value=encoder.of(bucket.view(self._any(query.place), query.view)))
-        if what == "exists":
-            return self._exists(bucket, self._any(query.place), quick)
+        if what != "view":
+            return self._about_entries(bucket, query, what, encoder, quick)
+        if quick and query.view == "dump":
+            raise TooManyRows
+        return field_pack(VALUE, encoder.of(bucket.view(self._places.any(query.place), query.view)))
+
+    def _about_entries(self, bucket: Bucket, query: pb.Query, what: str, encoder: RowEncoder, quick: bool) -> bytes:
+        """Answer a query about the elements of a set, or the fields of a map."""
         place = self._places.of(query.place)
-        if what == "fields":
-            return self._fields(bucket, place, quick)
-        if what == "elements" and place.code in (MAP, *SETS):
-            return self._page(bucket, place, query.elements, encoder, quick)
-        if place.code not in SETS:
+        if what == "fields" and place.code != MAP:
+            raise BadRequest("fields needs a map.")
+        if place.code not in SETS and (place.code != MAP or what not in ("fields", "elements")):
             raise BadRequest(f"{what} needs a gset or an orset.")
         if what == "contains":
-            return pb.Result(truth=bucket.contains(place, self._operations.element(query.contains, "contains")))
-        self._rows(bucket, place, quick)
-        return pb.Result(count=bucket.count(place))
+            return TRUTHS[bucket.contains(place, self._operations.element(query.contains, "contains"))]
+        if quick:
+            _few_rows(bucket, place)
+        if what == "elements":
+            return field_pack(ELEMENTS, self._page(bucket, place, query.elements, encoder))
+        if what == "fields":
+            return pb.Result(fields=pb.Names(names=bucket.fields(place))).SerializeToString()
+        return pb.Result(count=bucket.count(place)).SerializeToString()
 
-    def _any(self, message: pb.Place) -> Place:
-        return self._places.of(message) if message.type else self._places.every(message)
-
-    def _rows(self, bucket: Bucket, place: Place, quick: bool) -> list[Row]:
-        """With `quick`, return the object's rows or raise `TooManyRows` if there are too many. Otherwise do nothing."""
-        if not quick:
-            return []
-        rows = bucket.rows(place, QUICK_ROWS + 1)
-        if len(rows) > QUICK_ROWS:
-            raise TooManyRows
-        return rows
-
-    def _exists(self, bucket: Bucket, place: Place, quick: bool) -> pb.Result:
-        if quick and not any(not row_dead(image) for _, image in self._rows(bucket, place, quick)):
-            return pb.Result(truth=False)
-        return pb.Result(truth=bucket.exists(place))
-
-    def _value(self, bucket: Bucket, message: pb.Place, encoder: RowEncoder, quick: bool) -> pb.Result:
-        place = self._any(message)
-        return self.value_in(place, self._rows(bucket, place, True) if quick else bucket.rows(place), encoder)
-
-    def value_in(self, place: Place, rows: list[Row], encoder: RowEncoder = PACKED) -> pb.Result:
-        """Encode the value of a place, given its rows. Raises ValueTooLarge."""
-        check_size(rows, self._config.message_bytes_max)
-        if place.code:
-            return pb.Result(value=encoder.value(place.code, rows, len(place.prefix)))
-        live = [row for row in rows if not row_dead(row[1])]
-        found = encoder.objects(live, len(place.prefix))
-        return pb.Result(objects=pb.Objects(items=[pb.Item(key=place.name, type=t, value=v) for t, v in found]))
-
-    def _fields(self, bucket: Bucket, place: Place, quick: bool) -> pb.Result:
-        if place.code != MAP:
-            raise BadRequest("fields needs a map.")
-        self._rows(bucket, place, quick)
-        return pb.Result(fields=pb.Names(names=bucket.fields(place)))
-
-    def _page(self, bucket: Bucket, place: Place, page: pb.Page, encoder: RowEncoder, quick: bool) -> pb.Result:
+    def _page(self, bucket: Bucket, place: Place, page: pb.Page, encoder: RowEncoder) -> bytes:
         """Return a page of a set's elements or a map's field names. Its cursor points after the last entry."""
-        self._rows(bucket, place, quick)
         if len(page.after) > ROW_KEY_MAX:
             raise InvalidToken("A cursor of elements is longer than an element may be.")
-        start, size, last = place.prefix + page.after if page.after else b"", 0, b""
-        entries = _names(bucket, place, start) if place.code == MAP else _elements(bucket, place, start, encoder)
-        result = pb.Result(elements=pb.Elements())
-        found = result.elements.elements
-        for cursor, value in entries:
-            if size >= self._config.page_bytes or (page.limit and len(found) >= page.limit):
-                result.elements.cursor = last
-                return result
-            found.append(value)
-            size += len(cursor)
-            last = cursor
-        return result
+        start, is_map, limit = place.prefix + page.after if page.after else b"", place.code == MAP, page.limit
+        found, room, cursor = list[bytes](), self._config.page_bytes, b""
+        for entry in _names(bucket, place, start) if is_map else _elements(bucket, place, start):
+            if room <= 0 or 0 < limit <= len(found):
+                cursor = field_pack(CURSOR, after_name(found[-1]) if is_map else found[-1])
+                break
+            found.append(entry)
+            room -= len(entry) + is_map
+        if is_map:
+            return b"".join([field_pack(EACH, field_pack(TEXT, name)) for name in found]) + cursor
+        return encoder.values(found) + cursor
 
 
-def _names(bucket: Bucket, place: Place, start: bytes) -> Iterator[tuple[bytes, pb.Value]]:
-    """Yield (cursor, name) of a map's fields from `start` on."""
+def _too_large(count: int) -> ValueTooLarge:
+    return ValueTooLarge(
+        f"The results of the first {count} queries exceed the size limit of a response.",
+        hint="Ask for fewer objects at a time; read large sets page by page, with elements.",
+    )
+
+
+def _few_rows(bucket: Bucket, place: Place) -> list[Row]:
+    """Return an object's rows, or raise `TooManyRows`."""
+    rows = bucket.rows(place, QUICK_ROWS + 1)
+    if len(rows) > QUICK_ROWS:
+        raise TooManyRows
+    return rows
+
+
+def _exists(bucket: Bucket, place: Place, quick: bool) -> bool:
+    if not quick:
+        return bucket.exists(place)
+    rows = bucket.rows(place, FIRST_ROWS)
+    return bool(rows_live(rows) or (len(rows) >= FIRST_ROWS and rows_live(_few_rows(bucket, place))))
+
+
+def _names(bucket: Bucket, place: Place, start: bytes) -> Iterator[bytes]:
+    """Yield the names of a map's fields from `start` on."""
     skip = len(place.prefix)
-    for name in bucket.names(place.prefix, start, skip):
-        yield after_name(name)[skip:], pb.Value(text=name[skip:].decode())
+    return (name[skip:] for name in bucket.names(place.prefix, start, skip))
 
 
-def _elements(bucket: Bucket, place: Place, start: bytes, encoder: RowEncoder) -> Iterator[tuple[bytes, pb.Value]]:
-    """Yield (cursor, element) of a set from `start` on. A cursor is the element's canonical bytes."""
-    for rows in bucket.slices(place.prefix, start):
-        for rowkey, image in rows:
-            if not row_dead(image):
-                element = rowkey[len(place.prefix) :]
-                yield element, encoder.stored(element)
-
-
-def check_size(rows: list[Row], bytes_max: int) -> None:
-    """Raise ValueTooLarge if these rows exceed the size limit of a response."""
-    size = sum(len(rowkey) + len(image) for rowkey, image in rows)
-    if size > bytes_max:
-        raise ValueTooLarge(
-            f"The object takes {size:,} bytes, which exceeds the size limit of a response.",
-            hint="Read it in parts: elements of a set, fields of a map.",
-        )
+def _elements(bucket: Bucket, place: Place, start: bytes) -> Iterator[bytes]:
+    """Yield the canonical bytes of a set's elements from `start` on."""
+    return chain.from_iterable(rows_elements(rows, len(place.prefix)) for rows in bucket.slices(place.prefix, start))

@@ -5,14 +5,16 @@ A cursor is the version byte 1, the CRC-32 of the rest, and a row key just past 
 
 from __future__ import annotations
 
+import math
 import zlib
 from collections.abc import Iterator
 from itertools import chain
 from typing import TYPE_CHECKING
 
 from crdtsync.access.policy import EVERYTHING, Scope
-from crdtsync.datatypes.registry import TYPES
+from crdtsync.datatypes.registry import TYPE_NAMES
 from crdtsync.errors import BadRequest, InvalidToken
+from crdtsync.kernels import field_pack, rows_size
 from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
 from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
@@ -24,6 +26,10 @@ if TYPE_CHECKING:
     from crdtsync.node.bucket import Bucket
 
 VERSION = b"\x01"
+ITEMS, KEY, VALUE = 0x0A, 0x0A, 0x1A  # field tags of ScanResponse and Item: (number << 3) | wire type
+TYPE_FIELDS = {code: pb.Item(type=name).SerializeToString() for code, name in TYPE_NAMES.items()}
+OMITTED = pb.Item(omitted=True).SerializeToString()
+Found = tuple[bytes, bytes, bytes]  # an item's key, its other encoded fields, and the position after it
 
 
 class Scan:
@@ -34,7 +40,7 @@ class Scan:
         self.scope = scope  # may be narrowed between pages
         self._bucket, self._config = bucket, config
         self._encoder = PACKED if request.packed else PLAIN
-        self._left = request.limit or None  # items still to return; None: no limit
+        self._left = request.limit or math.inf  # items still to return
         keys.check_prefix(request.prefix)
         prefixes, after = [each.encode() for each in scope.within(request.prefix)], read_cursor(request.cursor)
         code = code_of(request.type) if request.type else b""
@@ -54,54 +60,47 @@ class Scan:
         self._found = chain.from_iterable(listings)
         self.ended = False
 
-    def page(self) -> pb.ScanResponse:
-        """Return the next page of about `page_bytes`. It is empty at the end."""
-        response = pb.ScanResponse(ranged=self._ranged)
-        size, position = 0, b""
-        while size < self._config.page_bytes and self._left != 0:
-            item, after = next(self._found, (None, position))
-            if item is None:
-                self.ended = True
-                break
-            if self.scope is not EVERYTHING and not self.scope.allows(item.key):
+    def page(self) -> bytes:
+        """Return the next ScanResponse, of about `page_bytes`. It has no items at the end."""
+        items, room, position = list[bytes](), self._config.page_bytes, b""
+        for key, fields, after in self._found:
+            if self.scope is not EVERYTHING and not self.scope.allows(key.decode()):
                 continue
-            position = after
-            response.items.append(item)
-            size += item.ByteSize()
-            self._left = self._left and self._left - 1
-        self.ended = self.ended or self._left == 0
-        response.deadlines = self._bucket.uses_expiry
-        if position:
-            response.cursor = make_cursor(position)
-        return response
+            position, item = after, field_pack(ITEMS, field_pack(KEY, key) + fields)
+            items.append(item)
+            room -= len(item)
+            self._left -= 1
+            if room <= 0 or not self._left:
+                self.ended = not self._left
+                break
+        else:
+            self.ended = True
+        cursor = make_cursor(position) if position else b""
+        rest = pb.ScanResponse(cursor=cursor, deadlines=self._bucket.uses_expiry, ranged=self._ranged)
+        return b"".join(items) + rest.SerializeToString()
 
-    def _items(self, bucket: Bucket, prefix: bytes, code: bytes, keys_only: bool) -> Iterator[tuple[pb.Item, bytes]]:
+    def _items(self, bucket: Bucket, prefix: bytes, code: bytes, keys_only: bool) -> Iterator[Found]:
+        bytes_max = self._config.message_bytes_max // 2
         for head, rows in bucket.objects(prefix, *self._range, self._reverse):
             if code and head[-1:] != code:
                 continue
-            item = pb.Item(key=head[:-2].decode(), type=TYPES[head[-1:]].name)
+            fields = TYPE_FIELDS[head[-1:]]
             if not keys_only:
-                set_value(item, self._encoder, head[-1:], rows, len(head), self._config.message_bytes_max // 2)
-            yield item, head if self._reverse else keys.after_object(head)
+                value = value_within(self._encoder, head[-1:], rows, len(head), bytes_max)
+                fields += OMITTED if value is None else field_pack(VALUE, value)
+            yield head[:-2], fields, head if self._reverse else keys.after_object(head)
 
 
-def _names(bucket: Bucket, prefix: bytes, after: bytes) -> Iterator[tuple[pb.Item, bytes]]:
-    for name in bucket.names(prefix, after):
-        yield pb.Item(key=name.decode()), keys.after_name(name)
+def _names(bucket: Bucket, prefix: bytes, after: bytes) -> Iterator[Found]:
+    return ((name, b"", keys.after_name(name)) for name in bucket.names(prefix, after))
 
 
-def set_value(
-    message: pb.Item | pb.Change, encoder: RowEncoder, code: bytes, rows: list[Row], skip: int, bytes_max: int
-) -> None:
-    """Set the value of an item or change, or mark it as omitted if it exceeds `bytes_max`."""
-    if sum(len(rowkey) + len(image) for rowkey, image in rows) > bytes_max:
-        message.omitted = True
-        return
+def value_within(encoder: RowEncoder, code: bytes, rows: list[Row], skip: int, bytes_max: int) -> bytes | None:
+    """Encode the Value of an item or change, or return None if it exceeds `bytes_max`."""
+    if rows_size(rows) > bytes_max:
+        return None
     value = encoder.value(code, rows, skip)
-    if value.ByteSize() > bytes_max:
-        message.omitted = True
-    else:
-        message.value.CopyFrom(value)
+    return value if len(value) <= bytes_max else None
 
 
 def make_cursor(position: bytes) -> bytes:

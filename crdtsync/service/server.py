@@ -22,12 +22,14 @@ from crdtsync.replication import peers as states
 from crdtsync.security.credentials import ServerCredentials
 from crdtsync.security.loopback import loopback_address
 from crdtsync.service.admin import Admin
+from crdtsync.service.cache import NAME as CACHE
 from crdtsync.service.cache import CacheMethod
 from crdtsync.service.data import Data
 from crdtsync.service.directory import endpoints, publish
 from crdtsync.service.gate import Gate, on_loopback
 from crdtsync.service.interceptor import Interceptor
 from crdtsync.service.listener import Listener, bind
+from crdtsync.service.local.at_once import at_once
 from crdtsync.service.workers import Workers
 from crdtsync.service.wrong_port import WrongPort
 from crdtsync.settings.keywords import ServeSettings
@@ -128,10 +130,15 @@ class Server:
         if self._local is not None:
             by_path = {f"/{ADMIN}/{name}": handler for name, handler in admin.items()}
             cache = CacheMethod(self._node, self._calls, self._workers, self._gate)
-            shortcuts = self._data.shortcuts()
-            for method in (cache_calls.METHOD, cache_calls.READ_METHOD):
-                by_path[method], shortcuts[method] = cache.handler, cache.at_once
-            await self._local.open(offered[DATA] | by_path, shortcuts, self.config)
+            by_path |= dict.fromkeys((cache_calls.METHOD, cache_calls.READ_METHOD), cache.handler)
+            attempt = partial(at_once, self._node.local, self._calls, self._gate.guard.registry)
+            attempts = {
+                "Apply": attempt("Data.Apply", self._data.applier.at_once, writes=True),
+                "Read": attempt("Data.Read", self._data.queries.at_once, writes=False),
+                cache_calls.METHOD: attempt(CACHE, cache.at_once, writes=True),
+                cache_calls.READ_METHOD: attempt(CACHE, partial(cache.at_once, may_write=False), writes=False),
+            }
+            await self._local.open(offered[DATA] | by_path, attempts, self.config)
 
     async def _listen(self, what: str, address: str, offered: dict[str, dict[str, Any]]) -> str:
         """Start one gRPC server and return the address that it is bound to."""

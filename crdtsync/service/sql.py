@@ -57,16 +57,18 @@ class Sql:
         timeout = min(message.timeout_ms / 1000 or most, most)
         request = Request(bucket, message.query, parameters, timeout, visible, readable)
         try:
-            if message.live:
-                update = await self._next(request, message)
-            else:
-                update = Update(await self._workers.run_query(self._node.queries.run, request), Seen())
+            if not message.live:
+                return await self._workers.run_query(self._answer, request, message)
+            update = await self._next(request, message)
         except BucketNotHeld as error:
             if error.bucket == bucket:
                 raise
             # The client would take the holders of that bucket for those of the request's.
             raise QueryError(error.message, hint="One node must hold all the buckets that a query reads.") from None
         return await self._workers.run_query(self._encode, update, message)
+
+    def _answer(self, request: Request, message: pb.SqlRequest) -> bytes:
+        return self._encode(Update(self._node.queries.run(request), Seen()), message)
 
     async def _next(self, request: Request, message: pb.SqlRequest) -> Update:
         with self._calls.watching():

@@ -233,11 +233,6 @@ def from_payload(payload: bytes) -> pb.Value:
     return make_value(values.load(payload))
 
 
-def from_payload_packed(payload: bytes) -> pb.Value:
-    """Wrap canonical bytes in a message unchanged."""
-    return pb.Value(packed=payload)
-
-
 def _make_int(value: int) -> pb.Value:
     if -(2**63) <= value < 2**63:
         return pb.Value(integer=value)

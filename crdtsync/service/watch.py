@@ -24,7 +24,7 @@ from crdtsync.rows.packed import Row
 from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
 from crdtsync.service.gate import RECHECK_INTERVAL, Gate
 from crdtsync.service.interceptor import Interceptor, write
-from crdtsync.service.scan import set_value
+from crdtsync.service.scan import value_within
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
@@ -55,7 +55,11 @@ def encode_change(message: pb.Change, change: Change, encoder: RowEncoder, confi
     message.place.path.extend(change.path)
     rows = change.value
     if isinstance(rows, Rows):
-        set_value(message, encoder, rows.code, rows.rows, rows.skip, config.message_bytes_max // 2)
+        value = value_within(encoder, rows.code, list(rows.rows), rows.skip, config.message_bytes_max // 2)
+        if value is None:
+            message.omitted = True
+        else:
+            message.value.ParseFromString(value)
 
 
 class Watches:

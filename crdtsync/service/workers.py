@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 INLINE_BYTES = 8 * 1024  # requests up to this size take a millisecond or two at most, so they run on the loop
+SPLIT_BYTES = 32 * 1024  # a request up to this size may also run there, if it is only its values that are large
 
 
 class Workers:

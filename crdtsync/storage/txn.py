@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from sortedcontainers import SortedList
 
 from crdtsync.errors import InvariantViolated
-from crdtsync.kernels import Draft
+from crdtsync.kernels import Draft, TxnState
 from crdtsync.rows.packed import Row
 from crdtsync.storage.memtable import PageEvents
 
@@ -22,13 +22,14 @@ BelowMany = Callable[[list[bytes]], list[bytes | None]]
 FEW = 256  # up to this many written rows a scan filters them linearly; beyond it they are kept sorted
 
 
-class Txn:
+class Txn(TxnState):
     """Reads see the transaction's own writes. Each `next_event` must be followed by exactly one `put`."""
 
     __slots__ = (
-        "_active", "_bucket", "_draft", "_hybrid", "_order", "actor", "before", "bulk", "first", "is_edge", "keys",
-        "next", "node", "on_commit", "packed_rows", "records", "result", "rows", "saved_bytes", "syncs",
+        "_active", "bulk", "is_edge", "node", "on_commit", "packed_rows", "records", "result", "saved_bytes", "syncs",
     )  # fmt: skip
+    _bucket: Bucket
+    _hybrid: HybridClock
 
     def __init__(self, bucket: Bucket, actor: int, hybrid: HybridClock, node: str = "", is_edge: bool = False) -> None:
         self.node = node  # name of the node that writes
@@ -48,18 +49,6 @@ class Txn:
         self.records: dict[bytes, bytes] = {}  # a page's packed records; in `keys`, each prefix stands for its fields
         self.packed_rows = self.saved_bytes = 0  # their fields, and the bytes that packing saves in the WAL
         self._draft = Draft(bucket, hybrid, actor, self.first, self.rows, self.before, self.keys)
-
-    def get(self, rowkey: bytes) -> bytes | None:
-        """Return the encoded row, or None. Raises RowDamaged."""
-        rows = self.rows
-        if rowkey in rows:
-            return rows[rowkey]
-        before = self.before
-        if rowkey in before:
-            return before[rowkey]
-        active = self._active.rows_for(rowkey)
-        image = before[rowkey] = active[rowkey] if rowkey in active else self._bucket.below(rowkey)
-        return image
 
     def preload(self, rowkeys: list[bytes]) -> None:
         """Read rows in bulk, for `get`. They are not cached, because they are about to be written."""
@@ -94,17 +83,6 @@ class Txn:
         beyond = self._order.irange(max(prefix, after), None, inclusive=(after < prefix, True))
         return list(islice(takewhile(lambda key: key.startswith(prefix), beyond), limit))
 
-    def put(self, rowkey: bytes, image: bytes) -> None:
-        """Write a row as the effect of the event that `next_event` has just returned."""
-        if rowkey not in self.before:
-            self.get(rowkey)
-        if self._order is not None and rowkey not in self.rows:
-            self._order.add(rowkey)
-        self.rows[rowkey] = image
-        self.keys.append(rowkey)
-        if self.first + len(self.keys) != self.next:
-            raise InvariantViolated("a put without an event of its own")
-
     def run_page(self, operations: list[Any]) -> int:
         """Like `run_fast` from index 0, for a batch that is the entire transaction. See `Draft.run_page`."""
         if self.keys:
@@ -133,12 +111,6 @@ class Txn:
         if self._order is not None:
             self._order.update({key for key in self.keys[events:] if key not in self._order})
         return stopped
-
-    def next_event(self) -> tuple[int, int]:
-        """Allocate and return the next dot, (actor index, seq)."""
-        seq = self.next
-        self.next = seq + 1  # an event without a put is detected by the next `put` or by `check`
-        return self.actor, seq
 
     def layers(self) -> tuple[tuple[dict[bytes, bytes | None], ...], BelowMany | None]:
         """Like `Bucket.layers`, but the fallback function looks up many rows at once, for the bulk kernels."""
@@ -188,8 +160,3 @@ class Txn:
         """Raise InvariantViolated if an event has no matching put."""
         if self.first + len(self.events()) != self.next:
             raise InvariantViolated("an event without a put of its own")
-
-    def stamp(self, after: int) -> int:
-        """Return a timestamp later than `after` and the stamp floor, and not before local time."""
-        # RULE: a write's timestamp is later than the value it replaces and than every garbage-collected register
-        return self._hybrid.stamp(max(after, self._bucket.stamp_floor))

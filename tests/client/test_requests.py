@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from crdtsync.client.core import encode
-from crdtsync.datatypes.registry import BY_NAME, DELETE, VERBS, everything_under
+from crdtsync.datatypes.registry import BY_NAME, TYPE_NAMES, VERBS, everything_under
 from crdtsync.rows import keys, txn, values
 from crdtsync.rows.keys import Place
 from crdtsync.transport.pb import data_pb2 as pb
@@ -18,8 +18,12 @@ from crdtsync.transport.pb import data_pb2 as pb
 STEPS = [1, 16, 17, 63, 64, -1, -64, -65, 127, 128, 2**31, -(2**31), 2**63 - 1, -(2**63 - 1)]
 
 
+def place_of(place: Place) -> pb.Place:
+    return pb.Place(key=place.name, path=place.fields, type=TYPE_NAMES.get(place.code, ""))
+
+
 def message(verb: Any, place: Place, argument: Any) -> pb.Operation:
-    made = pb.Operation(place=encode.place_of(place), verb=verb.name)
+    made = pb.Operation(place=place_of(place), verb=verb.name)
     if type(argument) is int:
         made.argument.integer = argument
     elif type(argument) is list:
@@ -54,19 +58,20 @@ def test_encoded_operations_match_the_generated_code(name: str) -> None:
         places = [keys.top("k", code), keys.top("x" * 255, code), keys.top("m", b"m").inside("", code),
                   keys.top("m", b"m").inside("f" * 200, b"m").inside("g\u00e9", code)]  # fmt: skip
     operations = [(VERBS[name], place, argument) for place in places for argument in arguments(name, rng)]
-    for _ in range(2):  # the second pass hits the cache
-        encoded = [encode.operation(*operation) for operation in operations]
-        read = pb.ApplyRequest.FromString(encode.apply("b\u00fccket", encoded, "id", True))
-        assert list(read.operations) == [message(*operation) for operation in operations]
-        assert (read.bucket, read.request_id, read.sync, read.after) == ("b\u00fccket", "id", True, "")
+    read = pb.ApplyRequest.FromString(encode.apply("b\u00fccket", encode.operations(operations), "id", True, False))
+    sent = [message(*operation) for operation in operations]
+    assert list(read.operations) == sent
+    assert (read.bucket, read.request_id, read.sync, read.without_token) == ("b\u00fccket", "id", True, True)
 
 
-def test_encoder_caches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(encode, "KEPT_MAX", 10)
-    for number in range(100):
-        encode.operation(DELETE, everything_under(f"k{number}"), None)
-    assert len(encode._encoded) <= 10
-    assert len(encode._heads) <= 10
+@pytest.mark.parametrize("with_token", [False, True])
+def test_encoded_queries_match_the_generated_code(with_token: bool) -> None:
+    inner = keys.top("k\u00e9y" * 40, b"m").inside("", b"m")
+    places = [everything_under("k"), inner.slot(b"f" * 200), inner.inside("g\u00e9", b"o")]
+    what = pb.Query(contains=pb.Value(packed=values.encode("x" * 20_000)))
+    queries = [pb.Query(place=place_of(place), contains=what.contains) for place in places]
+    expected = pb.ReadRequest(bucket="b", queries=queries, packed=True, token=with_token)
+    assert encode.read("b", places, what.SerializeToString(), with_token) == expected.SerializeToString()
 
 
 @pytest.mark.long

@@ -116,6 +116,6 @@ def test_writes_apply_once_and_are_read_back_under_random_faults_and_moves(seed:
     world.fault = disturb
     for count in range(1, 60):
         world.increment()
-        assert world.run(rpcs.query(world.caller, "default", pb.Query(value=True))).value.integer == count
+        assert world.run(rpcs.value(world.caller, "default", PLACE)) == count
         assert set(world.applied().values()) == {1}
     assert world.caller.counters.plain()["redirects"] > 1

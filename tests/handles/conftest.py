@@ -53,7 +53,7 @@ class Deployment:
         if not self.remote:
             return node
         self.stack.enter_context(patch("crdtsync.client.core.watch.HEARTBEAT", 0.1))
-        if self.kind == "directory":  # without a session, as in a shared directory, so that the shortcuts are taken
+        if self.kind == "directory":  # without a session, as in a shared directory
             directory = self.stack.enter_context(tempfile.TemporaryDirectory())
             config = crdtsync.ServeConfig(serve="", stop_grace=0.1)
             listener = LocalListener(node, directory, pytest.fail)

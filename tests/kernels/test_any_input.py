@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from crdtsync import kernels
 from crdtsync.errors import CrdtsyncError, InvalidValue, ValueTooLarge
 from crdtsync.rows.keys import check_name
-from crdtsync.rows.values import encode, encode_element
+from crdtsync.rows.values import _converted, encode, encode_element
 from tests.kernels.histories import KINDS, History, Step, steps
 from tests.kernels.properties import check_columns, check_joins, check_operations, check_row, or_refusal
 from tests.lengths import cases
@@ -121,6 +121,16 @@ def test_values(value: Any, most: int) -> None:
     elif type(value) in (str, bytes, bool, type(None)) or (type(value) is int and -(2**63) <= value < 2**63):
         with pytest.raises((InvalidValue, ValueTooLarge)):
             encode(value, bytes_max=most)
+
+
+NESTED = st.recursive(VALUES, lambda inner: st.lists(inner, max_size=17) | st.dictionaries(NAMES, inner), max_leaves=20)
+
+
+@given(value=NESTED, most=st.integers(0, 2000), depth=st.integers(0, 3))
+@settings(max_examples=cases(250))
+def test_nested_values(value: Any, most: int, depth: int) -> None:
+    if (packed := kernels.value_pack(value, most, depth)) is not None:
+        assert packed == _converted(value, depth, most) and len(packed) <= most
 
 
 def test_values_of_any_length() -> None:

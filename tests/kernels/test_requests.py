@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from crdtsync import kernels
+from crdtsync.client.core import encode
 from crdtsync.config import ClusterSettings
-from crdtsync.rows import values
-from crdtsync.service.operations import NONE, Operations
+from crdtsync.datatypes.registry import VERBS, everything_under
+from crdtsync.handles.base import Operation
+from crdtsync.rows import keys, values
+from crdtsync.service.operations import Operations
 from crdtsync.service.places import Places
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.lengths import cases
 
-OPERATIONS_MAX, BYTES_MAX = 5, 100
+OPERATIONS_MAX, BYTES_MAX, DEPTH_MAX = 5, 100, 2
 STEPS = st.integers(-(2**63), 2**63 - 1) | st.integers(-3, 3)
 SCALARS = st.none() | st.booleans() | st.integers(-(2**70), 2**70) | st.floats() | st.text(max_size=120) | st.binary()
 
@@ -31,7 +32,7 @@ def values_sent(draw: st.DrawFn) -> pb.Value:
     if kind == "text":
         return pb.Value(text=draw(st.text(max_size=110)))
     if kind == "packed":
-        value = draw(SCALARS | st.lists(SCALARS, max_size=2))
+        value = draw(st.recursive(SCALARS, lambda inner: st.lists(inner, max_size=2), max_leaves=4))
         try:
             return pb.Value(packed=values.encode(value))
         except Exception:  # NaN, integers beyond all bounds
@@ -44,9 +45,11 @@ def values_sent(draw: st.DrawFn) -> pb.Value:
 @st.composite
 def operations_sent(draw: st.DrawFn) -> pb.Operation:
     verb = draw(st.sampled_from(("pncounter.add", "gcounter.increment", "orset.add", "lwwregister.set", "flag.enable",
-                                 "orset.update", "map.remove", "delete", "unknown")))  # fmt: skip
-    operation = pb.Operation(place=pb.Place(key=draw(st.sampled_from("kKü")), type=verb.partition(".")[0]), verb=verb)
-    operation.place.path.extend(draw(st.lists(st.just("f"), max_size=1)))
+                                 "orset.update", "sortedset.add", "map.remove", "delete", "unknown")))  # fmt: skip
+    kind = draw(st.sampled_from((*[verb.rpartition(".")[0]] * 6, "", "flag", "deadline")))
+    key = draw(st.sampled_from((*"kKükKü", "", "a\0", "x" * 256)))
+    operation = pb.Operation(place=pb.Place(key=key, type=kind), verb=verb)
+    operation.place.path.extend(draw(st.lists(st.sampled_from((*"ffé", "", "\0")), max_size=DEPTH_MAX + 1)))
     if draw(st.booleans()):
         operation.argument.CopyFrom(draw(values_sent()))
     elif draw(st.booleans()):
@@ -70,102 +73,76 @@ def requests_sent(draw: st.DrawFn) -> bytes:
     return bytes(data)
 
 
-def heads_of(*operations: tuple[str, str, int]) -> dict[bytes, Any]:
-    """Return a cache of parsed operation headers for (operation, key, argument kind) tuples."""
-    found = {}
-    for name, key, takes in operations:
-        message = pb.Operation(place=pb.Place(key=key, type=name.partition(".")[0]), verb=name)
-        found[message.SerializeToString()] = name, key, takes
-    return found
-
-
-HEADS = heads_of(
-    ("pncounter.add", "k", kernels.TAKES_STEP), ("gcounter.increment", "k", kernels.TAKES_GROWTH),
-    ("orset.add", "k", kernels.TAKES_VALUE), ("lwwregister.set", "ü", kernels.TAKES_VALUE),
-    ("flag.enable", "k", kernels.TAKES_NOTHING),
-)  # fmt: skip
-
-
-@given(data=requests_sent())
-@settings(max_examples=cases(200))
-def test_an_operation_is_parsed_as_by_protobuf_or_passed_on_whole(data: bytes) -> None:
-    def other(message: bytes, head: bytes | None) -> bytes:
-        assert message.startswith(head or b"")
-        return message
-
-    found = kernels.operations_read(data, HEADS, other, OPERATIONS_MAX, BYTES_MAX)
-    if found is None:
-        return
-    rest, operations = found
-    try:
-        sent = pb.ApplyRequest.FromString(data).operations
-    except DecodeError:  # so the invalid part must be among what the kernel leaves to protobuf
-        with pytest.raises(DecodeError):
-            pb.ApplyRequest.FromString(rest)
-            [pb.Operation.FromString(each) for each in operations if isinstance(each, bytes)]
-        return
-    for operation, message in zip(operations, sent, strict=True):
-        if isinstance(operation, bytes):
-            assert pb.Operation.FromString(operation) == message
-            continue
-        argument = message.argument
-        expected = argument.integer or argument.packed or (argument.text and values.encode(argument.text)) or None
-        assert operation == (message.verb, message.place.key, expected)
-
-
 @given(data=requests_sent() | st.binary(max_size=20))
 @settings(max_examples=cases(200))
 def test_parsing_matches_protobuf(data: bytes) -> None:
-    """Parse twice, because the second pass finds the headers in the cache."""
-    cluster = ClusterSettings(value_bytes_max=BYTES_MAX, batch_bytes_max=OPERATIONS_MAX * 64)
+    cluster = ClusterSettings(value_bytes_max=BYTES_MAX, batch_bytes_max=OPERATIONS_MAX * 64, depth_max=DEPTH_MAX)
     operations = Operations(cluster, Places(cluster))
-    for _ in range(2):
-        found = operations.read(data)
-        if found is None:
-            continue
-        rest, made = found
-        try:
-            others = pb.ApplyRequest.FromString(rest)
-        except DecodeError:
-            with pytest.raises(DecodeError):
-                pb.ApplyRequest.FromString(data)
-            continue
-        message = pb.ApplyRequest.FromString(data)
-        wanted = operations.of(message.operations)
-        assert [(v.name, p.prefix, a) for v, p, a in made] == [(v.name, p.prefix, a) for v, p, a in wanted]
-        assert all(argument is not NONE for _, _, argument in made)
-        del message.operations[:]
-        assert others == message
+    if (found := operations.read(data)) is None:
+        return
+    expected = operations.parse(pb.ApplyRequest.FromString(data))
+    assert comparable(found.operations) == comparable(expected.operations)
+    assert replace(found, operations=[]) == replace(expected, operations=[])
 
 
-def test_plain_requests_are_read_without_protobuf() -> None:
-    """From the second time on, the operation headers of a typical client request are cached."""
+def comparable(operations: list[Operation]) -> list[object]:
+    return [(verb, at.name, at.fields, at.code, at.prefix, at.levels, argument) for verb, at, argument in operations]
+
+
+@given(
+    st.lists(operations_sent(), max_size=3), st.lists(st.tuples(st.integers(0, 80), st.integers(0, 255)), max_size=1)
+)
+@settings(max_examples=cases(200))
+def test_queries_are_read_as_by_protobuf(sent: list[pb.Operation], damage: list[tuple[int, int]]) -> None:
+    asked = [pb.Query(place=it.place, **{"value" if it.HasField("argument") else "exists": True}) for it in sent]
+    data = bytearray(pb.ReadRequest(bucket="b", queries=asked, packed=True, token=True, instance=9).SerializeToString())
+    for at, byte in damage:
+        data[at % len(data)] = byte
+    places = Places(cluster := ClusterSettings(depth_max=DEPTH_MAX))
+    if (found := Operations(cluster, places).reader.queries(bytes(data))) is None:
+        return
+    bucket, instance, packed, rest, queries = found
+    try:
+        options = pb.ReadRequest.FromString(rest)
+        queries = [pb.Query.FromString(query) if isinstance(query, bytes) else query for query in queries]
+    except DecodeError:
+        return
+    request = pb.ReadRequest.FromString(bytes(data))
+    assert (bucket, instance, packed, options.token) == (
+        request.bucket,
+        request.instance,
+        request.packed,
+        request.token,
+    )
+    for query, message in zip(queries, request.queries, strict=True):
+        if isinstance(query, pb.Query):
+            assert query == message
+        else:
+            assert message.value and query.prefix == places.any(message.place).prefix
+
+
+def test_a_clients_operations_are_read_without_protobuf() -> None:
     cluster = ClusterSettings()
     operations = Operations(cluster, Places(cluster))
-    sent = [
-        pb.Operation(place=pb.Place(key="k", type=verb.partition(".")[0]), verb=verb, argument=argument)
-        for verb, argument in (
-            ("pncounter.add", pb.Value(integer=-5)), ("gcounter.increment", pb.Value(integer=2**61)),
-            ("orset.add", pb.Value(text="é" * 40)), ("lwwregister.set", pb.Value(packed=values.encode(2**40))),
-            ("mvregister.set", pb.Value(packed=values.encode("x" * 70_000))), ("flag.enable", None),
-        )
-    ]  # fmt: skip
-    data = pb.ApplyRequest(operations=sent, request_id="id", instance=7).SerializeToString()
-    first = operations.read(data)
-    assert first is not None
-    operations._other = None  # type: ignore[method-assign, assignment]  # the slow path must not run
-    assert operations.read(data) == first
-    assert [argument for _, _, argument in first[1]] == [
-        -5, 2**61, values.encode("é" * 40), values.encode(2**40), values.encode("x" * 70_000), None,
-    ]  # fmt: skip
+    operations._operation = None  # type: ignore[method-assign, assignment]
+    record = keys.top("ü", keys.MAP).inside("", keys.MAP)
+    sent: list[Operation] = [
+        (VERBS["pncounter.add"], keys.top("k", b"p"), -(2**63) + 1),
+        (VERBS["gcounter.increment"], record.inside("n", b"g"), 2**63 - 1),
+        (VERBS["orset.update"], keys.top("k", b"o"), [values.encode("é" * 40), values.encode(5)]),
+        (VERBS["lwwregister.set"], keys.top("k", b"l"), values.encode({"a": [1.5, "x" * 70_000]})),
+        (VERBS["map.retain"], record, []),
+        (VERBS["map.remove"], record, b""),
+        (VERBS["delete"], record.slot(b"f"), None),
+        (VERBS["expire"], everything_under("k"), values.encode(1.5)),
+    ]
+    found = operations.read(encode.operations(sent))
+    assert found is not None and comparable(found.operations) == comparable(sent)
 
 
-def test_the_header_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("crdtsync.service.operations.KEPT_MAX", 3)
+@pytest.mark.parametrize(("count", "size", "is_light"), [(1, 20_000, True), (2000, 1, False)])
+def test_the_work_of_a_request_goes_by_its_elements(count: int, size: int, is_light: bool) -> None:
     cluster = ClusterSettings()
-    operations = Operations(cluster, Places(cluster))
-    for number in range(10):
-        place = pb.Place(key=f"k{number}", type="flag")
-        data = pb.ApplyRequest(operations=[pb.Operation(place=place, verb="flag.enable")]).SerializeToString()
-        assert operations.read(data) is not None
-        assert len(operations._heads) <= 3
+    elements = [values.encode(str(number) * size) for number in range(count)]
+    data = encode.operations([(VERBS["orset.update"], keys.top("k", b"o"), elements)])
+    assert (Operations(cluster, Places(cluster)).read(data, 8192) is not None) == is_light

@@ -154,7 +154,7 @@ def parts_of(commands):
 @pytest.mark.parametrize("write", ["SET k new", "SET k new EX 1000", "MSET k new", "HSET h f new"])
 def test_a_write_to_a_key_with_a_deadline_skips_the_stamp_of_its_expiry(node, wire, monkeypatch, write):
     """Another node may remove the old value at the same time, with the next stamp, and must not win."""
-    monkeypatch.setattr(node.local.store.core.hybrid, "now", lambda: 1 << 50)
+    monkeypatch.setattr(node.local.store.core.hybrid, "_now_ms", lambda: 2**42)
     wire("SET other 1")
     wire.pipeline("SET k old EX 1000", "HSET h f old", "EXPIRE h 1000")
     bucket, rowkey = node.local.store.buckets.get("default"), b"h\0mf\0l" if write.startswith("H") else b"k\0l"

@@ -1,4 +1,4 @@
-"""The fast request reader and its caches agree with protobuf on every valid encoding, over sequences of requests.
+"""The compiled request reader agrees with protobuf on every valid encoding, over sequences of requests.
 
 Protobuf allows fields in any order, repeated singular fields (the last scalar wins, messages merge), unknown fields
 and padded varints. Few keys and verbs are used, so that unusual requests share cache entries with ordinary ones.
@@ -9,10 +9,12 @@ from __future__ import annotations
 import random
 from typing import Any
 
+from msgspec.structs import replace
+
 from crdtsync.config import ClusterSettings
 from crdtsync.errors import CrdtsyncError
 from crdtsync.rows import values
-from crdtsync.service.operations import Operations
+from crdtsync.service.operations import Batch, Operations
 from crdtsync.service.places import Places
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.lengths import cases
@@ -77,19 +79,16 @@ class Encoder:
         return self.message(fields, [self.field(1, b"one"), self.field(1, b"two"), self.field(3, b"id"), b"\x20\x01"])
 
 
-def comparable(operations: list[Any]) -> list[Any]:
-    return [(verb.name, place.prefix, argument) for verb, place, argument in operations]
+def comparable(batch: Batch) -> Any:
+    return replace(batch, operations=[(verb.name, place.prefix, value) for verb, place, value in batch.operations])
 
 
 def by_protobuf(data: bytes) -> Any:
-    """Decode a request with protobuf and empty caches. Return None if it is rejected."""
-    request = pb.ApplyRequest.FromString(data)
+    """Decode a request with protobuf and an empty cache. Return None if it is rejected."""
     try:
-        operations = Operations(CLUSTER, Places(CLUSTER)).of(request.operations)
+        return comparable(Operations(CLUSTER, Places(CLUSTER)).parse(pb.ApplyRequest.FromString(data)))
     except CrdtsyncError:
         return None
-    request.ClearField("operations")
-    return request, comparable(operations)
 
 
 def test_no_request_changes_the_meaning_of_a_later_one() -> None:
@@ -103,6 +102,5 @@ def test_no_request_changes_the_meaning_of_a_later_one() -> None:
             total += 1
             if found is not None:  # otherwise the service parses the request with protobuf
                 accepted += 1
-                meaning = pb.ApplyRequest.FromString(found[0]), comparable(found[1])
-                assert meaning == by_protobuf(data), f"seed {seed}, request {number}: {data!r}"
+                assert comparable(found) == by_protobuf(data), f"seed {seed}, request {number}: {data!r}"
     assert accepted > total / 2

@@ -75,7 +75,7 @@ class AsyncBucket(AsyncObjects, AsyncBulkCalls):
             self._checked(batch.add, self.name, *operation)
         else:
             try:
-                await self.rpc(rpcs.write, [operation], None, False)
+                await self.rpc(rpcs.write, [operation], None, False, needs_token=False)
             except BatchTooLarge as error:
                 with stepwise(error, operation) as place:
                     cursor = None
@@ -87,7 +87,7 @@ class AsyncBucket(AsyncObjects, AsyncBulkCalls):
         if is_batched(self._conn, verb):
             await self.write((verb, place, argument))
             return None
-        return (await self.rpc(rpcs.write, [(verb, place, argument)], None, False)).result
+        return (await self.rpc(rpcs.write, [(verb, place, argument)], None, False, needs_token=False)).result
 
     async def write_all(self, operations: Iterable[Operation]) -> None:
         """Write operations atomically: in the open batch, or else in a new one."""

@@ -68,7 +68,7 @@ class WriteStreamState:
 
     def add(self, verb: Verb, place: Place, argument: Any) -> bool:
         """Add an operation to the current batch. Return whether the batch is full."""
-        encoded = encode.operation(verb, place, argument)
+        encoded = encode.operations([(verb, place, argument)])
         operations = self._operations
         operations.append(encoded)
         self._bytes += len(encoded)
@@ -80,7 +80,7 @@ class WriteStreamState:
             return None
         self._caller.check()
         name = self._caller.next_id()
-        batch = Batch(name, len(self._operations), encode.apply(self._bucket, self._operations, name))
+        batch = Batch(name, len(self._operations), encode.apply(self._bucket, b"".join(self._operations), name))
         self._operations, self._bytes = [], 0  # no call before the append: a Ctrl-C there would lose the batch
         self.waiting.append(batch)
         return batch

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any, NoReturn, TypeVar
 from uuid import UUID
 
 from google.protobuf.message import DecodeError, Message
@@ -13,10 +14,13 @@ from google.protobuf.message import DecodeError, Message
 from crdtsync.datatypes.gset import exact_set, set_or_list
 from crdtsync.errors import BadFrame, CrdtsyncError, ValueTooLarge
 from crdtsync.handles import Change, Item
+from crdtsync.kernels import ValueReader
 from crdtsync.rows import values
+from crdtsync.rows.keys import Place
 from crdtsync.transport.pb import data_pb2 as pb
 
 M = TypeVar("M", bound=Message)
+_INVALID = (ValueError, TypeError, ArithmeticError, RecursionError)
 
 
 def read(kind: type[M], answer: bytes) -> M:
@@ -29,34 +33,50 @@ def read(kind: type[M], answer: bytes) -> M:
     return message
 
 
-def value_of(message: pb.Value) -> Any:
-    """Decode the value of one object. Raises BadFrame, or InvalidValue for a set that Python cannot represent."""
-    return _decode(message, _READ_EXACT)
-
-
 def plain(message: pb.Value) -> Any:
     """Decode a nested or listed value; a set that Python cannot represent becomes a list. Raises BadFrame."""
-    return _decode(message, _READ)
-
-
-def _decode(message: pb.Value, kinds: dict[str | None, Callable[[pb.Value], Any]]) -> Any:
-    kind = message.WhichOneof("kind")
     try:
-        return kinds[kind](message)
-    except CrdtsyncError:
-        raise
-    except (KeyError, ValueError, TypeError, ArithmeticError, RecursionError) as error:
-        raise BadFrame(f"The node returned an invalid value of kind {kind}: {error}.") from error
+        return _READER.value(message.SerializeToString())
+    except _INVALID as error:
+        raise _refusal(error) from None
 
 
-def item_of(message: pb.Item) -> Item:
-    """Decode one item of a scan. Raises ValueTooLarge if the node omitted its value."""
-    if message.omitted:
-        raise ValueTooLarge(
-            f"The {message.type} under {message.key!r} is too large for one response.",
-            hint="Iterate over it, or raise message_bytes_max on the client and the node.",
-        )
-    return Item(message.key, message.type, plain(message.value))
+def outcome_in(answer: bytes) -> Any:
+    """Decode the result of a batch's last operation, given the ApplyResponse. Raises BadFrame."""
+    try:
+        return _READER.outcome(answer)
+    except _INVALID as error:
+        raise _refusal(error) from None
+
+
+def results_in(answer: bytes, places: list[Place], exact: bool) -> list[Any]:
+    """Decode a ReadResponse with the values of these places. One without a type gives {type name: value}.
+
+    Raises BadFrame, and with `exact` InvalidValue for a place whose set Python cannot represent.
+    """
+    try:
+        return _READER.results(answer, places, exact_set if exact else set_or_list)
+    except _INVALID as error:
+        raise _refusal(error) from None
+
+
+def items_in(answer: bytes) -> list[Item]:
+    """Decode the items of a ScanResponse. Raises BadFrame, and ValueTooLarge if the node omitted a value."""
+    try:
+        return _READER.items(answer, partial(tuple.__new__, Item), _omitted)
+    except _INVALID as error:
+        raise _refusal(error) from None
+
+
+def _refusal(error: Exception) -> CrdtsyncError:
+    return error if isinstance(error, CrdtsyncError) else BadFrame(f"The node's response is invalid: {error}.")
+
+
+def _omitted(key: str, type: str) -> NoReturn:
+    raise ValueTooLarge(
+        f"The {type} under {key!r} is too large for one response.",
+        hint="Iterate over it, or raise message_bytes_max on the client and the node.",
+    )
 
 
 def change_of(message: pb.Change, token: str) -> Change:
@@ -69,30 +89,20 @@ def change_of(message: pb.Change, token: str) -> Change:
     return change
 
 
-def _all(message: pb.Values) -> list[Any]:
-    return list(map(plain, message.values))
+def _scalar(encoded: bytes) -> Any:
+    message = read(pb.Value, encoded)
+    if (kind := message.WhichOneof("kind")) not in _SCALARS:
+        raise ValueError(f"it has a value of kind {kind}")
+    return _SCALARS[kind](getattr(message, kind))
 
 
-def _fields(message: pb.Value) -> dict[str, Any]:
-    fields = message.dict.fields  # protobuf maps are unordered; sort by UTF-8 bytes like an embedded node
-    return {name: plain(fields[name]) for name in sorted(fields)}
-
-
-_READ: dict[str | None, Callable[[pb.Value], Any]] = {
-    "none": lambda message: None,
-    "boolean": lambda message: message.boolean,
-    "integer": lambda message: message.integer,
-    "big_integer": lambda message: int(message.big_integer),
-    "real": lambda message: message.real,
-    "text": lambda message: message.text,
-    "binary": lambda message: message.binary,
-    "list": lambda message: _all(message.list),
-    "tuple": lambda message: tuple(_all(message.tuple)),
-    "set": lambda message: set_or_list(_all(message.set)),
-    "dict": _fields,
-    "timestamp": lambda message: datetime.fromisoformat(message.timestamp),
-    "decimal": lambda message: Decimal(message.decimal),
-    "uuid": lambda message: UUID(bytes=message.uuid),
-    "packed": lambda message: values.load(message.packed),
+_SCALARS: dict[str, Callable[[Any], Any]] = {
+    "big_integer": int,
+    "real": float,
+    "text": str,
+    "binary": bytes,
+    "timestamp": datetime.fromisoformat,
+    "decimal": Decimal,
+    "uuid": lambda data: UUID(bytes=data),
 }
-_READ_EXACT = _READ | {"set": lambda message: exact_set(_all(message.set))}
+_READER = ValueReader(values.load, set_or_list, _scalar)

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from crdtsync.client.core import encode
-from crdtsync.client.core.decode import item_of, plain, value_of
+from crdtsync.client.core import encode, questions
+from crdtsync.client.core.decode import items_in, outcome_in, results_in
 from crdtsync.client.core.effects import Steps
 from crdtsync.client.core.nodes import Instance
+from crdtsync.client.core.questions import Question
 from crdtsync.client.core.retry import Call, Caller
 from crdtsync.client.core.routes import ANY_MEMBER
 from crdtsync.clocks.tokens import make_token, open_token
@@ -24,7 +25,6 @@ from crdtsync.errors import (
     ValueTooLarge,
     WaitTimeout,
 )
-from crdtsync.handles import Item
 from crdtsync.handles.base import Operation
 from crdtsync.rows import request_ids
 from crdtsync.rows.keys import Place
@@ -52,21 +52,22 @@ class WriteResult(NamedTuple):
 
 
 def write(
-    caller: Caller, bucket: str, operations: list[Operation], request_id: str | None, sync: bool
-) -> Steps[WriteResult]:
+    caller: Caller, bucket: str, operations: list[Operation], request_id: str | None, sync: bool,
+    needs_token: bool = True,
+) -> Steps[WriteResult]:  # fmt: skip
     """Apply operations atomically. With an explicit `request_id` they are never sent to a second node.
 
     An explicit id stays in `caller.unsettled` until the code that receives the result calls `settle`. If that code is
     interrupted first, it may repeat the write, which must then go to the same node.
     """
-    encoded = [encode.operation(*operation) for operation in operations]
     anywhere = (
         caller.config.retry_elsewhere == "idempotent"
         and request_id is None
         and all(verb.name in IDEMPOTENT for verb, _, _ in operations)
     )
     chosen, store = request_ids.unpinned(request_id) if request_id else (caller.next_id(), 0)
-    request = encode.apply(bucket, encoded, chosen, sync)
+    with_token = needs_token or caller.session.mode != "none"
+    request = encode.apply(bucket, encode.operations(operations), chosen, sync, with_token)
     if len(request) + encode.STAMP_BYTES > caller.message_bytes_max:
         size, limit = len(request), caller.message_bytes_max
         raise caller.counters.refused(
@@ -93,9 +94,7 @@ def write(
         caller.unsettled.settle(chosen)
         error.changed = "The node reported that it applied the write."
         raise
-    return WriteResult(
-        response.repeated, response.token, plain(response.result) if response.HasField("result") else None
-    )
+    return WriteResult(response.repeated, response.token, outcome_in(answer))
 
 
 def local_call(caller: Caller, method: str, request: bytes, timeout: float, request_id: str = "") -> Steps[bytes]:
@@ -107,39 +106,35 @@ def local_call(caller: Caller, method: str, request: bytes, timeout: float, requ
     return reply.answers[0]
 
 
-def query(caller: Caller, bucket: str, wanted: pb.Query) -> Steps[pb.Result]:
-    """Run one query."""
-    [result] = yield from queries(caller, bucket, [wanted])
-    return result
-
-
-def queries(caller: Caller, bucket: str, wanted: list[pb.Query], lock: pb.Lock | None = None) -> Steps[list[pb.Result]]:
-    """Run several queries in one call and return their results in order."""
+def _read(caller: Caller, bucket: str, places: list[Place], what: bytes, lock: pb.Lock | None = None) -> Steps[bytes]:
+    """Ask the same about each place in one call, and return the response."""
     remember, version = caller.session.mode == "reads", caller.session.version
-    request = encode.read(bucket, wanted, remember, lock)
+    request = encode.read(bucket, places, what, remember)
+    if lock is not None:
+        request += pb.ReadRequest(lock=lock).SerializeToString()
     instance, [answer], _ = yield from caller.make(Call("Read", request, bucket=bucket))
-    response = caller.read(pb.ReadResponse, answer)
-    if len(response.results) != len(wanted):
-        raise caller.counters.refused(
-            BadFrame(f"The node returned {len(response.results)} results for {len(wanted)} queries.")
-        )
     if remember:
-        yield from caller.note(response.token, instance, implies=version)
-    return list(response.results)
+        yield from caller.note(caller.read(pb.ReadResponse, answer).token, instance, implies=version)
+    return answer
 
 
-def value(caller: Caller, bucket: str, place: Place) -> Steps[Any]:
-    """Return the value of an object."""
-    result = yield from query(caller, bucket, pb.Query(place=encode.place_of(place), value=True))
+def ask(caller: Caller, bucket: str, place: Place, question: Question) -> Steps[Any]:
+    """Return the answer to a question about one place."""
+    response = yield from _read(caller, bucket, [place], question.what)
     try:
-        return value_of(result.value)
+        return question.answer_in(response, place)
     except CrdtsyncError as error:
         raise caller.counters.refused(error) from None
 
 
+def value(caller: Caller, bucket: str, place: Place) -> Steps[Any]:
+    """Return the value of an object."""
+    return ask(caller, bucket, place, questions.VALUE)
+
+
 def view(caller: Caller, bucket: str, place: Place, name: str) -> Steps[Any]:
     """Return a named view of an object, or its "ttl"."""
-    return plain((yield from query(caller, bucket, pb.Query(place=encode.place_of(place), view=name))).value)
+    return ask(caller, bucket, place, questions.view(name))
 
 
 def lock(caller: Caller, bucket: str, key: str, owner: str, places: list[Place]) -> Steps[list[Any]]:
@@ -149,7 +144,7 @@ def lock(caller: Caller, bucket: str, key: str, owner: str, places: list[Place])
 
 def unlock(caller: Caller, bucket: str, key: str, owner: str) -> Steps[None]:
     """Undo `lock`, or give up waiting for it."""
-    yield from queries(caller, bucket, [], pb.Lock(key=key, owner=owner, release=True))
+    yield from _read(caller, bucket, [], questions.VALUE.what, pb.Lock(key=key, owner=owner, release=True))
 
 
 def values(caller: Caller, bucket: str, places: list[Place], lock: pb.Lock | None = None) -> Steps[list[Any]]:
@@ -159,9 +154,8 @@ def values(caller: Caller, bucket: str, places: list[Place], lock: pb.Lock | Non
         for start in range(0, len(places), QUERIES_MAX):
             found += yield from values(caller, bucket, places[start : start + QUERIES_MAX], lock)
         return found
-    wanted = [pb.Query(place=encode.place_of(place), value=True) for place in places]
     try:
-        results = yield from queries(caller, bucket, wanted, lock)
+        answer = yield from _read(caller, bucket, places, questions.VALUE.what, lock)
     except ValueTooLarge:  # too much for one response: split the request
         if len(places) == 1:
             raise
@@ -169,39 +163,31 @@ def values(caller: Caller, bucket: str, places: list[Place], lock: pb.Lock | Non
         first = yield from values(caller, bucket, places[:half], lock)
         return first + (yield from values(caller, bucket, places[half:]))
     try:
-        return [plain_in(result, place) for place, result in zip(places, results, strict=True)]
+        return results_in(answer, places, exact=False)
     except CrdtsyncError as error:
         raise caller.counters.refused(error) from None
 
 
-def plain_in(result: pb.Result, place: Place) -> Any:
-    """Decode one result of `values`. Raises BadFrame."""
-    return plain(result.value) if place.code else {item.type: plain(item.value) for item in result.objects.items}
-
-
 def exists(caller: Caller, bucket: str, place: Place) -> Steps[bool]:
     """Return whether an object is stored."""
-    return (yield from query(caller, bucket, pb.Query(place=encode.place_of(place), exists=True))).truth
+    return ask(caller, bucket, place, questions.EXISTS)
 
 
 def contains(caller: Caller, bucket: str, place: Place, element: bytes) -> Steps[bool]:
     """Return whether a set contains an element, given in canonical bytes."""
-    wanted = pb.Query(place=encode.place_of(place), contains=pb.Value(packed=element))
-    return (yield from query(caller, bucket, wanted)).truth
+    return ask(caller, bucket, place, questions.contains(element))
 
 
 def count(caller: Caller, bucket: str, place: Place) -> Steps[int]:
     """Return the number of elements of a set."""
-    return (yield from query(caller, bucket, pb.Query(place=encode.place_of(place), count=True))).count
+    return ask(caller, bucket, place, questions.COUNT)
 
 
 def elements(caller: Caller, bucket: str, place: Place, after: bytes, limit: int) -> Steps[list[bytes]]:
     """Return a set's elements after `after`, as sorted canonical bytes. Fewer than `limit` means the end."""
     found: list[bytes] = []
-    where = encode.place_of(place)
     while True:
-        page = pb.Page(after=after, limit=limit - len(found))
-        received = (yield from query(caller, bucket, pb.Query(place=where, elements=page))).elements
+        received = yield from ask(caller, bucket, place, questions.entries(after, limit - len(found)))
         found += [element.packed for element in received.elements]
         after = received.cursor
         if not after or len(found) >= limit:
@@ -213,9 +199,9 @@ def elements(caller: Caller, bucket: str, place: Place, after: bytes, limit: int
 def fields(caller: Caller, bucket: str, place: Place) -> Steps[list[str]]:
     """Return the field names of a map."""
     names: list[str] = []
-    where, after = encode.place_of(place), b""
+    after = b""
     while True:
-        received = (yield from query(caller, bucket, pb.Query(place=where, elements=pb.Page(after=after)))).elements
+        received = yield from ask(caller, bucket, place, questions.entries(after))
         names += [name.text for name in received.elements]
         after = received.cursor
         if not after:
@@ -252,20 +238,16 @@ def page(
     ).SerializeToString()
     _, answers, complete = yield from caller.make(Call("Scan", request, bucket=bucket, pages=True))
     responses = [caller.read(pb.ScanResponse, answer) for answer in answers]
-    received = [item for response in responses for item in response.items]
-    decode: Callable[[pb.Item], str | Item] = _key_of if keys_only else item_of
     if caller.session.mode == "reads":
         yield from _remember(caller, bucket)
-    more = not complete or len(received) >= limit
+    items: list[Any] = []
     try:
-        items = list(map(decode, received))
+        for response, answer in zip(responses, answers, strict=True):
+            items += [item.key for item in response.items] if keys_only else items_in(answer)
     except CrdtsyncError as error:
         raise caller.counters.refused(error) from None
+    more = not complete or len(items) >= limit
     return Listing(items, responses[-1].cursor if responses and more else b"")
-
-
-def _key_of(item: pb.Item) -> str:
-    return item.key
 
 
 def _remember(caller: Caller, bucket: str) -> Steps[None]:

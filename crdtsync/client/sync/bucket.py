@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.client.core import rpcs, sql
+from crdtsync.client.core import questions, rpcs, sql
 from crdtsync.client.sync.connection import Connection
 from crdtsync.client.sync.consumer import RemoteConsumer
 from crdtsync.client.sync.watcher import RemoteWatcher
@@ -80,7 +80,10 @@ class RemoteBucket(TypedAccessors, BulkCalls):
 
     def write_all(self, operations: list[Operation]) -> None:
         """Like `write`, for operations that must be applied atomically."""
-        if CURRENT.get() is None and 0 < len(operations) <= FEW_OPERATIONS:
+        batch = CURRENT.get()
+        if batch is not None and (batch := batch.of(self._conn)) is not None:
+            self._checked(batch.add_all, self.name, operations)
+        elif 0 < len(operations) <= FEW_OPERATIONS:
             self._conn.write(self.name, operations)
         else:
             write_each(self, operations)
@@ -121,11 +124,13 @@ class RemoteBucket(TypedAccessors, BulkCalls):
 
     def value(self, place: Place) -> Any:
         """Return a consistent read of the object's value."""
-        return self._conn.value(self.name, place)
+        return self._conn.ask(self.name, place, questions.VALUE)
 
     def lookup(self, places: list[Place]) -> list[dict[str, Any]]:
         """Return {type name: value} for each of these untyped places."""
-        return self._conn.values(self.name, places) if places else []
+        if len(places) == 1:
+            return [self._conn.ask(self.name, places[0], questions.PLAIN_VALUE)]
+        return self._conn.run(rpcs.values(self._conn.caller, self.name, places)) if places else []
 
     def lock(self, key: str, owner: str, places: list[Place]) -> list[dict[str, Any]]:
         """Lock a key, and then return `lookup(places)`. See Backend.lock."""
@@ -137,19 +142,19 @@ class RemoteBucket(TypedAccessors, BulkCalls):
 
     def view(self, place: Place, name: str) -> Any:
         """Return a named view of the object, or its "ttl"."""
-        return self._conn.run(rpcs.view(self._conn.caller, self.name, place, name))
+        return self._conn.ask(self.name, place, questions.view(name))
 
     def exists(self, place: Place) -> bool:
         """Return whether the object is stored."""
-        return self._conn.run(rpcs.exists(self._conn.caller, self.name, place))
+        return bool(self._conn.ask(self.name, place, questions.EXISTS))
 
     def contains(self, place: Place, element: bytes) -> bool:
         """Return whether a set contains an element."""
-        return self._conn.run(rpcs.contains(self._conn.caller, self.name, place, element))
+        return bool(self._conn.ask(self.name, place, questions.contains(element)))
 
     def count(self, place: Place) -> int:
         """Return the number of elements of a set."""
-        return self._conn.run(rpcs.count(self._conn.caller, self.name, place))
+        return int(self._conn.ask(self.name, place, questions.COUNT))
 
     def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
         """Return up to `limit` elements after `after`, in byte order. Fewer means the end."""

@@ -16,6 +16,7 @@ from crdtsync.client.core import rpcs
 from crdtsync.client.core.effects import Diagnose, Sleep, Step, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Node
+from crdtsync.client.core.questions import Question
 from crdtsync.client.core.retry import Caller
 from crdtsync.client.core.rpcs import WriteResult
 from crdtsync.errors import CrdtsyncError
@@ -99,19 +100,15 @@ class Connection(ABC):
         assert type(step) is Diagnose
         return self._diagnose(step)
 
-    # -- the commonest calls, for which a driver may have a shorter way
+    # -- calls of one round trip, for which a driver may make the first attempt itself
 
     def write(self, bucket: str, operations: list[Operation]) -> Any:
         """Apply operations atomically, and return the result of the last."""
-        return self.run(rpcs.write(self.caller, bucket, operations, None, False)).result
+        return self.run(rpcs.write(self.caller, bucket, operations, None, False, needs_token=False)).result
 
-    def value(self, bucket: str, place: Place) -> Any:
-        """Return the value of an object."""
-        return self.run(rpcs.value(self.caller, bucket, place))
-
-    def values(self, bucket: str, places: list[Place]) -> list[Any]:
-        """Return what `rpcs.values` does."""
-        return self.run(rpcs.values(self.caller, bucket, places))
+    def ask(self, bucket: str, place: Place, question: Question) -> Any:
+        """Return the answer to a question about one place."""
+        return self.run(rpcs.ask(self.caller, bucket, place, question))
 
     # -- what the drivers implement
 

@@ -40,6 +40,7 @@ from crdtsync.errors import (
 from crdtsync.files.dump import checkpoint
 from crdtsync.files.dump.source import Options, open_source
 from crdtsync.rows import jsonform
+from crdtsync.rows.keys import Place
 from crdtsync.security.identity import Identity, identity_of, parse_uri
 from crdtsync.security.inspection import inspect
 from crdtsync.security.keypair import Paths, load
@@ -281,14 +282,19 @@ def reply(data: bytes) -> None:
             error = failures.failed(FakeRpcError(data)).error
             assert error is None or isinstance(error, CrdtsyncError | KeyError)
     with allowed(BadFrame, ValueTooLarge, InvalidValue):
+        if kind is pb.ReadResponse:  # the client decodes these without the generated code
+            for code in (b"", b"o"):
+                with allowed(BadFrame, InvalidValue):
+                    decode.results_in(data, [Place("k", (), code, b"k\0" + code, ())], exact=True)
+        if kind is pb.ApplyResponse:
+            decode.outcome_in(data)
+        if kind is pb.ScanResponse:
+            decode.items_in(data)
         message = decode.read(kind, data)
         if isinstance(message, pb.Value):
-            decode.value_of(message)
+            decode.plain(message)
         for result in getattr(message, "results", ()):
-            decode.value_of(result.value)
-            _each([*result.elements.elements], decode.plain)
-            _each([*result.objects.items], decode.item_of)
-        _each(getattr(message, "items", ()), decode.item_of)
+            _each([result.value, *result.elements.elements], decode.plain)
         _each(getattr(message, "changes", ()), lambda change: decode.change_of(change, "token"))
 
 
