@@ -22,8 +22,8 @@ FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 GENERATED = re.compile(r"<!-- generated: \w+ (\S+)(.*?)<!-- end -->", re.DOTALL)
 # Files, loggers, span attributes, metafields and the like, whose names also start with "crdtsync."
 NOT_PYTHON = {
-    "attempt", "attributes", "audit", "batch", "catalogue", "connectors", "correlation_id", "entity", "flow", "log",
-    "mode", "notes", "origin", "outcome", "parent_sku", "shop", "system", "v1", "writing",
+    "attempt", "attributes", "audit", "batch", "catalogue", "connectors", "correlation_id", "created", "entity", "flow",
+    "log", "mode", "notes", "origin", "outcome", "parent_sku", "shop", "system", "v1", "writing",
 }  # fmt: skip
 # The sections of the Python reference whose tables list members, and the class or module that has them.
 OWNERS = {
