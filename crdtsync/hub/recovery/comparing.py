@@ -80,7 +80,10 @@ class Comparing(Pass):
             with pipeline.work() as work:
                 work.atomic = True
                 for key in moved:
-                    self._drop_move(work, key)
+                    # The row under the old key is that key's record's now, so that record's own move has to go too.
+                    while old := Places(work, route).get(key).location:
+                        self._drop_move(work, key)
+                        key = old
         return has_dropped
 
     def _drop_move(self, work: Work, key: str) -> None:

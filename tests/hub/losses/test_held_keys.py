@@ -115,3 +115,21 @@ def test_a_row_that_moves_on_to_a_free_key_needs_no_answer(site, held):
     site.until(lambda: ("4", "Lamp", "Lamp") in rows(held.branch))
     site.answer("merge")
     held.ends_with([("3", "Bench", "Bench"), ("4", "Lamp", "Lamp")], "43")
+
+
+def test_a_dropped_move_leaves_no_row_without_a_record(site):
+    """The desk is expected under its new key again, so the row under its old key must not wait for the lamp's move."""
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10), ('2', 'Desk', 10)")
+    site.start(flow("erp", "in") + flow("branch"), nodes="ab")
+    site.time.may_step = lambda task: not task.name.startswith("out/")
+    execute(erp, move(2, 3))
+    execute(erp, move(1, 2))
+    site.wait(1)
+    site.kill("a")
+    execute(branch, "UPDATE items SET price = 20 WHERE id = '2'")
+    branch.lose_log()
+    site.time.may_step = lambda task: True
+    site.answer("hub")
+    site.until(lambda: rows(branch) == rows(erp))
+    assert site.conflicts() == site.letters() == []
