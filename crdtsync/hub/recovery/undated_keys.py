@@ -2,6 +2,7 @@
 
 `changed_keys.py` finds a change that was made by its time, but may be older.  Such a change overrules no other, so each
 rival reaches the node that merges.  That node carries them out as they come, and keeps this question up to date.
+The same holds without any gap for a system that dates only a record's last change, as a shop does.
 
 Unlike a field, the key is not held meanwhile, because a row that awaits its key gets no updates.  A change of key
 loses nothing, so the answer can still rename the record.
@@ -21,12 +22,14 @@ from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.site_renames import KeyEdit
 
 KEY = "(key)"  # in place of a field
-UNDATED = "Several systems have changed this row's key, and a gap hides which change was the last."
+UNDATED = "Several systems have changed this row's key, and the hub cannot tell which change was the last."
 
 
-def is_undated(route: Route, arrival: Arrival) -> bool:
-    """Return whether only a comparison of a database's rows has shown a change of key."""
-    return route.exact and arrival.correlation == verifications.CORRELATION
+def key_edit_of(route: Route, system: str, arrival: Arrival) -> KeyEdit:
+    """Return an event's change of key, with the latest time at which it can have been made."""
+    if route.rules.history and not route.exact and system == route.flow.system:
+        return KeyEdit(system, arrival.time // 1 + 1 if route.is_shop else arrival.time, is_undated=True)
+    return KeyEdit(system, arrival.time, route.exact and arrival.correlation == verifications.CORRELATION)
 
 
 def review_key(conflicts: Conflicts, record: Record, former_key: str, edit: KeyEdit, unseen: KeyEdit | None) -> None:

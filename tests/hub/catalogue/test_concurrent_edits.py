@@ -292,3 +292,46 @@ def test_a_parent_goes_quietly_after_delivered_edits_equal_edits_and_sales(trial
     deleter.trash(TEE) if name_of(trial, deleter) == "woo" else deleter.delete(TEE)
     wait(SETTLING_SECONDS)
     check_agreement(trial, [], None, [TEE, TEE_S, TEE_M])
+
+
+# -- two changes of a SKU
+
+
+def skus(side):
+    return {key.sku for key in side.catalogue()} - {"tee", "tee-s", "tee-m"}
+
+
+@pytest.mark.parametrize(
+    ("late_task", "winner"), [("poll/{shop}", "shop"), ("stream/erp", "tables"), ("none", "tables")]
+)
+@pytest.mark.parametrize("gap", [5, 0.1], ids=["saved again", "within a second"])
+def test_the_hub_asks_about_two_new_skus_whose_order_is_unknown(trial, late_task, winner, gap):
+    trial.site.stop()
+    events.leave_second_of(clock.time())
+    trial.shop.change_sku(PEN, "quill")
+    clock.sleep(gap)
+    trial.tables.change_sku(PEN, "biro")
+    clock.sleep(gap)
+    edit(trial.shop, "price", 10, [Key(PRODUCTS, "quill")])
+    clock.stall(late_task.format(shop=name_of(trial, trial.shop)))
+    trial.site.start()
+    wait(2)
+    clock.stall()
+    wait(SETTLING_SECONDS)
+    assert [field for _, field in asked(trial)] == ["(key)"]
+    answer(trial, getattr(trial, winner))
+    assert skus(trial.shop) == skus(trial.tables) == {"quill" if winner == "shop" else "biro"}
+    assert not trial.site.complaints()
+
+
+def test_a_new_sku_wins_quietly_if_it_follows_the_last_change_in_the_shop(trial):
+    trial.site.stop()
+    trial.shop.change_sku(PEN, "quill")
+    wait(2)
+    trial.tables.change_sku(PEN, "biro")
+    trial.site.start()
+    wait(SETTLING_SECONDS)
+    for side, old, new in (trial.shop, "biro", "nib"), (trial.tables, "nib", "ink"), (trial.shop, "ink", "cap"):
+        assert (skus(trial.shop), skus(trial.tables), trial.site.complaints()) == ({old}, {old}, [])
+        side.change_sku(Key(PRODUCTS, old), new)
+        wait(POLL_SECONDS)

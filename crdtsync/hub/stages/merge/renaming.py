@@ -24,7 +24,7 @@ from crdtsync.hub.records.places import Places, may_have_row
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
-from crdtsync.hub.recovery.undated_keys import is_undated, review_key
+from crdtsync.hub.recovery.undated_keys import key_edit_of, review_key
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.merge import oversold
 from crdtsync.hub.stages.merge.conflicts import Conflicts
@@ -70,7 +70,7 @@ class Renamer:
         review_key(Conflicts(work.state), work.record(self._entity, key), record.key, self._edit(arrival), unseen)
 
     def _edit(self, arrival: Arrival) -> KeyEdit:
-        return KeyEdit(self._system, arrival.time, is_undated(self._source, arrival))
+        return key_edit_of(self._source, self._system, arrival)
 
     def move(self, work: Work, record: Record, key: str, arrival: Arrival, answers: str = "") -> None:
         """No record that exists may have the key.  `answers` is the id of a site's request for it."""
