@@ -11,6 +11,7 @@ from crdtsync.hub.store.logs.heartbeats import Beat
 from crdtsync.hub.store.state import State
 
 FRESH_SECONDS = 1.0  # for which one look at the members serves
+UNHEARD_SECONDS = 25.0  # for which a node goes on sending to one that no longer answers, by default
 SERVED = "served systems"  # in `State.shared_objects`: the time of the last look, and what it has found
 
 
@@ -35,6 +36,13 @@ def is_down(config: HubConfig, store: State, system: str) -> bool:
         return is_away(config, store, system)
     beat = store.rows.get(state.HEARTBEATS + store.hub_node) if store.hub_node else None
     return beat is not None and _fails(beat, system)
+
+
+def last_contact(store: State) -> float:
+    """Return the latest time at which another node may have got this one's writes."""
+    members = store.node.status(count_lag=False)["members"]
+    silences = (each["absent"] or 0 for name, each in members.items() if name != store.node.name)
+    return float(store.clock.time() - min(silences, default=0) + UNHEARD_SECONDS)
 
 
 def _serves(store: State, node: str, system: str) -> bool:

@@ -23,13 +23,15 @@ SUMS = """select (select coalesce(sum(lines), 0) from orders), (select count(*) 
 class Chain:
     """`torn` gets the sites that have shown a part of a checkout, if `look` is called after each delivery."""
 
-    def __init__(self, folder, cluster, hub, stock=COUNTER, one_way=()):
+    def __init__(self, folder, cluster, hub, stock=COUNTER, one_way=(), only_read=()):
         self.cluster, self.sites, self.hubs, self.torn = cluster, list(cluster.names), {}, []
         self.stock, self.sold, self.is_watched = stock, 0, False
-        self._folder, self._hub, self._one_way, self._numbers = folder, hub, one_way, itertools.count()
+        self._folder, self._hub, self._numbers = folder, hub, itertools.count()
+        self._directions = dict.fromkeys(one_way, "out") | dict.fromkeys(only_read, "in")
         for site in self.sites:
             self.run(site, *(f"create table {name} ({columns})" for name, columns in TABLES.items()))
-        self.run("office", *(f"insert into products values ({id}, {OPENING}, 'Tea')" for id in range(PRODUCTS)))
+        for site in "office", *only_read:
+            self.run(site, *(f"insert into products values ({id}, {OPENING}, 'Tea')" for id in range(PRODUCTS)))
         for site in self.sites:
             self.start(site)
         self.agree()
@@ -44,7 +46,7 @@ class Chain:
             text += "guard_triggers = true\n"
             for table in TABLES:
                 text += f'[[flows]]\nsystem = "{site}"\nentity = "{table}"\nresource = "{table}"\nall_columns = true\n'
-                text += f'direction = "{"out" if site in self._one_way else "both"}"\n'
+                text += f'direction = "{self._directions.get(site, "both")}"\n'
         return crdtsync.hub.parse(text, self._folder / "hub.toml")
 
     def start(self, site):

@@ -163,10 +163,53 @@ def test_branches_have_merged_without_the_office(chain, site):
     assert_sold(shops, {0: 0, 2: 0, 7: 4})
 
 
-def test_a_change_that_cannot_be_a_rename_is_reported(chain):
+@pytest.mark.parametrize(("site", "other"), [("office", "leeds"), ("leeds", "office")])
+def test_edits_follow_although_a_branch_is_only_written(chain, site, other):
     shops = chain("leeds", "york", one_way=["york"])
-    rename(shops, "office", (1, 7))
-    assert_sold(shops, {0: 0, 2: 0, 7: 0}, "as a deletion and a creation")
+    order = shops.check_out("office", [1])
+    shops.agree()
+    shops.cluster.partition(["leeds"])
+    sell(shops, other, 1, 3)
+    rename(shops, site, (1, 7))
+    assert_sold(shops, {0: 0, 2: 0, 7: 4})
+    assert shops.run("york", "select parent, product from lines") == [(order, 7)]
+
+
+@pytest.mark.parametrize("site", ["office", "york"])
+def test_edits_follow_although_a_branch_is_only_read(chain, site):
+    shops = chain("leeds", "york", only_read=["york"])
+    shops.cluster.partition(["leeds"])
+    sell(shops, "leeds", 1, 3)
+    rename(shops, site, (1, 7))
+    shops.cluster.heal()
+    sell(shops, "york", 7 if site == "york" else 1, 1)
+    until(lambda: dict(shops.run("office", SOLD)) == dict(shops.run("leeds", SOLD)) == {0: 0, 2: 0, 7: 4}, 30)
+    assert not letters(shops)
+
+
+def test_edits_follow_a_row_whose_insert_the_office_has_not_confirmed(shops):
+    shops.hubs["office"].stop()
+    change(shops, "leeds", insert(5))
+    shops.cluster.partition(["leeds"])
+    shops.start("office")
+    until(lambda: len(shops.run("york", SOLD)) == 4, 60)
+    sell(shops, "york", 5, 3)
+    rename(shops, "leeds", (5, 7))
+    assert_sold(shops, {0: 0, 1: 0, 2: 0, 7: 4})
+
+
+@pytest.mark.parametrize("is_cut_off", [True, False])
+def test_branches_may_use_one_key_for_a_moment(shops, is_cut_off):
+    """Either the branch is cut off, or both statements are in one transaction."""
+    if is_cut_off:
+        shops.cluster.partition(["leeds"], ["york"])
+        clock.sleep(30)
+    for site, key in ("leeds", 7), ("york", 8):
+        if is_cut_off:
+            change(shops, site, insert(5, site))
+        shops.run(site, *[insert(5, site)] * (not is_cut_off), move(5, key))
+    clock.sleep(1)
+    assert_sold(shops, {0: 0, 1: 0, 2: 0, 7: 1, 8: 1})
 
 
 @either_site

@@ -136,11 +136,14 @@ class Layouts(dict[str, Layout]):
         )
 
     def _can_share_renames(self, entity: str) -> bool:
-        """Return whether the branches change keys in place, and all other systems run at the office."""
+        """Return whether the branches can move their links, and all other systems run at the office.
+
+        A branch that is only written has no link.  It gets a deletion and a creation, unless it is a mirror.
+        """
         systems = self._config.systems
         office = next(iter(systems.values())).nodes
         return all(
-            route.two_way and route.exact and route.moves_rows and not route.flow.is_keyless
+            not (route.flow.inbound or route.two_way) or _can_move_link(route)
             if route.flow.system in self._branches
             else systems[route.flow.system].nodes == office
             for route in self._routes[entity]
@@ -172,3 +175,7 @@ class Layouts(dict[str, Layout]):
         if any(route.rules.history for route in self._routes[entity] if route.link_prefix in links):
             return False
         return all(field.merge not in ("ledger", "union") for field in self._config.entities[entity].fields.values())
+
+
+def _can_move_link(route: Route) -> bool:
+    return route.exact and not route.flow.is_keyless and (route.moves_rows or not route.two_way)

@@ -32,8 +32,10 @@ from crdtsync.hub.records.key_requests import (
 from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.places import Places, present_key
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.stored import read_link
 from crdtsync.hub.records.unmerged import is_merged, new_edits
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.presence import last_contact
 from crdtsync.hub.stages.edits import aliases
 from crdtsync.hub.stages.edits.overlaps import is_news, note_survivor
 from crdtsync.hub.stages.merge.conflicts import Conflicts
@@ -97,6 +99,19 @@ class KeyChanges:
         request_rename(work, self._route.link_prefix, record_key, key, arrival, unseen)
         work.flush(atomic=True)
         return Located([record_key], is_renamed=True)
+
+    def may_have_sent_insert(self, work: Work, key: str) -> bool:
+        """Return whether other sites may have a new row of this branch, although the office has not confirmed it.
+
+        If they cannot, the row needs no rename.  Its first key may then be one that other sites use for drafts too.
+        """
+        record, link = work.record(self._entity, key), self._link(work, key)
+        (stored,) = work.state.rows.packed(self._route.link_prefix, [key])
+        insert = link.edits.get(EXISTS)
+        if stored is None or insert is None or not link.exists or self._is_deleted(work, key):
+            return False
+        is_stored = read_link(stored, record.merged).edits.get(EXISTS) == insert
+        return is_stored and insert.time <= last_contact(work.state)
 
     def follow_deleted(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located | None:
         """Note the new key of a row whose record is deleted.  Return None if the row is not to be deleted."""

@@ -323,7 +323,8 @@ class KeyReader:
             return True
         if layout.moves_records or record_key == key or self._is_overtaken(work, key, arrival):
             return False
-        return work.record(self._entity, record_key).merged.exists or is_parking_key(record_key)
+        is_live = work.record(self._entity, record_key).merged.exists or is_parking_key(record_key)
+        return is_live or self._changes.may_have_sent_insert(work, record_key)
 
     def _is_overtaken(self, work: Work, key: str, arrival: Arrival) -> bool:
         """Return whether the hub has met the row or its copy under the new key before the log reported the change."""

@@ -58,7 +58,8 @@ class Renamer:
         self._source, self._entity, self._fields = source, source.flow.entity, source.mapper.fields
         own = [route for route in routes if not route.flow.movements]
         self._outbound = [route for route in own if route.flow.outbound]
-        self._one_way = [route for route in self._outbound if route.moves_rows and not route.two_way]
+        local = (route for route in self._outbound if not route.rules.at_branch)  # only a branch writes its places
+        self._one_way = [route for route in local if route.moves_rows and not route.two_way]
         self._linked = {route.link_prefix: route for route in own if route.flow.inbound}
         self._linked |= {route.link_prefix: route for route in self._outbound if route.two_way}
 

@@ -154,7 +154,8 @@ class OneWay:
 
     def _has_moved_away(self, key: str, row: bytes | None, force: bool) -> bool:
         """A key that a row has left needs no deletion.  One that the target may take for the new key must have none."""
-        moved = read_merged(row).moved if self._route.moves_rows and not self.is_mirror else None
+        gets_places = self._route.moves_rows and not (self.is_mirror or self._route.rules.at_branch)
+        moved = read_merged(row).moved if gets_places else None
         return moved is not None and (not force or plain_form(moved.key) == plain_form(key))
 
     def _item(self, key: str, record: Published) -> Item | None:
