@@ -859,6 +859,7 @@ class Alteration(Struct):
     kind: ColumnKind | None = None
     has_zone: bool = False
     json_type: str = ""  # the dialect and the declared type, such as "postgres jsonb", of whichever of the two is JSON
+    is_replaced: bool = False  # the copy has dropped it and added it again, so its unread events show either column
 
 
 class Naming(Struct):

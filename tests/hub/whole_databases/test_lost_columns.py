@@ -55,6 +55,24 @@ def test_the_column_returns_with_the_sources_values(site, kinds, rule, options, 
     has(source, ROWS, [(1, "x", 7), (2, "b", 4), (3, "c", 3)])
 
 
+@pytest.mark.parametrize(
+    ("kinds", "rule", "options"),
+    [(POSTGRES, "", TWO_WAY), (POSTGRES, "DEFAULT 7", COUNTER), (MARIADB, "NOT NULL DEFAULT 7", TWO_WAY)],
+)
+def test_a_column_that_is_added_again_before_the_hub_has_looked_gets_the_sources_values(site, kinds, rule, options):
+    columns = f"id int PRIMARY KEY, name varchar(9), size int {rule}"
+    source, target = start_with(site, kinds, columns, "(1, 'a', 1), (2, 'b', 2)", options)
+    site.stop()
+    target.run("UPDATE item SET name = 'x' WHERE id = 1", DROP, f"{ADD} {rule}")
+    target.run("UPDATE item SET name = 'y' WHERE id = 2")
+    site.start()
+    for each in source, target:
+        has(each, ROWS, [(1, "x", 1), (2, "y", 2)])
+    ends_well(site)
+    target.run("UPDATE item SET size = 7 WHERE id = 1")
+    has(source, ROWS, [(1, "x", 7), (2, "y", 2)])
+
+
 OTHER_TABLE = """
 [entities.customer]
 [[flows]]

@@ -30,6 +30,7 @@ class Kind(Enum):
     COLUMN_ADDED = auto()
     COLUMN_DROPPED = auto()
     COLUMN_RETURNED = auto()  # it was added under the name of one that had been dropped
+    COLUMN_REPLACED = auto()  # it was dropped and added again between two looks
     WIDENED = auto()  # the column holds all values that it could hold before
     CONVERTED = auto()  # any other change of its type, a narrower one too
     LOOSENED = auto()  # a rule is gone or has changed
@@ -166,6 +167,8 @@ def changes_between(
             yield Change(Kind.COLUMN_RENAMED, new.name, old.name)
         if (new.declared, new.kind) != (old.declared, old.kind):
             yield Change(Kind.WIDENED if holds_all_of(new, old) else Kind.CONVERTED, new.name)
+        elif _is_replaced(before, now, new.name):
+            yield Change(Kind.COLUMN_REPLACED, new.name)
         if new.nullable and not old.nullable:
             yield Change(Kind.LOOSENED)
     added = [name for name in now.columns if name not in columns.values()]
@@ -183,6 +186,14 @@ def changes_between(
     keys = [{columns.get(name, "") for name in key} for key in before.table.keys]
     if any(key not in map(set, now.table.keys) for key in keys) or not set(before.rules) <= set(now.rules):
         yield Change(Kind.LOOSENED)
+
+
+def _is_replaced(before: TableModel, now: TableModel, name: str) -> bool:
+    """Return whether a column that the last look has not seen has the name of one that it has.  SQLite cannot tell."""
+    earlier, later = before.identity, now.identity
+    if not (earlier and later and earlier.space and earlier.table == later.table):
+        return False
+    return name in earlier.columns and name in later.columns and later.columns[name] not in earlier.columns.values()
 
 
 def possible_changes(

@@ -32,6 +32,7 @@ class TableModel(Struct):
     is_missing: bool = False  # it has a flow, so its model outlasts it
     added_at: dict[str, float] = {}  # by column, when the hub noticed it, unless it was there at the first look
     returned_columns: list[str] = []  # that were dropped and added again, perhaps by an older dump
+    replaced_columns: list[str] = []  # likewise, between two looks
     outlived_columns: list[str] = []  # the dropped ones that a younger column has outlived, which no older dump does
 
     @property

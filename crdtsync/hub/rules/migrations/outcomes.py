@@ -11,7 +11,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.rules.migrations.changes import Change, Kind
 from crdtsync.hub.rules.migrations.holds import Hold
 from crdtsync.hub.rules.migrations.models import TableModel
-from crdtsync.hub.spec import Flow, Naming
+from crdtsync.hub.spec import Alteration, Flow, Naming
 from crdtsync.hub.tasks.lifecycle import conditions
 
 # After these, a copy could refuse or delete rows that its model keeps, or later rows could replace what only it has.
@@ -63,6 +63,16 @@ def with_returns(naming: Naming, changes: Sequence[Change], flow: Flow, *, has_c
     counters = [name for name, field in flow.fields.items() if field.merge == "sum" and flow.outbound]
     names = (name for name in names if has_copies or name in counters)
     return replace(naming, returned=naming.returned | {name: naming.returned.get(name, 0) + 1 for name in names})
+
+
+def with_refills(naming: Naming, changes: Sequence[Change], flow: Flow, time: float) -> Naming:
+    """For a two-way copy.  A column that it has dropped and added again is empty, and that is no edit."""
+    replaced = [each.name for each in changes if each.kind is Kind.COLUMN_REPLACED]
+    for name in sql.fields_from(flow, replaced):
+        if name in flow.fields and flow.fields[name].merge == "sum":
+            naming = replace(naming, returned=naming.returned | {name: naming.returned.get(name, 0) + 1})
+        naming = replace(naming, altered=naming.altered | {name: Alteration(time, is_replaced=True)})
+    return naming
 
 
 def with_conversions(

@@ -169,7 +169,11 @@ class Tracker:
                 event.data = {name: value for name, value in event.data.items() if name in known}
         for event in events if self._conversions else ():
             for column, (alteration, kept) in self._conversions.get(event.resource, {}).items():
-                if self._earliest_time(event) < alteration.time and column in event.data:  # it may have the old type
+                if self._earliest_time(event) >= alteration.time or column not in event.data:
+                    continue
+                if alteration.is_replaced:  # the comparison that follows reads the new column
+                    event.data = {name: value for name, value in event.data.items() if name != column}
+                else:  # it may have the old type
                     event.data = event.data | {column: kept(logged_as_altered(event.data[column], alteration))}
         return events
 
@@ -428,6 +432,8 @@ class Tracker:
             continued = outcomes.with_replacements(naming, new, flow, others) if changes else naming
             has_copies = bool(changes and self._copies_of(flow))
             continued = outcomes.with_returns(continued, changes, flow, has_copies=has_copies)
+            if flow.table_like and self._config.two_way(flow) and not flow.is_keyless:
+                continued = outcomes.with_refills(continued, changes, flow, self._store.clock.time())
             if has_copies:
                 continued = outcomes.with_conversions(continued, changes, old, new, flow, self._store.clock.time())
                 look.converted.update(flow.entity for each in changes if each.kind is Kind.CONVERTED)
@@ -541,8 +547,8 @@ def _conversions(config: HubConfig, flows: Sequence[Flow]) -> dict[str, dict[str
     for flow in flows:
         naming = renames.naming_of(flow, config.namings)
         for name, alteration in naming.altered.items() if naming else ():
-            if alteration.kind:
-                column = flow.column_for(name)
+            if alteration.kind or alteration.is_replaced:
+                column = flow.map.get(name, "") if alteration.is_replaced and flow.map else flow.column_for(name)
                 found.setdefault(flow.resource, {})[column] = _Conversion(alteration, as_kept(config, flow, column))
     return found
 
@@ -574,7 +580,8 @@ def _continued(
     added = [*old.new_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_ADDED)]
     renamed = {each.former: each.name for each in changes if each.kind is Kind.COLUMN_RENAMED}
     added_at = {renamed.get(name, name): at for name, at in old.added_at.items()}
-    added_at |= {each.name: time for each in changes if each.kind is Kind.COLUMN_ADDED}
+    added_at |= {each.name: time for each in changes if each.kind in (Kind.COLUMN_ADDED, Kind.COLUMN_REPLACED)}
+    replaced = [*old.replaced_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_REPLACED)]
     returned = [*(renamed.get(name, name) for name in old.returned_columns), *old.dropped_columns]
     outlived = [*old.outlived_columns, *_outlived(old, changes)]
     former, renamed_at = (old.former_name, old.renamed_at) if new.name == old.name else (old.name, time)
@@ -587,6 +594,7 @@ def _continued(
         new_columns=[name for name in added if name in new.columns],
         added_at={name: at for name, at in added_at.items() if name in new.columns},
         returned_columns=[name for name in new.columns if name in returned],
+        replaced_columns=[name for name in new.columns if name in replaced],
         outlived_columns=[name for name in outlived if name not in new.columns][-DROPPED_MAX:],
     )
 

@@ -65,9 +65,10 @@ class Defaults:
         """
         flow = self._flow
         model = model_in(work.cached, flow.system, flow.resource) if flow.table_like and link.exists else None
-        if model is None or not model.returned_columns or is_created_by_hub(work.state, flow):
+        if model is None:
             return
-        for name in sql.fields_from(flow, model.returned_columns):
+        is_by_hand = model.returned_columns and not is_created_by_hub(work.state, flow)
+        for name in sql.fields_from(flow, model.replaced_columns + (model.returned_columns if is_by_hand else [])):
             is_lost = link.known.get(name) is None and record.merged.values.get(name) is not None
             is_replaceable = self._route.rules.policies.get(name, "lww") == "lww"
             if is_lost and is_replaceable and is_filled_in(work, flow, name, row.get(name)):
