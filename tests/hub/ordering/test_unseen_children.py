@@ -1,9 +1,13 @@
 """One database deletes a customer while the other enters a row that the deletion's cascade would reach."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 
 from crdtsync.hub.operations import actions, history, undo, views
 from crdtsync.hub.operations.selection import Selection
+from crdtsync.hub.stages.kept.keeper import Keeper
 from tests.hub.helpers import until
 from tests.hub.losses.site import flow, rows
 from tests.hub.ordering import support
@@ -118,3 +122,27 @@ def test_on_real_databases(database, hub, kind):
     expected = [[(2, "Bob")], [(2, 2), (3, 2)], [(2, 2)]]
     until(lambda: support.contents(office, names) == support.contents(branch, names) == expected)
     until(lambda: not support.letters(running))
+
+
+def test_no_order_gets_in_between_the_look_at_a_customer_and_its_deletion(database, hub, monkeypatch):
+    office, branch, names = database("sqlite"), database("sqlite"), list(TABLES)
+    for each in office, branch:
+        each.run(";".join(f"CREATE TABLE {name} ({columns})" for name, columns in TABLES.items()))
+    office.run("INSERT INTO customers VALUES (1, 'Ada')")
+    hub(support.hub_file(office, branch, names, two_way=True))
+    support.await_equal(office, branch, names)
+    keep, outcomes = Keeper.keep, []
+
+    def keep_and_order(*arguments):
+        keep(*arguments)
+        with closing(sqlite3.connect(branch.path, timeout=0, isolation_level=None)) as application:
+            try:
+                application.execute(NEW_ORDER)
+                outcomes.append("entered")
+            except sqlite3.OperationalError:
+                outcomes.append("locked")
+
+    monkeypatch.setattr(Keeper, "keep", keep_and_order)
+    office.run("DELETE FROM customers")
+    support.await_equal(office, branch, ["customers"])
+    assert outcomes == ["locked"]

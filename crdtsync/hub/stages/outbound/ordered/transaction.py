@@ -212,7 +212,8 @@ class Transaction(Batch):
             return
         self._look_at_triggers()
         self._carried.add_redirections()
-        if sum(len(part.items) for part in self.parts.values()) == 1 and not connector().can("lock_rows"):
+        is_single = sum(len(part.items) for part in self.parts.values()) == 1
+        if is_single and not (connector().can("lock_rows") or any(map(self._deletions.may_hold, self.parts))):
             for part in self.parts.values():
                 part.results = {}
                 self._send(part, part.items)
