@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
 from random import Random
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
@@ -11,11 +13,14 @@ from crdtsync.devtools.hub_sim.plan import WRITES_MIN, Action
 from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft
 from crdtsync.devtools.hub_sim.scenarios.tables import base
 from crdtsync.devtools.hub_sim.scenarios.tables.application import draw_write, times
-from crdtsync.devtools.hub_sim.scenarios.tables.layout import RELATED, SOURCE, Layout
+from crdtsync.devtools.hub_sim.scenarios.tables.history import steps_by_tag
+from crdtsync.devtools.hub_sim.scenarios.tables.layout import PARENTS, REFERENCE, RELATED, SOURCE, Layout
+from crdtsync.hub.store.state import State
 
 BRANCH = "branch"
 USUAL = ["insert", "insert family", "edit", "edit", "edit", "edit", "edit many", "move", "delete", "note"]
 KINDS = [*USUAL, *USUAL, "merge"]
+UNSEEN_CHILD = re.compile(r"(?<=would also delete )\w+:[^,]+")
 
 
 def draw_writes(random: Random, layout: Layout, first: float = 0.2) -> list[Action]:
@@ -54,6 +59,22 @@ class SharedKeys(base.Tables):
         actions = writes + faults + others
         # If a database and the hub both forget the same seconds, nothing is left to tell what happened in them.
         return base.draft_of(layout, nodes, actions, base.WITHOUT_RESTORE if faults else NODE_FAULTS)
+
+    def correct(self, letter: Mapping[str, Any], state: State) -> None:
+        """The operator deletes a child that holds up its parent's deletion, unless the hub owes the child's too."""
+        super().correct(letter, state)
+        database, named = self.databases[letter["system"]], UNSEEN_CHILD.search(letter["reason"])
+        if named is None or database.is_locked or not (record := state.bucket.get(named[0])):
+            return
+        table, tag = named[0].partition(":")[0], record["tag"]
+        writes = [step for step in steps_by_tag(self.databases)[tag] if step.by == "application" and not step.is_undone]
+        if any(step.after is None for step in writes) or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}"):
+            return
+        with database.transaction() as transaction:
+            for row in (row for row in transaction.rows(table) if row["tag"] == tag):
+                self.world.trace(f"the operator deletes {tag} in {letter['system']}")
+                self.world.count("unseen child deleted by the operator")
+                transaction.delete(table, {"id": row["id"]})
 
 
 class LocalIds(SharedKeys):
