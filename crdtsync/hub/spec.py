@@ -676,7 +676,7 @@ class Entity(Table):
     key_clash: Literal["merge", "conflict"] = "merge"
     """What happens if two databases insert different rows under a key that the application has chosen. With
     `"conflict"`, a person decides, and with `"merge"`, the rows become one record. See
-    docs/guide/hub-applications.md#numbers-and-trees. Writing `"merge"` also allows a source's key that has no unique
+    docs/guide/hub-ids.md#two-new-rows-under-one-key. Writing `"merge"` also allows a source's key that has no unique
     index. See docs/evaluate/conflicts.md#keys. Default: `"conflict"` if the hub reads the entity from several
     databases."""
     writer: str = ""
