@@ -41,7 +41,7 @@ def prepare(database, tmp_path, kind, entity="", reader=""):
 
 def level_of_key(tmp_path, text):
     (file := tmp_path / "checked.toml").write_text(text)
-    (level,) = [each["level"] for each in check(file) if "is not unique" in each["message"]]
+    (level,) = [each["level"] for each in check(file) if "is not unique" in each["message"]] or [None]
     return level
 
 
@@ -63,6 +63,18 @@ def test_a_filter_chooses_among_the_rows_that_a_wider_index_tells_apart(database
     assert level_of_key(tmp_path, text) == "warning"
     hub(text)
     until(lambda: copy.run(ROWS) == [("A", "Lamp", None)])
+
+
+def test_an_index_of_another_form_makes_the_key_unique_too(database, hub, tmp_path, kind):
+    erp, copy, text = prepare(database, tmp_path, kind)
+    erp.run("UPDATE items SET sku = 'B' WHERE name = 'Desk'")
+    forms = {"(lower(sku))": "warning", "(sku) WHERE name <> 'Bed'": "error", "(sku) WHERE sku IS NOT NULL": "warning"}
+    for form, level in ({"(sku(4))": None} if kind == "mariadb" else forms).items():
+        erp.run("DROP INDEX IF EXISTS skus" + " ON items" * (kind == "mariadb"))
+        erp.run(f"CREATE UNIQUE INDEX skus ON items {form}")
+        assert level_of_key(tmp_path, text) == level, form
+    hub(text)
+    until(lambda: copy.run(ROWS) == [("A", "Lamp", None), ("B", "Desk", None)])
 
 
 def test_the_file_can_accept_that_such_rows_are_one_record(database, hub, tmp_path, kind):
