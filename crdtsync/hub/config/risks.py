@@ -24,7 +24,8 @@ def mistakes(config: HubConfig, flow: Flow) -> Iterator[tuple[str, str]]:
             yield key, message
     for name in _personal_parts_of_key(flow):
         reason = f"`{name}` is personal data, but a key is never encrypted, and stays after `hub forget`."
-        yield "key", f"{reason} Choose another `key`, such as an id, or remove pii = true from the field."
+        advice = "Choose another `key`, such as an id, or remove pii = true from the field."
+        yield "key", f"{reason} {advice} If the hub has run with this flow, also give the entity a new name."
 
 
 def _personal_parts_of_key(flow: Flow) -> Iterator[str]:

@@ -3,6 +3,8 @@
 import pytest
 
 from crdtsync.devtools.hub_sim.systems import Database
+from crdtsync.errors import ConfigError
+from crdtsync.hub.config import risks
 from crdtsync.hub.operations.check import check
 from tests.hub.losses.site import ITEMS, execute, flow, rows
 
@@ -154,3 +156,19 @@ def test_the_check_refuses_a_key_that_is_personal_data(tmp_path, keys, is_refuse
     file.write_text(f'hub.pii_key = "{"A" * 43}="\n{entity}\n{system}{flow("erp", "in", keys)}')
     errors = [each["message"] for each in check(file, connect=False) if each["level"] == "error"]
     assert ["stays after `hub forget`" in each for each in errors] == [True] * is_refused
+
+
+def test_a_hub_that_has_run_with_a_personal_key_goes_on_under_a_new_name(site, monkeypatch):
+    erp, copy = site.database("erp"), site.database("copy")
+    execute(erp, "INSERT INTO items VALUES ('ada@example.com', 'Ada', 1)")
+    fields = 'map = { id = "id", name = "name", price = "price" }'
+    flows = flow("erp", "in", fields) + flow("copy", "out", f"{fields}\npii = true")
+    personal = f'hub.pii_key = "{"A" * 43}="\n[entities.items]\nfields.id = {{ pii = true }}\n'
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(risks, "mistakes", lambda *_: ())
+        site.start(flows, entities=personal)
+    with pytest.raises(ConfigError, match="give the entity a new name"):
+        site.start(flows, entities=personal)
+    site.start(flows.replace('entity = "items"', 'entity = "people"'), entities="[entities.people]\n")
+    execute(erp, "UPDATE items SET price = 2")
+    site.until(lambda: rows(copy) == rows(erp) and not site.status())
