@@ -25,6 +25,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import chain, islice
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from crdtsync.datatypes.typeinfo import TypeInfo
@@ -85,17 +86,18 @@ def _movement_of(image: bytes | None) -> Movement | None:
     return _winner(versions) if versions else None
 
 
-def _movements(rows: list[Row]) -> list[tuple[Row, int, int, int]]:
-    """Return the row, the revision, the time and the amount of each movement that is not removed."""
-    return [
-        (row, *(versions[0] if len(versions) == 1 else _winner(versions)))  # type: ignore[misc]
-        for row, versions in zip(rows, all_siblings(rows), strict=True)
-        if versions
-    ]
+def _movements(rows: list[Row]) -> list[Sequence[int]]:
+    """Return the revision, the time and the amount in each row; or nothing for a movement that is removed."""
+    return [each[0] if len(each) == 1 else each and _winner(each) for each in all_siblings(rows)]
 
 
-def _all_movements(txn: Txn, place: Place) -> Iterator[tuple[Row, int, int, int]]:
-    return chain.from_iterable(map(_movements, slices_below(txn, place.prefix + MOVEMENT_TAIL)))
+def _with_movements(rows: list[Row]) -> Iterator[tuple[Row, Sequence[int]]]:
+    """Yield each row that is not removed, with its movement."""
+    return filter(itemgetter(1), zip(rows, _movements(rows), strict=True))
+
+
+def _all_movements(txn: Txn, place: Place) -> Iterator[tuple[Row, Sequence[int]]]:
+    return chain.from_iterable(map(_with_movements, slices_below(txn, place.prefix + MOVEMENT_TAIL)))
 
 
 def _winner(versions: list[Any]) -> Movement:
@@ -186,7 +188,7 @@ def _count(txn: Txn, place: Place, level: Any, at: Any) -> None:
 
 def _backdate(txn: Txn, place: Place, beyond: int, to: int) -> None:
     """Give another time to the movements that are dated `beyond` a time."""
-    for (rowkey, _), revision, _, amount in [each for each in _all_movements(txn, place) if each[2] > beyond]:
+    for (rowkey, _), (revision, _, amount) in [each for each in _all_movements(txn, place) if each[1][1] > beyond]:
         put_value(txn, rowkey, values.encode([revision + 1, to, amount]))
 
 
@@ -210,7 +212,7 @@ def fold(txn: Txn, place: Place, arguments: list[bytes], is_stable: RowTest | No
         counted = _put_folded_count(txn, place, counted, until, is_stable)
     rows = txn.scan(head, b"" if cursor is None else head + check_id(cursor), SLICE)
     until = min(until, counted.at)
-    rows_remove(txn, [row for row, _, at, _ in _movements(rows) if at <= until])
+    rows_remove(txn, [row for row, (_, at, _) in _with_movements(rows) if at <= until])
     return rows[-1][0][len(head) :].decode() if len(rows) == SLICE else None
 
 
@@ -218,7 +220,7 @@ def _put_folded_count(txn: Txn, place: Place, counted: Count, until: int, is_sta
     """Add the movements up to a time to the count, as far as no replica can still have one. Return the new count."""
     now, since, older = txn.now_us(), counted.at, []
     settled = until if is_stable is None else NEVER  # what a replica has yet to send happened after this
-    for (_, image), _, at, amount in _all_movements(txn, place):
+    for (_, image), (_, at, amount) in _all_movements(txn, place):
         if since < at <= until:
             older.append((at, amount))
         if is_stable and settled < until and settled < at <= now and is_stable(image):
@@ -279,13 +281,14 @@ class Total:
         return True
 
     def _add(self, sign: int, rows: list[Row]) -> None:
-        since, latest, moved, movements = self.count.at, self._latest, 0, _movements(rows)
-        for _, _, at, amount in movements:
+        since, latest, moved, live = self.count.at, self._latest, 0, 0
+        for _, at, amount in filter(None, _movements(rows)):
+            live += 1
             if at > latest:
                 latest = at
             if at > since:
                 moved += amount
-        self._latest, self._live, self.moved = latest, self._live + sign * len(movements), self.moved + sign * moved
+        self._latest, self._live, self.moved = latest, self._live + sign * live, self.moved + sign * moved
 
     def read(self, view: str) -> Any:
         """Return the level, or for the view "counted_at" the time of the count."""
@@ -321,7 +324,7 @@ def dump(rows: Sequence[Row], skip: int) -> list[dict[str, Any]]:
     for first in range(has_count, len(rows), SLICE):
         entries += [
             {"id": rowkey[skip:].decode(), "amount": amount, "at": times.datetime_of(at)}
-            for (rowkey, _), _, at, amount in _movements(list(rows[first : first + SLICE]))
+            for (rowkey, _), (_, at, amount) in _with_movements(list(rows[first : first + SLICE]))
         ]
     return entries
 

@@ -30,9 +30,11 @@ from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import (
     ARGUMENTS,
+    SLICE,
     VALUE,
     Txn,
     Verb,
+    all_siblings,
     arguments_of,
     put_value,
     remove_below,
@@ -181,15 +183,23 @@ def load(txn: Txn, place: Place, payload: bytes) -> None:
 
 def value(rows: Iterable[Row], skip: int) -> list[list[Any]]:
     """Return [member, score] for each member, the lowest score first. A member is a str if it is UTF-8."""
-    images: dict[bytes, bytes] = {}
-    cells: dict[bytes, list[Row]] = {}
-    for rowkey, image in (row for row in rows if not row_dead(row[1])):
-        if rowkey[skip] == VALUES:
-            images[member_in(rowkey, skip)] = image
-        else:
-            cells.setdefault(member_in(rowkey, skip), []).append((rowkey, image))
-    ranked = sorted((score_of(images.get(member), cells.get(member, ())), member) for member in {*images, *cells})
-    return [[values.text_or_bytes(member), score] for score, member in ranked]
+    scored, cells = list[Row](), dict[bytes, list[Row]]()
+    for row in rows:
+        if row[0][skip] == VALUES:
+            scored.append(row)
+        elif not row_dead(row[1]):
+            cells.setdefault(member_in(row[0], skip), []).append(row)
+    ranked: list[tuple[float | None, bytes]] = []
+    for first in range(0, len(scored), SLICE):
+        some = scored[first : first + SLICE]
+        for (rowkey, image), writes in zip(some, all_siblings(some), strict=True):
+            member = rowkey[skip + 1 :]
+            if len(writes) == 1 and member not in cells:
+                ranked.append((writes[0][1], member))
+            elif writes:
+                ranked.append((score_of(image, cells.pop(member, ())), member))
+    ranked += [(score_of(None, increments), member) for member, increments in cells.items()]
+    return [[values.text_or_bytes(member), score] for score, member in sorted(ranked)]
 
 
 def check(tail: bytes, payloads: list[Any]) -> None:

@@ -145,8 +145,8 @@ class QueryRunner:
             raise BadRequest(f"{what} needs a gset or an orset.")
         if what == "contains":
             return TRUTHS[bucket.contains(place, self._operations.element(query.contains, "contains"))]
-        if quick:
-            _few_rows(bucket, place)
+        if quick and self._node.local.count_rows(bucket.name, place, QUICK_ROWS + 1) > QUICK_ROWS:
+            raise TooManyRows
         if what == "elements":
             return field_pack(ELEMENTS, self._page(bucket, place, query.elements, encoder))
         if what == "fields":
