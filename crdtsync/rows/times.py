@@ -27,8 +27,8 @@ def instant_us(at: Any, what: str = "at") -> int:
 
 def duration_us(seconds: Any, what: str = "ttl") -> int:
     """Convert a non-negative timedelta or number of seconds to microseconds. Raises InvalidValue."""
-    if type(seconds) is int and 0 <= seconds < SECONDS_MAX:  # the usual case, which needs none of the checks
-        return seconds * 1_000_000
+    if type(seconds) in (int, float) and 0 <= seconds < SECONDS_MAX:  # the usual case, which needs none of the checks
+        return round(seconds * 1_000_000)  # type: ignore[no-any-return]
     hint = "Give a number of seconds or a timedelta, zero or more."
     length = _microseconds(seconds, what, hint)
     if length < 0:

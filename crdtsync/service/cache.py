@@ -28,13 +28,14 @@ class CacheMethod:
         self._always_sync = node.config.durability == "each"
         self.handler = calls.unary(NAME, self._answer)
 
-    def at_once(self, data: bytes, may_write: bool = True) -> bytes | None:
+    def at_once(self, may_write: bool, data: bytes) -> bytes | None:
         """Answer a call if it is little work. See `local.at_once`."""
         call = _read(data)
-        if type(call) is DeleteMatching or not (may_write or type(call) in READS):
+        if type(call) not in READS and (not may_write or type(call) is DeleteMatching):
             return None
-        is_one_value = isinstance(call, Add) or (isinstance(call, Set) and len(call.values) == 1)
-        return msgpack.encode(self._node.caches.answer(call)) if is_one_value or len(data) <= INLINE_BYTES else None
+        if len(data) > INLINE_BYTES and not (type(call) is Add or (type(call) is Set and len(call.values) == 1)):
+            return None
+        return msgpack.encode(self._node.caches.answer(call))
 
     async def _answer(self, data: bytes, context: Any) -> bytes:
         call = _read(data)

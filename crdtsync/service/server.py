@@ -135,8 +135,8 @@ class Server:
             attempts = {
                 "Apply": attempt("Data.Apply", self._data.applier.at_once, writes=True),
                 "Read": attempt("Data.Read", self._data.queries.at_once, writes=False),
-                cache_calls.METHOD: attempt(CACHE, cache.at_once, writes=True),
-                cache_calls.READ_METHOD: attempt(CACHE, partial(cache.at_once, may_write=False), writes=False),
+                cache_calls.METHOD: attempt(CACHE, partial(cache.at_once, True), writes=True),
+                cache_calls.READ_METHOD: attempt(CACHE, partial(cache.at_once, False), writes=False),
             }
             await self._local.open(offered[DATA] | by_path, attempts, self.config)
 
