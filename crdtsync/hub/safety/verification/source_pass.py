@@ -10,6 +10,7 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.members import Members
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.questions import Questions
@@ -181,8 +182,16 @@ class SourcePass(Pass):
         located = self._side.located(self._job.pipeline.state, rows)
         self._has_met_rename |= [key for key, _ in located] != [each.key for each in mismatches if each.event]
         found = self._comparison.compare([(key, event) for key, event in located if keys.get(id(event)) == key])
-        self._has_met_rename |= any(map(self._comparison.awaits_rename, found))
-        return [each for each in found if not self._comparison.awaits_rename(each)]
+        judged = [each for each in found if not (self._comparison.awaits_rename(each) or self._may_have_left(each))]
+        self._has_met_rename |= len(judged) < len(found)
+        return judged
+
+    def _may_have_left(self, mismatch: Mismatch) -> bool:
+        """Return whether a row that passes for the hub's unanswered insert may be one that has left the key since."""
+        if not (self._side.route.exact and mismatch.link.has_unanswered_creation) or mismatch.event is None:
+            return False
+        last_change = Places(Work(self._job.pipeline.state), self._side.route).last_change
+        return last_change is not None and _version_of(mismatch) < last_change
 
     def _is_missed(self, mismatch: Mismatch) -> bool:
         return mismatch.event is not None and self._comparison.is_news(mismatch.key, mismatch.event, mismatch.link)
