@@ -96,6 +96,28 @@ def test_an_order_stays_that_its_branch_only_uploads(pair, stalled):
     pair.until(lambda: not (rows(branch, "customers") or rows(branch, "orders") or pair.letters()))
 
 
+@pytest.mark.parametrize(
+    ("directions", "reader"),
+    [
+        (("both", "both"), "where = 'id > `1`'"),
+        (("out", "in"), "where = 'id > `1`'"),
+        (("out", "in"), "dry_run = true"),
+    ],
+)
+def test_a_row_that_the_hub_never_takes_holds_no_deletion_up(pair, directions, reader):
+    schema = ";".join(f"CREATE TABLE {name} ({columns})" for name, columns in TABLES.items())
+    pair.erp, pair.copy = pair.database("erp", schema), pair.database("copy", schema)
+    pair.run("INSERT INTO customers VALUES (1, 'Ada')")
+    flows = "".join(flow(name, table="customers") for name in SYSTEMS)
+    flows += flow("erp", directions[0], table="orders") + flow("copy", directions[1], reader, table="orders")
+    pair.start(flows, entities="[entities.customers]\n[entities.orders]\n")
+    pair.run("INSERT INTO orders VALUES (1, 1), (2, 1)", pair.copy)
+    pair.wait(2)
+    pair.run("DELETE FROM customers")
+    pair.wait(5)
+    assert not (pair.letters() or rows(pair.copy, "customers") or rows(pair.copy, "orders"))
+
+
 def test_a_deletion_goes_through_if_its_database_has_seen_all_rows(pair):
     delete_during(pair, "INSERT INTO orders VALUES (3, 2)")
     assert not pair.letters() and rows(pair.copy, "orders") == [(2, 2), (3, 2)]

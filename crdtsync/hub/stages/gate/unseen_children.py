@@ -56,7 +56,8 @@ def refusals(
 
 
 def _reports_deletions(route: Route) -> bool:
-    return route.flow.inbound and route.exact and route.flow.reads_deletes and not route.flow.movements
+    flow = route.flow
+    return flow.inbound and route.exact and flow.reads_deletes and not (flow.movements or flow.dry_run)
 
 
 def _gets_rows(route: Route) -> bool:
@@ -80,8 +81,11 @@ def _with_deleters(pipeline: Pipeline, route: Route, deletions: Sequence[Write])
 
 def _name_if_unseen(work: Work, page: CascadedRows, reader: Route, writer: Route, parent: Record) -> str:
     """Name a row that the cascade reaches.  `writer` delivers such rows to the database that has deleted `parent`."""
+    row = page.records[page.resource]
     try:
-        spelled = reader.mapper.key(page.records[page.resource])
+        if not reader.mapper.matches(row):
+            return ""  # the hub will never read it
+        spelled = reader.mapper.key(row)
     except Invalid:
         spelled = None
     if spelled is None:
