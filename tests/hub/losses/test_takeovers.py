@@ -145,6 +145,17 @@ def test_a_node_that_reaches_no_other_keeps_messages_and_new_rows_waiting_until_
 
 
 @pytest.mark.long
+def test_a_failed_node_that_returns_without_its_hub_is_a_witness(site):
+    broker, erp = site.broker("queue"), site.database("erp")
+    site.start(flow("queue", "in") + flow("erp"), systems="quorum = true", nodes="ab")
+    site.kill("b")
+    site.wait(30)
+    broker.send(id="1", name="Lamp", price=10)
+    site.cluster.start("b")
+    site.until(lambda: rows(erp) and not broker.waiting)
+
+
+@pytest.mark.long
 def test_a_witness_stands_in_for_the_failed_node(site):
     broker, erp = site.broker("queue"), site.database("erp")
     flows = flow("queue", "in") + flow("erp")

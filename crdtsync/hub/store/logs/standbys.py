@@ -56,7 +56,9 @@ def _is_replicated(store: State, system: System, token: str, since: float, *, aw
     if not any(awaited):
         return True
     holders = set(store.node.holders(store.name)).intersection(system.nodes or members)
-    return any(_confirmation(store, node, token) for node in sorted(holders - {store.node.name, *running}))
+    # The node of a silent hub may be back as a witness.  It is asked last, since it is more likely to be down.
+    others = sorted(holders - {store.node.name, *seen}, key=lambda node: (node in running, node))
+    return any(_confirmation(store, node, token) for node in others)
 
 
 def _confirmation(store: State, node: str, token: str) -> bool | None:
