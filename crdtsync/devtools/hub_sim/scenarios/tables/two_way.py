@@ -32,7 +32,27 @@ def draw_writes(random: Random, layout: Layout, first: float = 0.2) -> list[Acti
     return writes
 
 
-class SharedKeys(base.Tables):
+class TwoWayTables(base.Tables):
+    """An application may enter a child while another deletes its parent."""
+
+    def correct(self, letter: Mapping[str, Any], state: State) -> None:
+        """The operator deletes a child that holds up its parent's deletion, unless the hub owes the child's too."""
+        super().correct(letter, state)
+        database, named = self.databases[letter["system"]], UNSEEN_CHILD.search(letter["reason"])
+        if named is None or database.is_locked or not (record := state.bucket.get(named[0])):
+            return
+        table, tag = named[0].partition(":")[0], record["tag"]
+        writes = [step for step in steps_by_tag(self.databases)[tag] if step.by == "application" and not step.is_undone]
+        if any(step.after is None for step in writes) or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}"):
+            return
+        with database.transaction() as transaction:
+            for row in (row for row in transaction.rows(table) if row["tag"] == tag):
+                self.world.trace(f"the operator deletes {tag} in {letter['system']}")
+                self.world.count("unseen child deleted by the operator")
+                transaction.delete(table, {"id": row["id"]})
+
+
+class SharedKeys(TwoWayTables):
     """Each database has a range of keys."""
 
     name = "shared-keys"
@@ -59,22 +79,6 @@ class SharedKeys(base.Tables):
         actions = writes + faults + others
         # If a database and the hub both forget the same seconds, nothing is left to tell what happened in them.
         return base.draft_of(layout, nodes, actions, base.WITHOUT_RESTORE if faults else NODE_FAULTS)
-
-    def correct(self, letter: Mapping[str, Any], state: State) -> None:
-        """The operator deletes a child that holds up its parent's deletion, unless the hub owes the child's too."""
-        super().correct(letter, state)
-        database, named = self.databases[letter["system"]], UNSEEN_CHILD.search(letter["reason"])
-        if named is None or database.is_locked or not (record := state.bucket.get(named[0])):
-            return
-        table, tag = named[0].partition(":")[0], record["tag"]
-        writes = [step for step in steps_by_tag(self.databases)[tag] if step.by == "application" and not step.is_undone]
-        if any(step.after is None for step in writes) or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}"):
-            return
-        with database.transaction() as transaction:
-            for row in (row for row in transaction.rows(table) if row["tag"] == tag):
-                self.world.trace(f"the operator deletes {tag} in {letter['system']}")
-                self.world.count("unseen child deleted by the operator")
-                transaction.delete(table, {"id": row["id"]})
 
 
 class LocalIds(SharedKeys):

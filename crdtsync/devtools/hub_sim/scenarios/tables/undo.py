@@ -12,7 +12,7 @@ from crdtsync.devtools.hub_sim.scenarios.tables import base
 from crdtsync.devtools.hub_sim.scenarios.tables.application import RESERVED, Write
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, present_rows
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import NOTE, RELATED, SOURCE, Layout
-from crdtsync.devtools.hub_sim.scenarios.tables.two_way import BRANCH, draw_writes
+from crdtsync.devtools.hub_sim.scenarios.tables.two_way import BRANCH, TwoWayTables, draw_writes
 from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import Rejected, undo
@@ -23,7 +23,7 @@ WRONG = "wrong"
 LOOK_SECONDS = 0.3  # between the operator's looks at the branch
 
 
-class Undo(base.Tables):
+class Undo(TwoWayTables):
     """The other writes leave the three customers of the mistake, and their orders, alone."""
 
     name = "undo"
