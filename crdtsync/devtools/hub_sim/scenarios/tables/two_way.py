@@ -43,7 +43,8 @@ class TwoWayTables(base.Tables):
             return
         table, tag = named[0].partition(":")[0], record["tag"]
         writes = [step for step in steps_by_tag(self.databases)[tag] if step.by == "application" and not step.is_undone]
-        if any(step.after is None for step in writes) or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}"):
+        is_deleted = any(step.after is None and step.system in self.layout.systems("both") for step in writes)
+        if is_deleted or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}"):
             return
         with database.transaction() as transaction:
             for row in (row for row in transaction.rows(table) if row["tag"] == tag):
