@@ -60,7 +60,7 @@ class ReusedIds:
         self._notes.put(self._name("questions", ref), {"deleted": write.deleted})
 
     def has_asked(self, ref: str, *, deleted: bool) -> bool:
-        """With the letter of a deletion, or with that of an update."""
+        """Return whether a dead letter has asked about this id, for a deletion if `deleted`, or else for an update."""
         return bool(self._notes.get(self._name("questions", ref)) == {"deleted": deleted})
 
     def confirm(self, ref: str, record: Record) -> None:
