@@ -1,10 +1,11 @@
 """After a lost log or a restore, an operator who answers truthfully gets the truth into the shop and the tables."""
 
 import os
+from functools import partial
 
 import pytest
 
-from crdtsync.hub.operations import status, views
+from crdtsync.hub.operations import letters, status, views
 from tests.hub.catalogue import events
 from tests.hub.catalogue.incidents import INCIDENTS, lost_log, restored_database, restored_hub
 from tests.hub.catalogue.oracle import PRODUCTS, SIMPLE, Key
@@ -15,7 +16,7 @@ from tests.lengths import long_seeds
 
 pytestmark = pytest.mark.long
 
-SEEDS = numbers(os.environ.get("CATALOGUE_SEEDS", "")) or long_seeds(range(400))
+SEEDS = numbers(os.environ.get("CATALOGUE_SEEDS", "")) or [52, 53, *long_seeds([each for each in range(400) if each not in (52, 53)])]
 KINDS = (
     events.sell, events.receive, events.count, events.type_a_level, events.create_product, events.change_price,
     events.rename,
@@ -131,6 +132,45 @@ def test_a_count_from_a_lost_log_is_taken_unless_a_sale_may_have_followed_it(tri
             shelf.move(-sold)
     shelf.start_and_watch()
     assert (shelf.levels(), len(trial.site.questions())) == (((97, 150), 1) if sold else ((150, 150), 0))
+
+
+def answer_about_receipt(trial, answer):
+    trial.site.start()
+    wait(2 * POLL_SECONDS)
+    (letter,) = views.dead_letters(trial.site.state)
+    assert "cannot tell whether that level includes this receipt" in letter["reason"]
+    answer(trial.site.state, [letter["id"]])
+    trial.agree()
+    trial.check_rest()
+
+
+@pytest.mark.parametrize("is_booked", [False, True])
+def test_a_restored_hub_asks_about_a_receipt_for_a_product_that_it_has_forgotten(trial, is_booked):
+    def receive():
+        trial.act(trial.tables, "receive", BULB, 5)
+        trial.move_units(trial.tables, BULB, 5)
+
+    trial.begin()
+    trial.agree()
+    with restored_hub(trial):
+        trial.restructure(trial.shop, "add_product", BULB.sku, events.new_values(trial, SIMPLE) | {"stock": 100})
+        trial.agree()
+        if is_booked:
+            receive()
+    if not is_booked:
+        receive()
+    wait(2)
+    answer_about_receipt(trial, letters.drop if is_booked else partial(letters.replay, wait=0))
+
+
+def test_a_receipt_for_a_product_from_a_lost_log_is_not_lost(trial, shelf):
+    lamp = Key(PRODUCTS, "LAMP")
+    with lost_log(trial):
+        trial.restructure(trial.tables, "add_product", lamp.sku, events.new_values(trial, SIMPLE) | {"stock": 85})
+    trial.act(trial.tables, "receive", lamp, 8)
+    trial.move_units(trial.tables, lamp, 8)
+    wait(2)
+    answer_about_receipt(trial, partial(letters.replay, wait=0))
 
 
 def test_a_receipt_with_the_id_of_a_lost_one_does_not_replace_it(trial, shelf):

@@ -23,6 +23,7 @@ class Trial:
         self.former_skus = []  # of simple products that were deleted
         self.former_categories = set()  # the names that staff have replaced
         self._uncounted = {}  # by key: the quantities of the receipts since its last count
+        self._unbooked = set()  # the ids of the receipts since the last agreement
         self._numbers, self._began = itertools.count(1), clock.virtual.now
 
     # -- choosing
@@ -73,6 +74,7 @@ class Trial:
         getattr(side, method)(*arguments, **options)
         if method == "receive":
             self._uncounted.setdefault(arguments[0], []).append(arguments[1])
+            self._unbooked.add(self.tables.run("SELECT max(id) FROM receipts")[0][0])
         elif method == "count" and side is self.tables:
             self._uncounted.pop(arguments[0], None)
         self.oracle.note_shop(self.shop.live())
@@ -125,6 +127,7 @@ class Trial:
         faults = [*self.differences(), *self.site.complaints()]
         assert not faults, "\n".join(["The sides do not agree.", *faults])
         self.claims.clear()
+        self._unbooked.clear()
         self.oracle.note_agreement()
 
     def recover(self):
@@ -148,10 +151,12 @@ class Trial:
                 letters.drop(self.site.state, [letter["id"]])
             elif "lacks this document" in letter["reason"]:
                 self._answer_about_receipt(letter)
+            elif "that level includes this receipt" in letter["reason"]:
+                self._answer_about_receipt(letter, is_booked=letter["payload"]["id"] not in self._unbooked)
 
-    def _answer_about_receipt(self, letter):
+    def _answer_about_receipt(self, letter, *, is_booked=False):
         sku, quantity = letter["payload"]["sku"], letter["payload"]["quantity"]
-        is_counted = quantity not in self._uncounted.get(Key(PRODUCTS, sku), ())
+        is_counted = is_booked or quantity not in self._uncounted.get(Key(PRODUCTS, sku), ())
         self.note(f"operator: the last count of {sku} {'includes' if is_counted else 'lacks'} {quantity} units")
         if is_counted:
             letters.drop(self.site.state, [letter["id"]])

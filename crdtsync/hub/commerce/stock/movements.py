@@ -22,7 +22,7 @@ from crdtsync.hub.commerce.stock.line_locations import LineLocations
 from crdtsync.hub.commerce.stock.line_records import LineRecords, is_deleted
 from crdtsync.hub.commerce.stock.new_documents import Booking, NewDocuments
 from crdtsync.hub.commerce.stock.posted import Lines, Posted, PostedLine, document_key, movement_id
-from crdtsync.hub.commerce.stock.receipts import Receipts
+from crdtsync.hub.commerce.stock.receipts import MayBeIncluded, Receipts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.pages import Arrival, Finding, Invalid, Reading
@@ -107,7 +107,7 @@ class MovementReader(BulkReader):
             amounts = ", ".join(f"{line.amount} of {line.key} (line {line.id})" for line in named)
             log.info("%s (dry run) would post %s", flow.name, amounts or "nothing")
             return reading.finding("dry_run")
-        if posted is not None and posted.version == HELD:
+        if posted is not None and posted.version == HELD and not posted.lines:  # with lines, `_date_receipts` holds it
             posted = None
             if not arrival.origin.attempts:
                 self._hold_if_counted(work, row_key, document, 0)
@@ -213,10 +213,16 @@ class MovementReader(BulkReader):
         entered = min((line.time for line in lines.values()), default=arrival.time)
         if posted is None:  # if it is refused, a correction still has to know when it was entered
             work.late[row_key] = Posted(arrival.version, False, math.inf, list(lines.values())).row()
-        for place, goal in wanted.items():
-            if goal.amount and not lines[place].was_posted:
-                time = self._receipts.time_for(work, work.record(self._flow.entity, place[0]), entered)
+        is_confirmed = posted is not None and posted.version == HELD and arrival.origin.attempts > 0
+        undated = list(lines.values())
+        try:
+            for place in (place for place, goal in wanted.items() if goal.amount and not lines[place].was_posted):
+                record = work.record(self._flow.entity, place[0])
+                time = self._receipts.time_for(work, record, entered, is_confirmed=is_confirmed)
                 lines[place] = replace(lines[place], time=time)
+        except MayBeIncluded:
+            work.late[row_key] = Posted(HELD, False, math.inf, undated).row()
+            raise
 
     def _note_unknown_order(self, work: Work, document: Document) -> None:
         for accounts in (each for _, each in self._accounts if each.are_kept):
