@@ -393,10 +393,12 @@ class MovementReader(BulkReader):
         return revisions
 
     def _with_earlier_returns(self, work: Work, line: PostedLine, goal: _Wanted, when: float) -> list[_Revision]:
-        """A document that has changed again since a return has a later time than that, and a count may lie between."""
+        """Book each new return at its own time, since a count may lie between it and the document's last change."""
         unbooked = [each for each in sorted(goal.returns) if not line.revision or each.time // 1 > line.time // 1]
+        if sum(each.units for each in unbooked) > goal.amount - line.amount:  # some are part of the amount already
+            unbooked = []
         revisions: list[_Revision] = []
-        for each in unbooked if sum(each.units for each in unbooked) <= goal.amount - line.amount else ():
+        for each in unbooked:
             if each.time // 1 < when // 1:
                 revisions += self._revisions(work, line, _Wanted(line.amount + each.units, [each]), each.time)
                 line = revisions[-1].line if revisions else line
