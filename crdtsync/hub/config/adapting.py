@@ -9,6 +9,16 @@ from crdtsync.hub.config.ids import column_of, holds_rows
 from crdtsync.hub.spec import Adapt, Findings, Flow, HubConfig, Lookup
 
 PLACEHOLDER = re.compile(r"\{(\w+)\}")
+HOLDER = re.compile(r"\t#[0-9]+$")
+
+
+def with_holder(value: str, number: int) -> str:
+    """Return a key for the second or a later row that has had a value.  A lookup ignores the number."""
+    return f"{value}\t#{number}"
+
+
+def without_holder(key: str) -> str:
+    return HOLDER.sub("", key)
 
 
 def key_lookup(flow: Flow) -> Lookup | None:

@@ -34,6 +34,19 @@ def add_first_skus(lines: Iterable[Part], products: Mapping[str, Any]) -> None:
             line["first_sku"] = skus[product] or line["sku"]
 
 
+def add_sku_holders(lines: Iterable[Part], sold: Mapping[str, tuple[str, Any]]) -> None:
+    """Give a line `earlier_holders`, the number of other products that its order has had under its SKU before.
+
+    `sold` has the SKU and the product of each line in the order of their sale, even of one that has been removed.
+    """
+    pairs = list(dict.fromkeys(sold.values()))
+    for line in (each for each in lines if each["id"] in sold):
+        sku = line.get("first_sku", line["sku"])
+        holders = [product for each, product in pairs if each == sku]
+        if (product := sold[line["id"]][1]) in holders[1:]:
+            line["earlier_holders"] = holders.index(product)
+
+
 def fee(id: str, title: str | None, amount: Decimal, tax: Decimal = ZERO) -> Part:
     return {"id": id, "title": title, "amount": amount, "tax": tax}
 

@@ -463,6 +463,27 @@ def test_the_lines_for_a_products_former_and_new_sku_are_one_row(site, hub):
         assert site(LINES.format(2)) == [(1, 3), (2, 1)]
 
 
+@pytest.mark.parametrize("site", ["woo-sqlite", "shopify-sqlite"], indirect=True)
+def test_the_lines_of_two_products_that_have_had_one_sku_are_two_rows(site, hub):
+    running = start_with_lines(site, hub, "article_id")
+    site.await_next_second()
+    order = site.shop.sell({"MUG": 2})
+    eventually(lambda: site(LINES.format(2)), [(1, 2)])
+    site("UPDATE article SET code = 'POT' WHERE code = 'MUG'")
+    eventually(lambda: in_shop(site, "stock"), {"POT": 38, "CAP": 5})
+    site("UPDATE article SET code = 'MUG' WHERE code = 'CAP'")
+    eventually(lambda: in_shop(site, "stock"), {"POT": 38, "MUG": 5})
+    add_line(site, order, "MUG", 3)
+    eventually(lambda: site(LINES.format(2)), [(1, 2), (2, 3)])
+    assert_all_agrees(running)
+    if site.name == "woo":
+        with site.shop.lock:
+            edited = site.shop._order(order)
+            site.shop._orders.edit(edited, [(edited.lines[0], 0, Decimal(0))])
+        eventually(lambda: site(LINES.format(2)), [(2, 3)])
+        assert_all_agrees(running)
+
+
 def test_a_line_for_a_product_that_the_shop_has_made_anew_does_not_overwrite_another(site, hub):
     running = start_with_lines(site, hub, "article_id")
     site.await_next_second()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from crdtsync.hub.config.adapting import with_holder
 from crdtsync.hub.connectors.order_amounts import total_of
 
 Values = dict[str, Any]
@@ -28,6 +29,14 @@ def of_line(fields: Values, line: Values) -> Values:
     values = {"position": position, "gross_total": total + tax, "gross_subtotal": subtotal}
     values |= {"gross_price": round(subtotal / line["quantity"], 6)} if line["quantity"] else {}
     return fields | values | ({"product": line.get("first_sku", fields["sku"])} if "sku" in fields else {})
+
+
+def of_line_by_product(fields: Values, line: Values) -> Values:
+    """Like `of_line`, where `product` tells an order's rows apart, so that it must differ if a SKU was used again."""
+    values = of_line(fields, line)
+    if values.get("product") and (earlier := line.get("earlier_holders")):
+        values["product"] = with_holder(values["product"], earlier + 1)
+    return values
 
 
 def of_customer(fields: Values, _data: Values) -> Values:

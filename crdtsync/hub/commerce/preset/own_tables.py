@@ -148,8 +148,10 @@ def adopt(entities: Keys, flows: list[Keys], own: Own, database: str, named: Map
             fields[value] = fields.get(value, {}) | {"type": "string"}
         if not _columns(keys).keys().isdisjoint(DERIVED.get(name, ())):
             fields |= {value: dict(field) for value, field in DERIVED[name].items()}
+            is_by_product = name == "order_lines" and _key(name, _columns(keys))[-1] == "product"
+            transform = "of_line_by_product" if is_by_product else TRANSFORMS[name]
             for each in (each for each in flows if each["entity"] == entity and each["system"] != database):
-                each["transform"] = f"{derived_values.__name__}:{TRANSFORMS[name]}"
+                each["transform"] = f"{derived_values.__name__}:{transform}"
 
 
 def _key(name: str, columns: Mapping[str, str]) -> list[str]:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 
 from crdtsync.hub.connector import Event, Notes
-from crdtsync.hub.connectors.order_amounts import add_first_skus
+from crdtsync.hub.connectors.order_amounts import add_first_skus, add_sku_holders
 from crdtsync.hub.connectors.woocommerce.cancellations import CANCELLATION
 from crdtsync.hub.connectors.woocommerce.events import MALFORMED, Item, malformed, meta_of, seconds, translate
 from crdtsync.hub.connectors.woocommerce.order_lines import SoldSkus
@@ -83,6 +83,7 @@ class OrderEvents:
             for line in order["lines"]:
                 line["sku"] = skus.get(line["id"], line["sku"])
             add_first_skus(order["lines"], self._sold.products(event.data))
+            add_sku_holders(order["lines"], self._sold.history(event.data))
         return event
 
     def _line(self, item: Item, line: Item, refunds: list[Item], held: HeldStock | None) -> Item | None:

@@ -53,6 +53,11 @@ class SoldSkus:
         noted = self._notes.get(_note_name(order))
         return {str(line): tuple(noted[str(line)][1:]) for line in self.of(order)}
 
+    def history(self, order: Item) -> dict[str, tuple[str, tuple[int, int]]]:
+        """By id, the SKU and the ids that were noted for each line that the order has ever had, oldest first."""
+        noted = sorted((self._notes.get(_note_name(order)) or {}).items(), key=lambda each: int(each[0]))
+        return {line: (sku, (product, variation)) for line, (sku, product, variation) in noted}
+
     def note(self, order: Item) -> None:
         """Note the present SKU of each line that has none yet."""
         known, name = self.of(order), _note_name(order)

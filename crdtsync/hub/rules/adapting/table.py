@@ -12,7 +12,7 @@ from decimal import ROUND_HALF_UP, Decimal
 from functools import cached_property
 from typing import Any
 
-from crdtsync.hub.config.adapting import PLACEHOLDER, key_owner
+from crdtsync.hub.config.adapting import PLACEHOLDER, key_owner, without_holder
 from crdtsync.hub.connector import Connector, Event, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import LISTED_MAX, NumbersRows
@@ -307,11 +307,13 @@ class AdaptedTable:
         for column, lookup in self._adapt.lookups.items():
             given, wanted = (lookup.id, lookup.value) if is_reading else (lookup.value, lookup.id)
             found[column] = matches = defaultdict[str, list[Any]](list)
-            for one, other in self._rows(lookup.table, given, wanted, (row.get(column) for row in rows), {}):
+            texts = (_text(row[column]) for row in rows if row.get(column) is not None)
+            values = {text: without_holder(text) for text in texts}
+            for one, other in self._rows(lookup.table, given, wanted, values.values(), {}):
                 matches[_text(one)].append(other)
             if not is_reading:
-                values = {_text(row[column]) for row in rows if row.get(column) is not None}
-                matches |= self._ids_by_former_key(lookup, values - matches.keys())
+                matches |= self._ids_by_former_key(lookup, set(values.values()) - matches.keys())
+                matches |= {text: matches[value] for text, value in values.items() if value != text}
         return found
 
     def _with_past_key(self, found: Found, event: Event) -> Found:

@@ -13,6 +13,7 @@ from crdtsync.hub.connectors.order_amounts import (
     ZERO,
     Bill,
     add_first_skus,
+    add_sku_holders,
     discount,
     fee,
     scaled,
@@ -34,6 +35,7 @@ def order_amounts(order: Node) -> Node:
     included, tax = bool(order.get("taxes_included")), sum_of([order.get("total_tax")])
     lines, shipping_lines = [_line(line, included) for line in order["line_items"]], _shipping_lines(order)
     add_first_skus(lines, {number(line["id"]): line.get("variant_id") for line in order["line_items"]})
+    add_sku_holders(lines, {number(line["id"]): _sold(line) for line in order["line_items"]})
     other_tax = tax - total_of(lines, "tax")
     fees = _import_charges(order, other_tax - sum_of(map(_tax, shipping_lines)))
     shipping = sum_of(line["price"] for line in shipping_lines) - sum_of(map(_allocated, shipping_lines))
@@ -43,6 +45,11 @@ def order_amounts(order: Node) -> Node:
     bill = Bill(number(order["id"]), total, shipping, tax, lines, _discounts(order), fees, _taxes(order))
     bill.fees += _outside_lines(order, bill.unexplained)
     return bill.amounts()
+
+
+def _sold(line: Node) -> tuple[Any, Any]:
+    """Return a line's SKU and its variant.  Only the title is left of a variant that has been deleted."""
+    return text(line.get("sku")), line.get("variant_id") or line.get("title")
 
 
 def _shop_money(bag: Node | None) -> Decimal:
