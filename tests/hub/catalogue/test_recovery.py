@@ -16,7 +16,9 @@ from tests.lengths import long_seeds
 
 pytestmark = pytest.mark.long
 
-SEEDS = numbers(os.environ.get("CATALOGUE_SEEDS", "")) or [52, 53, *long_seeds([each for each in range(400) if each not in (52, 53)])]
+NAMED_SEEDS = [52, 53]  # each has a receipt for a product that is new since a backup, or from a lost log
+OTHER_SEEDS = [seed for seed in range(400) if seed not in NAMED_SEEDS]
+SEEDS = numbers(os.environ.get("CATALOGUE_SEEDS", "")) or [*NAMED_SEEDS, *long_seeds(OTHER_SEEDS)]
 KINDS = (
     events.sell, events.receive, events.count, events.type_a_level, events.create_product, events.change_price,
     events.rename,
