@@ -28,7 +28,6 @@ from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.recovery.proofs import backfilled_at, has_first_copy, is_name, is_old_record, naming_fields
-from crdtsync.hub.rules.identity import known
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
@@ -56,7 +55,7 @@ class EarlierValues:
 
     def may_predate_history(self, merged: Merged, link: Link, name: str) -> bool:
         """Return whether the backup may have a value of this field from before all that `has_had` knows."""
-        if not is_dated(link.created_at) and self._may_precede_first_copy:
+        if not is_dated(link.created_at) and self.gap.lacks_mark:
             return True
         has_changed = is_dated(merged.time_of(name)) and merged.time_of(name) > link.created_at
         return has_changed and ChangeLog(self._store).start(self._flow.entity) > max(link.created_at, 0)
@@ -135,11 +134,6 @@ class EarlierValues:
     @cached_property
     def _has_first_copy(self) -> bool:
         return has_first_copy(self._store, self._flow, self._readers)
-
-    @cached_property
-    def _may_precede_first_copy(self) -> bool:
-        system = known.load(self._store, self._flow.system)
-        return system is None or not system.backfilled_until
 
     @cached_property
     def _naming_fields(self) -> set[str]:

@@ -39,6 +39,7 @@ class OpenGap(Struct):
     is_only_of_table: bool = False  # as after a migration: the system has kept its log, and the hub its state
     lost_at: float = 0  # when the hub last heard that the log has lost changes
     was_dropped: bool = False  # the table has been created again, so its rows need not come from any backup
+    lacks_mark: bool = False  # the system has come back without any mark, so its backup may precede the first start
     whole_until: float = 0  # the log had shown every change from before this time, if that is known
     watched_until: float = 0  # when the hub last saw the log whole, or else started.  0 if rows were changed in place
 
@@ -87,6 +88,7 @@ def note_gap(
     is_log_whole: bool = False,
     is_only_of_table: bool = False,
     was_dropped: bool = False,
+    lacks_mark: bool = False,
     state_time: float = 0,
     whole_until: float = 0,
     watched_until: float = 0,
@@ -101,6 +103,7 @@ def note_gap(
     gap.is_reload, gap.is_replaced = earlier.is_reload or is_load, earlier.is_replaced or is_replaced
     gap.loaded_at = store.clock.time() if is_load else earlier.loaded_at
     gap.has_logged_rows, gap.was_dropped = earlier.has_logged_rows, earlier.was_dropped or was_dropped
+    gap.lacks_mark = earlier.lacks_mark or lacks_mark
     gap.is_log_whole = earlier.is_log_whole and (is_log_whole or kind not in HIDING_EDITS)
     gap.is_only_of_table = is_only_of_table and (earlier.is_only_of_table or not earlier.kinds)
     gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()

@@ -116,7 +116,9 @@ def _start_of_lost_time(pipeline: Pipeline, flow: Flow, state_time: float) -> fl
     return math.nextafter(state_time // 1, 0) if any(route.rules.history for route in readers) else state_time
 
 
-def verify_at_once(pipeline: Pipeline, flow: Flow, kind: GapKind, reason: str, *, state_time: float = 0) -> None:
+def verify_at_once(
+    pipeline: Pipeline, flow: Flow, kind: GapKind, reason: str, *, state_time: float = 0, lacks_mark: bool = False
+) -> None:
     """A flow that is not verified is read again instead, if it can be.  `state_time` is that of a restored hub."""
     store = pipeline.state
     with pipeline.lock:
@@ -132,6 +134,7 @@ def verify_at_once(pipeline: Pipeline, flow: Flow, kind: GapKind, reason: str, *
                 at_takeover=is_hub_restore and flow.inbound,
                 is_log_whole=is_hub_restore,  # a log that does not reach back to that state gets a gap of its own
                 state_time=state_time,
+                lacks_mark=lacks_mark,
             )
         elif flow.inbound and kind != "restored" and store.rows.get(state.BACKFILLS + flow.name) is not None:
             queues.put(store, queues.inbox(flow.system), {"backfill": flow.name})

@@ -244,3 +244,21 @@ def test_an_edit_from_before_a_restore_that_arrives_late_waits_for_the_answer(si
     )
     site.answer(side)
     site.until(lambda: rows(erp)[0][1] == rows(branch)[0][1] == name and not site.status())
+
+
+def test_an_update_does_not_spread_a_value_from_before_the_first_start(site):
+    erp, branch = site.database("erp", STOCK), site.database("branch", STOCK)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Candle', 100)")
+    backup = erp.back_up()
+    rename(erp, "Lamp")
+    site.start(FLOWS, entities=ENTITIES)
+    site.time.may_step = lambda task: not task.name.startswith("verify/")
+    restore(site, erp, backup)
+    site.answer("erp")  # it lacks the hub's mark, and is the known database all the same
+    site.wait(10)
+    sell(erp, 1)
+    site.wait(3)
+    site.time.may_step = lambda task: True
+    site.wait(10)
+    assert [rows(each)[0][1] for each in (erp, branch)] == ["Candle", "Lamp"]
+    assert "restore" in [each["kind"] for each in site.conflicts()]

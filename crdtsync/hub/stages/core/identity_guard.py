@@ -181,14 +181,16 @@ class Guard:
                     Claims(self._store, flow).survey_again()
             if 0 < counter == before.counter:
                 self._note_move()
-            self._verify("restored" if counter < before.left else "lost", f"{system} has moved.")
+            self._verify("restored" if counter < before.left else "lost", f"{system} has moved.", counter)
         elif verdict.kind == "went back":
-            self._verify("restored", f"{system} has gone back to an earlier state: it lacks the hub's last mark.")
+            reason = f"{system} has gone back to an earlier state: it lacks the hub's last mark."
+            self._verify("restored", reason, counter)
 
-    def _verify(self, kind: GapKind, reason: str) -> None:
-        """`kind` is for the flows that read."""
+    def _verify(self, kind: GapKind, reason: str, counter: int) -> None:
+        """`kind` is for the flows that read.  `counter` is that of the system's mark, or 0 if it has none."""
         for flow in self._flows:
-            restored_hub.verify_at_once(self._pipeline, flow, kind if flow.inbound else "lost", reason)
+            own_kind = kind if flow.inbound else "lost"
+            restored_hub.verify_at_once(self._pipeline, flow, own_kind, reason, lacks_mark=not counter)
 
     def _look_for_lost_writes(self) -> None:
         """A restart may have been a restore to just the hub's position in the log, which neither that nor a mark shows.
