@@ -20,6 +20,7 @@ from crdtsync.devtools.hub_sim.scenarios.shop.base import ERP, ShopScenario
 from crdtsync.devtools.hub_sim.scenarios.tables.base import WITHOUT_RESTORE
 from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
+from crdtsync.hub.recovery.undated_keys import KEY
 
 SHOP = "woo"
 SCHEMA = "CREATE TABLE products (sku TEXT PRIMARY KEY, name TEXT, price DECIMAL(12, 2))"
@@ -166,6 +167,8 @@ class Catalogue(ShopScenario):
         if not conflict["field"]:
             return {"side": next(side["system"] for side in conflict["sides"] if not side["value"])}
         edits = self._edits[int(conflict["key"].partition("-")[0])]
+        if conflict["field"] == KEY:
+            return {"side": next(edit.system for edit in reversed(edits) if edit.field == "sku")}
         return {"value": next(edit.value for edit in reversed(edits) if edit.field == conflict["field"])}
 
     def _lost_or_deleted(self, conflict: Mapping[str, Any]) -> str:
