@@ -57,10 +57,11 @@ def test_another_parent_ends_the_dead_letters(local_ids):
 
 
 @pytest.mark.long
-def test_the_operator_leaves_a_child_to_the_cascade_that_reaches_it():
+def test_a_cascade_that_would_reach_the_moved_child_waits_for_the_operator():
     verdict = run_writes(ERP_DELETES, BRANCH_MOVES)
     assert verdict.ok, verdict.summary()
-    assert verdict.counters["excused: a cascade took a new child"]
+    assert verdict.counters["unseen child deleted by the operator"] == 1
+    assert not verdict.counters["excused: a cascade took a new child"]
     assert not verdict.counters[CORRECTIONS]
 
 
