@@ -78,6 +78,7 @@ The other gaps go through five steps.
    | `loads`                | says whether the load of an emptied or replaced table is over                 |
    | `rollbacks`            | says whether that load was an older dump                                      |
    | `older_dumps`          | says whether a dump, and no migration, may have changed a schema              |
+   | `repeated_documents`   | finds the lines whose order is created again without a question               |
    | `refills`              | tells a table without a key that has new values from one that has lost rows   |
 
 5. **Ask** about the rest.  `operations/incidents.py` presents all conflicts of one incident as one question.

@@ -26,6 +26,7 @@ from crdtsync.hub.recovery.open_gaps import WITHIN_TRANSACTIONS, OpenGap
 from crdtsync.hub.recovery.proofs import has_first_copy
 from crdtsync.hub.recovery.questions import Questions
 from crdtsync.hub.recovery.remainders import Remainders
+from crdtsync.hub.recovery.repeated_documents import lines_of_repeated_documents
 from crdtsync.hub.recovery.rollbacks import LoadedTable
 from crdtsync.hub.recovery.unmerged_edits import await_merges
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
@@ -348,7 +349,9 @@ class SourceRecovery(SourcePass):
     # -- the records that it lacks
 
     def _had_by_system(self, absent: list[Mismatch]) -> set[str]:
-        unanswered = [each.key for each in absent if self._may_have_been_created(each)]
+        doubtful = [each for each in absent if self._may_have_been_created(each)]
+        repeated = lines_of_repeated_documents(self._job, doubtful)
+        unanswered = [each.key for each in doubtful if each.key not in repeated]
         self._notes.assume_created(unanswered)
         return super()._had_by_system(absent).union(unanswered)
 
