@@ -10,7 +10,7 @@ from crdtsync.hub.stages.merge import rename_requests
 from crdtsync.hub.stages.merge.lost_updates import LOST
 from crdtsync.hub.stages.merge.rename_requests import RenameRequests
 from crdtsync.hub.store.logs.site_renames import NOTICES, RECEIPTS, REQUESTS
-from tests.hub.driven import DrivenHub, hub_file, in_transaction
+from tests.hub.driven import DrivenHub, WebShop, hub_file, in_transaction
 
 FIELDS = "fields = { x = 'lww', n = 'sum' }"
 LAMP, DESK, RUG = {"x": "lamp", "n": 10}, {"x": "desk", "n": 20}, {"x": "rug", "n": 30}
@@ -337,7 +337,9 @@ def test_requests_beyond_the_limit_are_answered_by_the_next_call(start, monkeypa
 
 
 def test_a_change_of_key_that_the_other_sites_get_as_a_deletion_is_reported(driven):
-    text = hub_file(a="both", b="in", settings={"a": "nodes = ['office']", "b": "nodes = ['branch']"})
+    """A shop that runs at a third node cannot follow a rename."""
+    settings = {"a": "nodes = ['office']", "b": "nodes = ['branch']", "c": "nodes = ['outlet']"}
+    text = hub_file(a="both", b="in", c="both", kinds={"c": WebShop}, settings=settings)
     hub = DrivenHub(NamedNode(driven().node, "branch"), text)
     hub.stand(systems="b")
     hub.b.read(hub.b.put("K", x=1))
