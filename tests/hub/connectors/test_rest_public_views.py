@@ -15,7 +15,7 @@ from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.store import state
 from tests.hub.connectors.messaging import connect  # noqa: F401
 from tests.hub.connectors.rest_api import RestApi, rest  # noqa: F401
-from tests.hub.connectors.test_rest import BY_SKU, deletion, file, scan, send, update
+from tests.hub.connectors.test_rest import BY_SKU, creation, deletion, file, scan, send, update
 from tests.hub.connectors.test_rest_with_database import shop  # noqa: F401
 from tests.hub.contract import SECONDS
 from tests.hub.helpers import ready
@@ -145,6 +145,30 @@ def test_a_value_that_a_lapsed_token_is_shown_is_no_edit(rest, connect, system, 
     view.tokens, rest.items[1]["price"] = tokens, None
     rest.add(sku="B", price=7)
     assert [event.data["price"] for event in scan(connector)] == [None, 7]
+
+
+@pytest.mark.parametrize("options", ["", "read = false"])
+@pytest.mark.parametrize("is_new", [False, True], ids=["update", "creation"])
+def test_a_lapse_is_noticed_if_the_hub_has_written_the_first_private_value(rest, connect, options, is_new):
+    view, connector = PublicView(rest), connect(file(rest, BY_SKU + options, system=TOKEN))
+    lamp = rest.add(sku="A", title="Lamp", price=None)
+    assert len(scan(connector)) == 1
+    assert send(connector, creation("B", price=5) if is_new else update(lamp, price=5)).status == "ok"
+    view.tokens.clear()
+    with pytest.raises(Unavailable, match="may have expired"):
+        scan(connector)
+
+
+@pytest.mark.parametrize(("options", "listings"), [("", 0), ("read = false", 1)])
+def test_writes_of_public_values_are_not_each_looked_for_in_the_listing(rest, connect, options, listings):
+    PublicView(rest)
+    lamp, connector = rest.add(sku="A", title="Lamp"), connect(file(rest, BY_SKU + options, system=TOKEN))
+    scan(connector)
+    rest.requests.clear()
+    for title in "Desk", "Sofa", "Bed":
+        assert send(connector, update(lamp, title=title)).status == "ok"
+        lamp = rest.items[1]
+    assert sum(each.path == "/api/items" and not credentials_of(each) for each in rest.requests) == listings
 
 
 def test_a_private_value_far_down_the_listing_proves_the_login(rest, connect):

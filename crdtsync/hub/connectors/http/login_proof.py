@@ -90,8 +90,7 @@ class LoginProof:
             return
         has_private = self._witness(own) or self._witness(answer.view)
         if not has_private and not any(map(own.is_deleted_by_omission, answer.records)):
-            for credential in api.credentials:
-                self._is_private(answer, credential)  # which notes it for the later answers
+            self.compare(answer)
             return
         is_proven = asked < self._proven_at or self._is_shown(own, (answer,))
         is_replacement = self._doubted.pop(name, login) < login and api.has_young_token
@@ -103,6 +102,14 @@ class LoginProof:
             for view in (own, answer.view):
                 self._notes.put(_witness_note(view), None)
         self._proven_at = self._proven_at if asked < self._proven_at else now
+
+    def compare(self, answer: Answer) -> bool:
+        """Return whether an answer has something private.  If so, the later answers of its view need a proof."""
+        return any(self._is_private(answer, credential) for credential in self._api.credentials)
+
+    def notices_lapse(self, own: Poller) -> bool:
+        """Return whether no lapse can pass unnoticed in a listing, since it needs a proof or has no login."""
+        return not self._api.credentials or self._witness(own) is not None or self._demands_login(own)
 
     def _demands_login(self, own: Poller) -> bool:
         """Whether the listing is refused without each credential, so that any page of it is a proof."""

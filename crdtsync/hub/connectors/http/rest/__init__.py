@@ -19,6 +19,7 @@
 | `editor`        | updates or deletes one                                                   |
 | `creations`     | remembers a creation until its answer is stored, so that none is doubled |
 | `deletions`     | remembers the last deletions, so that their repeats succeed              |
+| `private_writes` | tells the login's proof of a private value that the hub has written     |
 | `preconditions` | sends ETags                                                              |
 | `sent_records`  | makes the body of a write                                                |
 | `values`        | compares what the hub has sent with what the API shows                   |

@@ -14,6 +14,7 @@ from crdtsync.hub.connectors.http.rest.creator import Creator
 from crdtsync.hub.connectors.http.rest.editor import Editor
 from crdtsync.hub.connectors.http.rest.ending import Ended
 from crdtsync.hub.connectors.http.rest.finder import Finder
+from crdtsync.hub.connectors.http.rest.private_writes import PrivateWrites
 from crdtsync.hub.connectors.http.rest.reader import Reader
 from crdtsync.hub.connectors.http.rest.resource import Unreadable
 from crdtsync.hub.connectors.http.rest.sent_records import whole
@@ -31,6 +32,7 @@ class Writer:
         self._is_read = is_two_way(self._flow, flows)
         self._creator = Creator(reader, self._finder, self._creations, timeout, is_read=self._is_read)
         self._editor = Editor(reader, self._finder, notes, clock, is_read=self._is_read)
+        self._private_writes = PrivateWrites(self._resource)
         self._proven_login: int | None = None  # the number of the one under which a look-up has found a record
 
     def begin_batch(self) -> None:
@@ -44,6 +46,8 @@ class Writer:
             if (result is None or result.status == "rejected") and absence.has_new_login(self._resource, login):
                 self._finder.forget_listing()
                 result = self._apply(write)
+            if self._is_read and result and result.status == "ok" and result.event and not result.event.deleted:
+                self._private_writes.note(write.changed, result.event)
             return self._with_doubt_about_token(write, result) if result else Result()
         except Ended as end:
             return end.result
