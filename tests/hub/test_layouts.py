@@ -4,7 +4,7 @@ import pytest
 
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
 from tests.hub import fakes
-from tests.hub.driven import hub_file
+from tests.hub.driven import Database, WebShop, hub_file
 
 RIGHTS = ("settles", "renames", "converts", "answers_requests", "copies", "alone")
 OWNER = "settles renames converts answers_requests"
@@ -90,10 +90,12 @@ def test_only_flows_that_create_rows_count_as_creators(driven, option, creators)
     assert len(driven(a="both", b=f"both\n{option}").pipeline.layouts["item"].creators) == creators
 
 
-@pytest.mark.parametrize(("b", "shares_renames"), [("both", True), ("in", False)])
-def test_a_branch_shares_renames_only_if_the_hub_can_move_its_rows(driven, b, shares_renames):
+@pytest.mark.parametrize(
+    ("b", "kind", "shares_renames"), [("both", Database, True), ("in", Database, True), ("both", WebShop, False)]
+)
+def test_a_branch_shares_renames_only_if_it_can_move_its_links(driven, b, kind, shares_renames):
     hub = driven()
-    hub.restart(hub_file(a="both", b=b, settings={"a": "nodes = ['a']", "b": "nodes = ['branch']"}))
+    hub.restart(hub_file(a="both", b=b, kinds={"b": kind}, settings={"a": "nodes = ['a']", "b": "nodes = ['branch']"}))
     hub.stand(systems="a")
     layout = hub.pipeline.layouts["item"]
     assert (layout.shares_renames, layout.moves_records, layout.renames) == (shares_renames, shares_renames, False)

@@ -9,6 +9,8 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
 from itertools import count
 from pathlib import Path
 from types import FrameType
@@ -523,12 +525,15 @@ def test_signal_misuse_during_a_large_write_does_not_fail_the_wal() -> None:
     def handle() -> None:
         store.transact("default", lambda txn: add(txn, "h", 1))
 
-    for point in range(200, 600, 40):
-        store = open_store_on(MemoryDisk(), MemoryMap(), segment_bytes=SMALL)
-        with pytest.raises(SignalMisuse):
-            interrupted(point, lambda store=store: write_in_several_segments(store), handler=handle)
-        assert not store.wal.failure()
-        store.close()
+    for point in count(20, 20):
+        with closing(store := open_store_on(MemoryDisk(), MemoryMap(), segment_bytes=SMALL)):
+            try:
+                was_interrupted = interrupted(point, partial(write_in_several_segments, store), handler=handle)
+            except SignalMisuse:
+                assert not store.wal.failure(), point
+            else:
+                assert not was_interrupted and point > 200
+                return
 
 
 @pytest.mark.parametrize("held", [3, 30])
