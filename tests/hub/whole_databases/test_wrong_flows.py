@@ -112,6 +112,7 @@ def test_a_copy_gets_the_column_of_its_new_key(site):
     source, target = start_with_visits(site)
     site.stop()
     source.run("ALTER TABLE visit ADD code varchar(40)", "UPDATE visit SET code = token")
+    source.run("CREATE UNIQUE INDEX visit_code ON visit (code)")
     site.edit('key = "token"', 'key = "code"')
     site.start()
     has(target, "SELECT name FROM pragma_table_info('visit') WHERE name = 'code'", [("code",)])
