@@ -59,7 +59,6 @@ class Edit(NamedTuple):
     time: float
     field: str
     value: Any
-    replaced: Any  # of a deletion, the SKU
     is_unguarded: bool  # it fell between the hub's read and its write, in a shop without compare-and-set
 
 
@@ -110,7 +109,7 @@ class Catalogue(ShopScenario):
             with self.erp.transaction() as transaction:
                 transaction.insert("products", {"sku": sku, "name": title, "price": 1})
         for field, value in {"exists": True, "sku": sku, "title": title, "price": Decimal(1)}.items():
-            self._note(system, number, field, value, None)
+            self._note(system, number, field, value)
 
     def _edit(self, system: str, number: int, field: str, value: str) -> None:
         if (product := self._find(system, number)) is None:
@@ -120,7 +119,7 @@ class Catalogue(ShopScenario):
         else:
             with self.erp.transaction() as transaction:
                 transaction.update("products", {"sku": product["sku"]}, {COLUMNS[field]: value})
-        self._note(system, number, field, Decimal(value) if field == "price" else value, product[field])
+        self._note(system, number, field, Decimal(value) if field == "price" else value)
 
     def _rename(self, system: str, number: int, sku: str) -> None:
         if (product := self._find(system, number)) is None:
@@ -130,7 +129,7 @@ class Catalogue(ShopScenario):
         else:
             with self.erp.transaction() as transaction:
                 transaction.update("products", {"sku": product["sku"]}, {"sku": sku})
-        self._note(system, number, "sku", sku, product["sku"])
+        self._note(system, number, "sku", sku)
 
     def _delete(self, system: str, number: int) -> None:
         if (product := self._find(system, number)) is None:
@@ -140,11 +139,11 @@ class Catalogue(ShopScenario):
         else:
             with self.erp.transaction() as transaction:
                 transaction.delete("products", {"sku": product["sku"]})
-        self._note(system, number, "exists", False, product["sku"])
+        self._note(system, number, "exists", False)
 
-    def _note(self, system: str, number: int, field: str, value: Any, replaced: Any) -> None:
+    def _note(self, system: str, number: int, field: str, value: Any) -> None:
         is_unguarded = system == SHOP and self._shop.open_comparisons > 0
-        self._edits[number].append(Edit(system, self.world.clock.time(), field, value, replaced, is_unguarded))
+        self._edits[number].append(Edit(system, self.world.clock.time(), field, value, is_unguarded))
 
     def _products(self, system: str) -> list[Product]:
         if system == SHOP:
@@ -226,32 +225,12 @@ class Catalogue(ShopScenario):
             raise Violation(f"returned: product {number} exists after {deletions[-1]}")
 
     def _check_field(self, number: int, edits: list[Edit], field: str, value: Any) -> None:
-        """The last edit wins.  No question orders two concurrent changes of a SKU, which go by the shop's times."""
+        """The last edit wins."""
         own = [edit for edit in edits if edit.field == field]
         if (winner := next((edit for edit in own if edit.value == value), None)) is None:
             raise Violation(f"invented: nobody has given product {number} the {field} {value!r}")
         for loser in own[own.index(winner) + 1 :]:
-            is_concurrent = loser.system != winner.system and loser.replaced != winner.value
-            if field == "sku" and is_concurrent and self._latest_date(number, winner) > loser.time - SECOND:
-                self.world.count("excused: the shop dated a change of a SKU too late")
-            elif loser.is_unguarded:
+            if loser.is_unguarded:
                 self.world.count("excused: the hub overwrote an edit between its read and its write")
             else:
                 raise Violation(f"lost edit: product {number} has {winner}, and not the later {loser}")
-
-    def _latest_date(self, number: int, edit: Edit) -> float:
-        """The shop has one time for a whole product, so an edit gets that of a later one until the hub has read it."""
-        if edit.system != SHOP:
-            return edit.time
-        rows = [(each.time, each.after) for each in self.erp.journal if each.by == "hub" and each.after]
-        column = COLUMNS.get(edit.field, edit.field)
-        rows = [(time, row) for time, row in rows if time > edit.time]
-        arrived = (
-            time for time, row in rows if row["sku"].startswith(f"{number}-") and _is_same(row[column], edit.value)
-        )
-        read = next(arrived, math.inf)
-        return max(each.time for each in self._edits[number] if each.system == SHOP and each.time < read)
-
-
-def _is_same(stored: Any, value: Any) -> bool:
-    return bool(stored is not None and (Decimal(str(stored)) if isinstance(value, Decimal) else stored) == value)
