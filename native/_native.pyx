@@ -7,6 +7,7 @@ Rows and merging:
     vectors     join and comparison of version vectors
     row_codec   the row format (causal context and body): decoding, validation, encoding
     rows        accessors for one encoded row
+    row_lists   loops over many rows
     operations  local operations: the new row after one event
     joins       the CRDT join of two versions of a row
     digest      the order-independent digest of live rows
@@ -117,6 +118,7 @@ include "varint.pxi"
 include "vectors.pxi"
 include "row_codec.pxi"
 include "rows.pxi"
+include "row_lists.pxi"
 include "operations.pxi"
 include "joins.pxi"
 include "keys.pxi"
