@@ -10,6 +10,7 @@ from crdtsync.hub.commerce.families import doomed_variations
 from crdtsync.hub.commerce.follower import Follower
 from crdtsync.hub.commerce.orders import checks, readers
 from crdtsync.hub.commerce.orders.stage import Documents
+from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.commerce.preset import section
 from crdtsync.hub.commerce.stock.accounts import follow_rename
 from crdtsync.hub.commerce.stock.levels import LevelWrites
@@ -30,6 +31,7 @@ COMMERCE = Extension(
     posted_at=Posted.time_of,
     level_planner=LevelWrites,
     doomed_parts=doomed_variations,
+    document_parts=lambda config, store, entity: WholeDocuments(config, store).parts_of(entity),
     equip=reviews.equip,
     paired_entities=shops.paired_entities,
     row_matchers=customer_tables,

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.rules.ids.enforced import EnforcedKeys
 from crdtsync.hub.safety.verification.passes import Job
 
@@ -32,9 +32,9 @@ def lines_of_repeated_documents(job: Job, missing: Sequence[Mismatch]) -> set[st
 def _compared_documents(job: Job) -> Iterator[tuple[str, Route]]:
     """Yield each field that refers to a line's document, with the route of that table, unless it awaits a pass."""
     config, store, flow = job.pipeline.config, job.pipeline.state, job.side.flow
-    documents = WholeDocuments(config, store)
+    parts_of = extension_of(config).document_parts
     for field, parent in EnforcedKeys.as_last_seen(config, store, flow.system).by_entity()[flow.entity].items():
-        for reader in config.flows_about(parent) if flow.entity in documents.parts_of(parent) else ():
+        for reader in config.flows_about(parent) if flow.entity in parts_of(config, store, parent) else ():
             route = job.pipeline.routes[reader.name]
             if reader.inbound and reader.system == flow.system and not job.source.gaps.holds_writes(route):
                 yield field, route

@@ -112,6 +112,7 @@ class Extension(FileExtension):
     doomed_parts: Callable[
         [HubConfig, Mapping[str, Route], Work, Route, list[Record]], Iterable[tuple[Route, list[Any]]]
     ]
+    document_parts: Callable[[HubConfig, State, str], set[str]]  # the entities that are written with one's records
     equip: Callable[[HubConfig, State, Connector], None]  # gives a new connector what it needs of the hub
     # -- local ids
     paired_entities: Callable[[HubConfig], set[str]]  # whose tables need pairs even if they are only read
