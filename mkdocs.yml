@@ -93,7 +93,10 @@ nav:
           - guide/backup.md
           - guide/upgrading.md
           - guide/troubleshooting.md
-      - examples.md
+      - Examples:
+          - examples.md
+          - examples-derived.md
+          - examples-applications.md
   - Reference:
       - reference/install.md
       - reference/cli.md

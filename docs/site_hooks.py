@@ -20,6 +20,8 @@ OUTSIDE = {  # path in the repository: path on the site
     "CHANGELOG.md": "changelog.md",
     "CONTRIBUTING.md": "contributing.md",
     "examples/README.md": "examples.md",
+    "examples/applications.md": "examples-applications.md",
+    "examples/derived.md": "examples-derived.md",
 }
 SOURCES = {uri: path for path, uri in OUTSIDE.items()}
 # A fenced block is matched first, so that nothing inside it is taken for a link.

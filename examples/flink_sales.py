@@ -3,7 +3,7 @@
     pip install apache-flink
     python examples/flink_sales.py 127.0.0.1:9092 flink-sql-connector-kafka-*.jar
 
-docs/guide/hub-changes.md has the other steps.
+examples/README.md has the other steps.
 """
 
 import argparse

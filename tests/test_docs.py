@@ -46,7 +46,7 @@ def anchors(document: Path) -> set[str]:
 
 
 def test_links_lead_somewhere() -> None:
-    patterns = ("*.md", "docs/**/*.md", "proto/*.md", "examples/*.md", "crdtsync/**/*.md")
+    patterns = ("*.md", "docs/**/*.md", "deploy/*.md", "examples/*.md", "crdtsync/**/*.md")
     for document in (path for pattern in patterns for path in ROOT.glob(pattern)):
         for target, anchor in re.findall(r"\]\((?!\w+:)([^)#]*)#?([^)]*)\)", document.read_text()):
             file = document.parent / target if target else document

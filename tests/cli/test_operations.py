@@ -17,11 +17,50 @@ from tests.cli.test_cluster import on_free_ports
 ROOT = Path(__file__).parent.parent.parent
 WALK_MAX = 900  # s.  It only ends a walk that hangs; beside load tests, one can take several minutes
 
+# One node loses its disk and copies the data again, and another is restored from two backups.
+RECOVERY = """
+```sh
+crdtsync backup create data/n1 full.backup
+crdtsync decr stock 5 --node data/n2
+crdtsync wait-for "$(crdtsync token --node data/n2)" --node data/n1
+crdtsync backup create data/n1 more.backup --since full.backup
+crdtsync backup verify full.backup more.backup
+set -- $(jobs -p)
+kill -9 $2
+rm -r data/n2
+crdtsync incr stock 100 --node data/n1
+start n2 127.0.0.1:7402 127.0.0.1:7412 127.0.0.1:7422
+ready 127.0.0.1:7422
+crdtsync get stock --node data/n2
+```
+```text
+TYPE       VALUE
+pncounter  107
+```
+```sh
+kill -9 $3
+rm -r data/n3
+crdtsync backup restore full.backup more.backup data/n3 --name n3
+start n3 127.0.0.1:7403 127.0.0.1:7413 127.0.0.1:7423
+ready 127.0.0.1:7423
+crdtsync get stock --node data/n3
+```
+```text
+TYPE       VALUE
+pncounter  107
+```
+```sh
+crdtsync digest --node data/n1 --node data/n2 --node data/n3 --output json > digests.json
+```
+"""
+
 
 def walk() -> str:
-    """Return the section that holds the walk-through."""
+    """Return the section that holds the walk-through, with `RECOVERY` before the nodes are stopped."""
     text = (ROOT / "docs/guide/deployment.md").read_text()
-    return text.partition("## A cluster of three, with TLS\n")[2].partition("\n## ")[0]
+    section = text.partition("## A cluster of three, with TLS\n")[2].partition("\n## ")[0]
+    set_up, stopping = section.split("Finally, stop the nodes:")
+    return set_up + RECOVERY + stopping
 
 
 def script(section: str) -> tuple[str, list[str]]:

@@ -13,6 +13,20 @@ import pytest
 
 from tests.test_docs import ROOT, fenced
 
+UNHEALED = """
+def test_without_healing(crdtsync_cluster):
+    cluster = crdtsync_cluster(2)
+    cluster.partition(0)
+    cluster[0].pncounter("stock").increment(5)
+    cluster.wait_converged(timeout=0.1)
+"""
+UNHEALED_MESSAGE = """\
+The cluster did not converge within 0.1 s.
+It is partitioned into node0 | node1. Call heal() first.
+In bucket 'default':
+  node1 is missing 1 of 1 updates
+  'stock' (pncounter): node0 has 5, node1 has nothing
+"""
 CLEANUP = """
 kept = []
 
@@ -53,12 +67,11 @@ def test_the_documented_examples_run_in_another_project(tmp_path: Path) -> None:
     text = (ROOT / "docs/guide/embedding.md").read_text().partition("## Test your program")[2]
     examples = fenced(text, "python")
     install_entry_point(tmp_path)
-    for number, code in enumerate([*examples, CLEANUP]):
+    for number, code in enumerate([*examples, UNHEALED, CLEANUP]):
         (tmp_path / f"test_{number}.py").write_text(code)
     output = run_pytest(tmp_path)
-    assert f"1 failed, {len(examples) + 1} passed" in output, output
-    (message,) = fenced(text, "output")
-    assert all(line in output for line in message.splitlines()), output
+    assert f"1 failed, {len(examples) + 2} passed" in output, output
+    assert all(line in output for line in UNHEALED_MESSAGE.splitlines()), output
 
 
 @pytest.mark.long

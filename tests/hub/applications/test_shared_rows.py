@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
-GUIDE = Path(__file__).parents[3] / "docs/guide/hub-applications.md"
+GUIDE = Path(__file__).parents[3] / "examples/applications.md"
 
 
 def follow_the_guide(file):

@@ -1,4 +1,4 @@
-"""The example of docs/guide/hub-changes.md: what Flink sends back equals the derived entity."""
+"""The example of examples/README.md: what Flink sends back equals the derived entity."""
 
 import random
 from datetime import UTC, datetime, timedelta, timezone

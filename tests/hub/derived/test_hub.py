@@ -23,7 +23,7 @@ from tests.hub.derived.queries import QUERIES, TABLES, entity, from_scratch, ran
 from tests.hub.helpers import flow, ready, system, until
 from tests.test_docs import fenced
 
-EXAMPLES = (Path(__file__).parents[3] / "docs/guide/hub-derived.md").read_text().partition("\n## Examples\n")[2]
+EXAMPLES = (Path(__file__).parents[3] / "examples/derived.md").read_text().partition("\n## For a shop\n")[2]
 NAMES = "select p._key as id, p.name, c.name as category from product p join category c on c._key = p.category"
 
 

@@ -109,7 +109,8 @@ def test_an_analysts_entities_and_the_guides_on_chinook_under_random_changes_and
     chance, source = random.Random(3), SQLite(tmp_path / "chinook.db")
     with closing(source.connect()) as database:
         database.executescript(f"PRAGMA journal_mode = WAL; {chinook.script()}")
-        on_chinook = (ROOT / "docs/guide/hub-derived.md").read_text().partition("\n## Examples\n")[0]
+        on_chinook = (ROOT / "docs/guide/hub-derived.md").read_text()
+        on_chinook += (ROOT / "examples/derived.md").read_text().partition("\n## For a shop\n")[0]
         text = written_file(tmp_path, source) + "".join(fenced(on_chinook, "toml"))
         text += "".join(entity(f"own_{name}", key, sql) for name, (key, sql) in chinook.ENTITIES.items())
         running = hub(text)

@@ -13,9 +13,9 @@ from tests.hub.helpers import rows
 from tests.hub.ids.databases import MariaDB, SQLite
 from tests.system.integration.waiting import eventually
 
-GUIDE = (Path(__file__).parents[3] / "docs/guide/hub-order-tables.md").read_text()
+REFERENCE = (Path(__file__).parents[3] / "docs/reference/hub/file.md").read_text()
 SQL, HUB_FILE = (Path(__file__).with_suffix(suffix).read_text() for suffix in (".sql", ".toml"))
-*_, LIST_FLOW = re.findall(r"```toml\n(.*?)```", GUIDE, re.DOTALL)
+*_, LIST_FLOW = re.findall(r"```toml\n(.*?)```", REFERENCE, re.DOTALL)
 OPENS_ACCOUNTS = (re.search(r"^creates = false .*\n", HUB_FILE, re.MULTILINE)[0], "")  # a change for `hub_file`
 DATABASES = ["sqlite", *(pytest.param(name, marks=pytest.mark.long) for name in ("postgres", "mariadb"))]
 POLLING = {"poll_interval": 0.5, "overlap": 2}

@@ -39,7 +39,7 @@ def test_each_open_point_is_named_and_nothing_starts_until_all_are_settled(site,
 
 def test_the_guide_shows_what_the_command_writes_and_how_to_settle_it(site):
     page = (Path(__file__).parents[3] / "docs/guide/hub-order-tables.md").read_text()
-    tables, written, edits, _ = re.findall(r"```(?:sql|toml)\n(.*?)```", page, re.DOTALL)
+    tables, written, edits = re.findall(r"```(?:sql|toml)\n(.*?)```", page, re.DOTALL)
     for statement in tables.split(";"):
         site(statement)
     site.call_init()
