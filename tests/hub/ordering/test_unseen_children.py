@@ -118,6 +118,29 @@ def test_a_row_that_the_hub_never_takes_holds_no_deletion_up(pair, directions, r
     assert not (pair.letters() or rows(pair.copy, "customers") or rows(pair.copy, "orders"))
 
 
+@pytest.mark.parametrize("stalled", ["stream/copy", "stream/erp"])
+@pytest.mark.parametrize("statement", ["INSERT INTO orders VALUES (2, 1)", "UPDATE orders SET customer = 1"])
+def test_a_database_without_the_foreign_key_has_seen_the_rows_that_it_leaves(pair, statement, stalled):
+    schema = ";".join(f"CREATE TABLE {name} ({columns})" for name, columns in TABLES.items())
+    pair.erp = pair.database("erp", schema.replace(f", FOREIGN KEY (customer) REFERENCES customers (id) {CASCADE}", ""))
+    pair.copy = pair.database("copy", schema)
+    pair.run("INSERT INTO customers VALUES (1, 'Ada'), (2, 'Bob'), (3, 'Cy'); INSERT INTO orders VALUES (1, 2), (3, 3)")
+    pair.run("INSERT INTO parts VALUES (3, 3)")
+    flows = "".join(flow(name, table=table) for name in SYSTEMS for table in TABLES)
+    pair.start(flows, entities="".join(f"[entities.{table}]\n" for table in TABLES))
+    pair.run("DELETE FROM customers WHERE id = 3")
+    pair.until(lambda: not rows(pair.erp, "parts"))
+    pair.stall(stalled)
+    pair.run("DELETE FROM customers WHERE id = 1")
+    pair.wait(0.001)
+    pair.run(statement, pair.copy)
+    entered = rows(pair.copy, "orders")
+    pair.wait(2)
+    pair.stall()
+    pair.wait(5)
+    assert rows(pair.copy, "orders") == entered and pair.refused() == ["customers:1"]
+
+
 def test_a_deletion_goes_through_if_its_database_has_seen_all_rows(pair):
     delete_during(pair, "INSERT INTO orders VALUES (3, 2)")
     assert not pair.letters() and rows(pair.copy, "orders") == [(2, 2), (3, 2)]

@@ -51,18 +51,19 @@ class UnreadEdits:
         route, work, edited = self._route, Work(self._pipeline.state), {}
         rows = {write.key: row for write, row in doomed if write.deleted and not write.erase}
         for record in work.records(self._entity, list(rows)):
-            differences = _differences(route, record.key, work.link(record, route.link_prefix), rows[record.key])
+            link = work.link(record, route.link_prefix)
             edited[record.key] = {
                 name: value
-                for name, value in differences
+                for name, value in unread_values(route, record.key, link, rows[record.key].data)
                 if not (name in route.mapper.stamped_fields or is_reference(work.state, self._entity, name))
             }
         return {key: values for key, values in edited.items() if values}
 
 
-def _differences(route: Route, key: str, link: Link, row: WholeRow) -> Iterator[tuple[str, Any]]:
+def unread_values(route: Route, key: str, link: Link, row: dict[str, Any]) -> Iterator[tuple[str, Any]]:
+    """Yield the fields in which a row differs from what the hub has read of it or written to it, with their values."""
     with suppress(Invalid):
-        for name, value in route.mapper.fields.seal(key, route.reading.read(row.data) or {}, link.known).items():
+        for name, value in route.mapper.fields.seal(key, route.reading.read(row) or {}, link.known).items():
             had = [each[name] for each in (link.known, link.pending) if name in each]
             if had and not any(same(value, each) or is_stored_form(value, each) for each in had):
                 yield name, value

@@ -3,12 +3,9 @@
 Such a row is, for example, an order that was entered meanwhile.  The foreign key would delete it, and the hub would
 carry the loss everywhere.  The deletion becomes a dead letter instead, as it would with `ON DELETE RESTRICT`.
 
-| the deleting database's table of such rows is | a row is unseen if                                             |
-|-----------------------------------------------|----------------------------------------------------------------|
-| two-way                                       | it is left, since that database's own cascade has taken others |
-| only written                                  | the hub had not delivered it there when it read the deletion   |
-
-In any other case that database never sees these rows, and the foreign key decides.
+If the deleting database has such a foreign key itself, and the hub reads the deletions of those rows there, then every
+row that is left is unseen.  Otherwise a row is unseen if it has changed since the deletion, or if the hub has yet to
+deliver it there.  If that database never gets these rows, the foreign key decides.
 """
 
 from __future__ import annotations
@@ -16,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Result, Write
 from crdtsync.hub.kit.whole_rows import CascadedRows
@@ -24,7 +20,9 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.places import Places, may_have_row
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.gate.unread_edits import unread_values
 
 REASON = (
     "Through a foreign key, the deletion would also delete {child}, which nobody has deleted. Delete that row in "
@@ -50,7 +48,7 @@ def refusals(
             writer = reader and writers.get((deleter, reader.flow.entity))
             if reader is None or writer is None or page.key in found:
                 continue
-            if name := _name_if_unseen(Work(pipeline.state), page, reader, writer, parent):
+            if name := _name_if_unseen(pipeline, page, reader, writer, parent):
                 found[page.key] = REASON.format(child=name, system=system)
     yield from ((key, Result("rejected", reason, curable=True)) for key, reason in found.items())
 
@@ -63,8 +61,6 @@ def _reports_deletions(route: Route) -> bool:
 def _gets_rows(route: Route) -> bool:
     """Return whether a database gets other systems' rows, and the hub can tell which of them it has had."""
     if not (route.flow.outbound and route.is_database and route.flow.deliver == "state") or route.flow.dry_run:
-        return False
-    if is_beside(route.flow):  # its application still uses the old table, which has no foreign keys meanwhile
         return False
     return not route.two_way or (route.exact and route.reading.flow.reads_deletes)
 
@@ -79,9 +75,9 @@ def _with_deleters(pipeline: Pipeline, route: Route, deletions: Sequence[Write])
     return found
 
 
-def _name_if_unseen(work: Work, page: CascadedRows, reader: Route, writer: Route, parent: Record) -> str:
+def _name_if_unseen(pipeline: Pipeline, page: CascadedRows, reader: Route, writer: Route, parent: Record) -> str:
     """Name a row that the cascade reaches.  `writer` delivers such rows to the database that has deleted `parent`."""
-    row = page.records[page.resource]
+    work, row = Work(pipeline.state), page.records[page.resource]
     try:
         if not reader.mapper.matches(row):
             return ""  # the hub will never read it
@@ -93,9 +89,34 @@ def _name_if_unseen(work: Work, page: CascadedRows, reader: Route, writer: Route
     if (key := Places(work, reader).record_key(spelled)) is None:
         return ""  # it is being removed
     record = work.record(reader.flow.entity, key)
-    if not (record.merged.version and work.link(record, reader.link_prefix).exists):
+    link = work.link(record, reader.link_prefix)
+    if not (record.merged.version and link.exists):
         return record.name  # the hub has yet to read it
     if not record.merged.exists:
         return ""  # its own deletion is due too
-    is_unseen = writer.two_way or record.merged.version > parent.merged.version or may_have_row(work, writer, record)
+    if writer.two_way and _refers_to(pipeline, work, writer, parent.entity):
+        return record.name
+    is_newer = record.merged.version > parent.merged.version or record.merged.time > parent.merged.time
+    is_unseen = is_newer or any(unread_values(reader, key, link, row)) or _is_undelivered(work, writer, record)
     return record.name if is_unseen else ""
+
+
+def _is_undelivered(work: Work, writer: Route, record: Record) -> bool:
+    if not writer.two_way:
+        return may_have_row(work, writer, record)
+    link, values = work.link(record, writer.link_prefix), writer.mapper.select(record.merged.values)
+    return not (link.exists and all(link.has(name, value) for name, value in values.items()))
+
+
+def _refers_to(pipeline: Pipeline, work: Work, child: Route, entity: str) -> bool:
+    """Return whether foreign keys lead from a flow's table to an entity's table in the same database."""
+    system = child.flow.system
+    flows = (flow for flow in pipeline.config.flows_about(entity) if flow.system == system)
+    parents = {model.name for flow in flows if (model := model_in(work.cached, system, flow.resource))}
+    tables, reached = [child.flow.resource], set[str]()
+    while tables:
+        model = model_in(work.cached, system, tables.pop())
+        found = {key.table for key in model.table.foreign_keys} - reached if model else set()
+        reached |= found
+        tables += found
+    return not parents.isdisjoint(reached)
