@@ -329,6 +329,17 @@ def test_an_insert_that_finds_a_row_is_refused_only_once_the_log_has_said_nothin
     assert (result.status, result.curable, len(hub.letters())) == ("rejected", True, 1)
 
 
+@pytest.mark.parametrize(("stock", "status"), [("lww", "stale"), ("sum", "rejected")])
+def test_where_either_row_will_do_it_overwrites_that_row_unless_counters_would_be_lost(start, stock, status):
+    hub = start(entity='key_clash = "merge"', stock=stock, is_delivered=False)
+    hub.store.rows.put(state.GENERATED + state.digest("item", hub.route("b").flow.link), False)
+    find_row(hub)
+    item = hub.plan("b")
+    hub.reach_end_of_logs()
+    assert item.write.only_new and hub.answer("b", item, Result("stale")).status == status
+    assert stock == "sum" or not hub.plan("b").write.only_new
+
+
 def test_an_insert_waits_for_the_log_again_if_that_has_shown_the_key_meanwhile(start):
     hub = start(is_delivered=False)
     find_row(hub)

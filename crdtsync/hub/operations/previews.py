@@ -119,8 +119,8 @@ def has_nothing_at_stake(store: State, route: Route, question: Row) -> bool:
 
 def _awaits_new_row(work: Work, route: Route, question: Row) -> bool:
     """Return whether a returned row's record has been created again, and the hub has yet to write it there."""
-    returned = ((work.record(*name.split(":", 1)), synced) for name, synced in question.get("synced", {}).items())
-    return any(each.merged.exists and work.link(each, route.link_prefix).synced <= synced for each, synced in returned)
+    returned = (work.record(*name.split(":", 1)) for name in question.get("synced", {}))
+    return any(each.merged.exists and not work.link(each, route.link_prefix).exists for each in returned)
 
 
 def _is_at_stake(work: Work, link_of: Callable[[Record], Link], question: Row, found: Row) -> bool:

@@ -1,7 +1,8 @@
 """Refuses the insert of a record whose key belongs to a row that the hub does not take, such as a quarantined one.
 
 An insert that finds a row is repeated until the hub has read that row.  If the log has passed that moment and the link
-has learnt nothing, the insert becomes a dead letter, which the hub keeps trying at a slower pace.
+has learnt nothing, the insert becomes a dead letter, which the hub keeps trying at a slower pace.  Where either of
+two rows under one key will do, it overwrites the row instead.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from operator import attrgetter
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
 from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.records.generated_keys import guards_creations
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links import observation
 from crdtsync.hub.store.links.edit import Version
@@ -47,6 +49,16 @@ class TakenKeys:
         link = work.link(work.record(self._route.flow.entity, key), self._route.link_prefix)
         return not link.exists and link.version == found[0]
 
+    def may_overwrite(self, work: Work, key: str) -> bool:
+        """Return whether the next insert under a key may replace a row that the hub is not going to read."""
+        return self.has_unread_row(work, key) and self._merges_rows(work) and self._has_read_rows(self._found[key][1])
+
+    def _merges_rows(self, work: Work) -> bool:
+        """Return whether either of two rows under one key will do.  Their counters would have to add up."""
+        route = self._route
+        is_declared = route.mapper.fields.entity.key_clash == "merge" and "sum" not in route.rules.policies.values()
+        return is_declared and not guards_creations(work.state, route.reading.flow)
+
     def refuse(self, work: Work, items: list[Item], results: list[Result]) -> None:
         """Change the results of such inserts to `rejected`."""
         if not self._found and "stale" not in map(attrgetter("status"), results):
@@ -66,7 +78,7 @@ class TakenKeys:
         if link.exists or version != link.version:
             self._found[key] = link.version, work.clock.time()
             return None
-        if not self._has_read_rows(found_at):
+        if not self._has_read_rows(found_at) or self._merges_rows(work):
             return None
         if link.is_returning:
             observation.take_removal(link, link.version)  # otherwise a gap could make the row pass for the hub's own

@@ -244,6 +244,9 @@ class TwoWay:
         is_guarded = route.exact and (not self._flow.is_keyless or guards_creations(work.state, route.reading.flow))
         for write in writes:
             write.only_new, write.is_new, write.wants_event = is_guarded, True, wants_events
+        if self.taken_keys is not None and self.taken_keys.any:
+            for write in writes:
+                write.only_new &= not self.taken_keys.may_overwrite(work, write.key)
 
     def _consider(
         self, plan: Plan, record: Record, seen: Merged, link: Link, levels: Levels, force: bool, earlier: Plan | None
