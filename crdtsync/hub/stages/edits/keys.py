@@ -312,7 +312,18 @@ class KeyReader:
         if is_behind or arrival.origin.is_compared or not layout.postpones_renames:
             return is_behind
         is_live = work.record(self._entity, record_key).merged.exists or is_parking_key(record_key)
-        return is_listed(work, self._entity, record_key) or (is_live and is_listed(work, self._entity, key))
+        is_blocked = is_live and is_listed(work, self._entity, key) and not self._may_be_delivered(work, arrival, *keys)
+        return is_blocked or is_listed(work, self._entity, record_key)
+
+    def _may_be_delivered(self, work: Work, arrival: Arrival, record_key: str, key: str) -> bool:
+        """Return whether the hub may have delivered a change of key before a restore or a takeover.
+
+        Another system then has a row under the new key and none under the old, and would get the row a second time.
+        """
+        old, new = work.records(self._entity, [record_key, key])
+        others = (prefix for prefix in work.entity(self._entity).layout.links if prefix != self._route.link_prefix)
+        has_moved = any(work.link(new, prefix).exists and not work.link(old, prefix).may_exist for prefix in others)
+        return has_moved and arrival.origin.follows_failure
 
     def _needs_request(self, work: Work, arrival: Arrival, record_key: str, key: str) -> bool:
         """Return whether the application's change of key is one that this node has to ask the office for."""
