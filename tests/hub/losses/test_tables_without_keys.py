@@ -4,6 +4,7 @@ import pytest
 
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.verify import verify
+from crdtsync.hub.recovery import held_spans
 from crdtsync.hub.safety.verification.verifier import Verifier
 from tests.hub.helpers import until
 from tests.hub.servers import mysql
@@ -46,6 +47,7 @@ def test_a_row_that_is_edited_after_a_cascade_is_not_doubled(cascade, databases,
     with pytest.MonkeyPatch.context() as patch:
         if cascade == "unverified":  # as if the hub were killed a moment after the delivery
             patch.setattr(Verifier, "_verify_next", verify_nothing)
+            patch.setattr(held_spans, "IDLE_SECONDS", 1.0)  # for which the delivery waits for that comparison
         with hub(text) as running:
             source.run("UPDATE shelf SET id = 2")
             until(lambda: notes_of(target) == [(2, "old")], 60)
