@@ -4,8 +4,10 @@ import gzip
 
 import pytest
 
-from tests.hub.plan.planning import counted, kinds
+from crdtsync.hub.store.first_copies import BEGUN, COPIED
+from tests.hub.plan.planning import PATIENCE, counted, kinds
 from tests.hub.servers import sample
+from tests.system.integration.waiting import until
 
 ID = {"sqlite": "INTEGER PRIMARY KEY", "postgres": "serial PRIMARY KEY", "mariadb": "int AUTO_INCREMENT PRIMARY KEY"}
 PAIRS = [
@@ -36,7 +38,9 @@ def copied(site, database):
     """A stopped hub that has copied 30 customers from a to b.  The sales of b are its own."""
     source, target = shop(database, "sqlite", "a", range(30)), shop(database, "sqlite", "b", range(30))
     site.init(source, target, options=("--tables", "customer"))
-    assert not site.start()["effects"]
+    with site.started(found := site.plan()) as running:  # no row changes, so only the hub can say when it is done
+        until(lambda: [mark != BEGUN for _, mark in running.pipeline.state.rows.items(COPIED)] == [True], PATIENCE)
+    assert not found["effects"]
     return source, target
 
 
