@@ -10,8 +10,7 @@ from typing import Any
 
 from crdtsync.hub.store import state
 
-# Earlier releases have kept the digests of deleted records here.  Those have a time too, and are pruned by it.
-FORMER_KEYS = state.ROOT + "saga-deletions/"  # + entity/digest of the present key: [keys, time]
+FORMER_KEYS = state.ROOT + "former-keys/"  # + entity/digest of the present key: [keys, time]
 KEYS_MAX = 100  # of one record
 
 Get = Callable[[str], Any]
