@@ -14,7 +14,7 @@ FRESH_SECONDS = 60  # after a longer wait, the logs have to be read up to the pr
 
 
 class EnteredLevels:
-    """For one shop's flow of levels."""
+    """Tells one shop's flow of levels whether the hub has read the databases in which staff count stock."""
 
     def __init__(self, pipeline: Pipeline, route: Route, has_read_until: Callable[[str, float], bool]) -> None:
         flows = [each for each in pipeline.config.flows_about(route.flow.entity) if each.inbound and not each.dry_run]
