@@ -6,7 +6,6 @@ from typing import Protocol
 
 from crdtsync.errors import WaitTimeout
 
-CALL = "~confirm"  # as in hub/store/logs/standbys.py
 TOKEN_SECONDS = 0.02
 
 

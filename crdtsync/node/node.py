@@ -49,6 +49,7 @@ from crdtsync.query.request import Parameters, Request
 from crdtsync.query.results import Rows
 from crdtsync.rows import keys
 from crdtsync.settings.keywords import OpenSettings
+from crdtsync.support import member_calls
 from crdtsync.support.portable.processes import after_fork_in_child, notice_fork
 
 if TYPE_CHECKING:
@@ -149,8 +150,8 @@ class Node(TypedAccessors, BulkCalls):
         from crdtsync.node.network import Network
 
         self._network = Network(self.local, self.sessions, transport, self.tls, self._machine)
-        self._network.calls.answer(purging.CALL, partial(purging.purge, self, self._resources.path))
-        self._network.calls.answer(confirming.CALL, partial(confirming.confirm, self))
+        self._network.calls.answer(member_calls.PURGE, partial(purging.purge, self, self._resources.path))
+        self._network.calls.answer(member_calls.CONFIRM, partial(confirming.confirm, self))
         self._network.start(while_waiting, progress)
 
     def _query_source(self) -> QuerySource:

@@ -8,7 +8,6 @@ from typing import Any, Protocol
 
 from crdtsync.errors import TableFailed
 
-CALL = "~purge"  # as in hub/runtime/upkeep/purging.py
 TOKEN_SECONDS = 60.0
 
 

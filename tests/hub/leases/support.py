@@ -12,9 +12,9 @@ def in_etcd(url, extra=""):
     return f'coordination = "etcd"\n[hub.leases]\nurl = {url!r}\n{extra}'
 
 
-def hub_file(coordination, nodes=(), seconds=2):
+def hub_file(coordination, nodes=(), seconds=2, *, quorum=True):
     """Two systems in memory that are kept in step."""
-    listed = f"nodes = {[node.name for node in nodes]}"
+    listed = f"nodes = {[node.name for node in nodes]}\nquorum = {str(quorum).lower()}"
     settings = f"[hub]\nfailover_after = {seconds}\n{coordination}\n[entities.item]"
     systems = system("erp", "Log", listed) + system("shop", "Log", listed)
     return settings + systems + flow("erp", "both") + flow("shop", "both")

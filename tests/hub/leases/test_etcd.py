@@ -32,7 +32,7 @@ def relay(etcd):
 def test_two_nodes_fail_over_without_a_witness(etcd, crdtsync_cluster, hub, systems):
     cluster = crdtsync_cluster(2)
     nodes = list(cluster)
-    first, second = hubs = [hub(hub_file(in_etcd(etcd.url), nodes), node=node) for node in nodes]
+    first, second = hubs = [hub(hub_file(in_etcd(etcd.url), nodes, quorum=False), node=node) for node in nodes]
     await_roles(hubs, BOTH, NONE)
     flows(systems, 1)
     before = token(first)
@@ -83,7 +83,7 @@ class StoppedWallClock:
 def test_between_equal_sides_the_roles_stay(etcd, crdtsync_cluster, hub, systems):
     cluster = crdtsync_cluster(2)
     nodes = list(cluster)
-    hubs = [hub(hub_file(in_etcd(etcd.url), nodes), node=node) for node in nodes]
+    hubs = [hub(hub_file(in_etcd(etcd.url), nodes, quorum=False), node=node) for node in nodes]
     await_roles(hubs, BOTH, NONE)
     cluster.partition(nodes[:1], nodes[1:])
     until(lambda: all("does not hear the hubs on" in reported(running, "warnings") for running in hubs), 90)

@@ -156,6 +156,20 @@ def test_a_failed_node_that_returns_without_its_hub_is_a_witness(site):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("direction", ["out", "both"])
+def test_a_node_that_reaches_no_other_sends_no_update_until_the_other_is_back(site, direction):
+    erp, copy = site.database("erp"), site.database("copy")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.start(flow("erp", "in") + flow("copy", direction), systems="quorum = true", nodes="ab")
+    site.cluster.partition("b")
+    execute(erp, "UPDATE items SET price = 11")
+    site.wait(60)
+    assert rows(copy) == [("1", "Lamp", 10)] and "crdtsync evict" in str(site.status())
+    site.cluster.heal()
+    site.until(lambda: rows(copy) == [("1", "Lamp", 11)])
+
+
+@pytest.mark.long
 def test_a_witness_stands_in_for_the_failed_node(site):
     broker, erp = site.broker("queue"), site.database("erp")
     flows = flow("queue", "in") + flow("erp")

@@ -9,8 +9,8 @@ from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store.logs import purges
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps
+from crdtsync.support.member_calls import PURGE
 
-CALL = "~purge"  # every node answers it; see node/purging.py
 CALL_SECONDS = 3600.0
 
 
@@ -29,5 +29,5 @@ def purge(store: State, worker: Worker) -> Steps[None]:
 
 
 def _purge(store: State, id: str, node: str, token: str) -> None:
-    left = store.node.call(node, CALL, token.encode(), timeout=CALL_SECONDS)
+    left = store.node.call(node, PURGE, token.encode(), timeout=CALL_SECONDS)
     purges.answer(store, node, id, left.decode().splitlines())

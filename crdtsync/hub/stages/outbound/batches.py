@@ -119,7 +119,9 @@ class Part:
                 item.write.is_new = not item.write.deleted
         self.keys.update(keys)
         self.items += items
-        self.awaits_standby |= self.delivery.replication.holds_any(items)
+        if items and (replication := self.delivery.replication).holds_creations:
+            creations = (item.intent is not None and item.intent.creates for item in items)
+            self.awaits_standby |= replication.holds_all or any(creations)
         return items
 
 

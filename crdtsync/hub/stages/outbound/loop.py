@@ -252,7 +252,7 @@ class DeliveryLoop:
     def _deliver_pages(self, delivery: Delivery, due: Due, pages: WholePages) -> Steps[None]:
         yield 0
         if delivery.replication.holds_all:
-            yield from self._wait_for_replication({delivery: due}, delivery, is_firm=False)
+            yield from self._wait_for_replication({delivery: due}, delivery)
         self._go_on([delivery])
         self._prepare_write([delivery.flow.resource])
         if delivered := pages.write(self._worker.connector, due):
@@ -340,13 +340,12 @@ class DeliveryLoop:
         """The parts have one system, so one confirmation serves them all."""
         if not (parts := [part for part in batch.parts.values() if part.awaits_standby]):
             return
-        is_firm = any(part.moving or part.delivery.replication.holds_firmly(part.items) for part in parts)
-        yield from self._wait_for_replication(dues, parts[0].delivery, is_firm=is_firm)
+        yield from self._wait_for_replication(dues, parts[0].delivery)
         for part in parts:
             part.awaits_standby = False
 
-    def _wait_for_replication(self, dues: Dues, delivery: Delivery, *, is_firm: bool) -> Steps[None]:
-        with closing(delivery.replication.wait(is_firm=is_firm)) as rests:
+    def _wait_for_replication(self, dues: Dues, delivery: Delivery) -> Steps[None]:
+        with closing(delivery.replication.wait()) as rests:
             for rest in rests:
                 self._stand_by(dues)
                 yield rest

@@ -15,22 +15,20 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.spec import System
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.state import State
+from crdtsync.support.member_calls import CONFIRM
 
-CALL = "~confirm"  # every node answers it; see node/confirming.py
 CALL_SECONDS = 1.0
 LOOK_SECONDS = 0.02
 
 
-def await_standby(
-    store: State, system: System, token: str, gives_up: Callable[[], bool], *, may_go_alone: bool = False
-) -> Iterator[float]:
+def await_standby(store: State, system: System, token: str, gives_up: Callable[[], bool]) -> Iterator[float]:
     """Yields rests until another node has a token's writes on disk, or no other hub could take the system over.
 
-    A silent hub counts until it is evicted.  With `may_go_alone` or without a quorum, it counts only for as long as it
-    may be taking over.  Raises Unavailable if it gives up.
+    A silent hub counts until it is evicted.  Without a quorum, it counts only for as long as it may be taking over.
+    Raises Unavailable if it gives up.
     """
     since = store.clock.time()
-    while not _is_replicated(store, system, token, since, awaits_silent=system.quorum and not may_go_alone):
+    while not _is_replicated(store, system, token, since):
         if gives_up():
             raise Unavailable(
                 "No other node has confirmed that it has the hub's last changes. Start the node that `crdtsync hub "
@@ -39,7 +37,7 @@ def await_standby(
         yield min(max((store.clock.time() - since) / 20, LOOK_SECONDS), CALL_SECONDS)  # each failed call is logged
 
 
-def _is_replicated(store: State, system: System, token: str, since: float, *, awaits_silent: bool) -> bool:
+def _is_replicated(store: State, system: System, token: str, since: float) -> bool:
     seen = heartbeats.seen_by_standbys(store, system)
     for node in sorted(seen, key=seen.__getitem__, reverse=True):
         answer = _confirmation(store, node, token)
@@ -48,14 +46,14 @@ def _is_replicated(store: State, system: System, token: str, since: float, *, aw
             return True
     running = {node: beat for node, beat in heartbeats.standbys(store, system).items() if not beat["stopped"]}
     members = store.node.members() if running else {}
+    holders = set(store.node.holders(store.name)).intersection(system.nodes or members) if running else set()
     awaited = (
-        node in seen or (awaits_silent and system.name in beat["systems"] and not beat.get("rests"))
+        node in seen or (system.quorum and node in holders and system.name in beat["systems"] and not beat.get("rests"))
         for node, beat in running.items()
         if members.get(node, {}).get("state") == "member"
     )
     if not any(awaited):
         return True
-    holders = set(store.node.holders(store.name)).intersection(system.nodes or members)
     # The node of a silent hub may be back as a witness.  It is asked last, since it is more likely to be down.
     others = sorted(holders - {store.node.name, *seen}, key=lambda node: (node in running, node))
     return any(_confirmation(store, node, token) for node in others)
@@ -64,6 +62,6 @@ def _is_replicated(store: State, system: System, token: str, since: float, *, aw
 def _confirmation(store: State, node: str, token: str) -> bool | None:
     """Return None if the node cannot be called."""
     try:
-        return bool(store.node.call(node, CALL, token.encode(), timeout=CALL_SECONDS))
+        return bool(store.node.call(node, CONFIRM, token.encode(), timeout=CALL_SECONDS))
     except errors.CrdtsyncError:
         return None

@@ -199,7 +199,7 @@ PAUSED = _warning(
 SILENT_NODE = _warning(
     "silent_node", MINUTE, "a node is silent",
     meaning="The hub on one of the nodes has stopped sending heartbeats.",
-    effect="That node cannot take over. Without a third node, webhooks, messages, new rows and keys wait for it.",
+    effect="That node cannot take over. Without a third node, webhooks, messages and all writes wait for it.",
     remedy="Start the node, or repair its link to the others. To go on without it, see: crdtsync evict --help",
     group="nodes",
 )  # fmt: skip

@@ -156,6 +156,7 @@ class JointWriter:
     ) -> bool:
         """Carry out requests until every partition has asked to commit, or has left."""
         pending, has_begun = {ask(seat, None): seat for seat in seats}, False
+        wait(pending)  # a partition may be awaiting its standby, and no transaction must be open for that long
         with ExitStack() as transaction:
             while pending:
                 future = wait(pending, return_when=FIRST_COMPLETED).done.pop()
