@@ -1,5 +1,6 @@
 """The application keeps a row locked.  The hub names it, holds no other, and delivers what does not depend on it."""
 
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -8,6 +9,7 @@ from crdtsync.hub.operations import actions
 from crdtsync.hub.stages.core.unread_moves import UNREAD_MOVES
 from crdtsync.hub.stages.core.worker import has_record
 from crdtsync.hub.stages.outbound import giving_way, held_rows
+from crdtsync.hub.stages.outbound.checked import grouping as checked_grouping
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.giving_way import GivingWay
 from crdtsync.hub.stages.outbound.ordered import overtaking, transaction
@@ -170,6 +172,7 @@ def test_the_other_logs_are_read_again_once_a_shift_of_keys_has_stopped_waiting(
 @pytest.mark.parametrize("kind", ["postgres", "mariadb"])
 def test_a_waiting_transaction_is_overtaken_once_its_rows_have_their_new_keys(shops, monkeypatch, kind):
     sites, undelivered, end_turn = shops(kind), {}, Delivery.end_turn
+    monkeypatch.setattr(checked_grouping, "ORDERED_SECONDS", 1.0)
 
     def noting_moved_keys(delivery, *args):
         end_turn(delivery, *args)
@@ -183,6 +186,7 @@ def test_a_waiting_transaction_is_overtaken_once_its_rows_have_their_new_keys(sh
         sell(sites, "follows", "b2")
         sell(sites, "free", "c")
         has(sites.far, SALES, [("free",)])
+        time.sleep(2 * checked_grouping.ORDERED_SECONDS)  # so that the next move joins the transaction that waits
         sites.near.run(rename("d"))
         has(sites.far, stock, [("a", 100), ("b2", 100), ("c", 99), ("d2", 50)])
         monkeypatch.setattr(Delivery, "end_turn", noting_moved_keys)

@@ -143,7 +143,9 @@ class CheckedGrouping(Grouping):
         assert isinstance(batch, CheckedTransaction)
         if not batch.moves:
             return super().sets_aside(batch)
-        if not batch.has_failed and (batch.awaits_moving_row or not super().sets_aside(batch)):
+        # The moves themselves have then ended the overtaking, which can go on once they are made.
+        is_in_way = self._overtaking and batch.giving_way and self._overtaking.has_waited_again(batch.giving_way)
+        if not batch.has_failed and (batch.awaits_moving_row or not (is_in_way or super().sets_aside(batch))):
             return False
         for moves in batch.moves.values():
             moves.abandon()

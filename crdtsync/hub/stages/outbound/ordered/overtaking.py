@@ -64,6 +64,10 @@ class Overtaking:
         self._waiting.add_row(row, ties_of_lock(self._tables(), row.lock))
         return True
 
+    def has_waited_again(self, attempts: GivingWay) -> bool:
+        """Return whether a batch keeps waiting for a row in a turn that has ended the overtaking."""
+        return bool(self._released) and not self._may_overtake and attempts.is_lasting
+
     def probe(self) -> None:
         """Forget the rows that are free again, up to the first that is not.  Raises Unavailable."""
         while self._held and self._clock.monotonic() >= self._probe_at:
