@@ -52,6 +52,7 @@ ROW, COPIES = (
     "crdtsync_row",
     "crdtsync_copies",
 )  # the columns that its events get: the row's name, and how many are equal
+SUCCESSOR = "crdtsync_successor"  # in the deletion that an update of such a row causes: the key columns of the new row
 
 
 class Table(Struct, forbid_unknown_fields=True):

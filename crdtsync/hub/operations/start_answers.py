@@ -7,7 +7,7 @@ from typing import NamedTuple
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.reading import backlog, chunks, wait_until
-from crdtsync.hub.stages.merge import level_conflicts, repeats, starts
+from crdtsync.hub.stages.merge import equal_rows, level_conflicts, repeats, starts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import State
@@ -31,8 +31,8 @@ def resolve_all(store: State, id: str, *, side: str, by: str, reason: str, wait:
         raise Rejected(f"Conflict {id} is in a partition.", hint=f"Pass --partition {number}, and then each other one.")
     example = views.stored_conflict(store, id)
     is_level = level_conflicts.FIRST in example
-    if not is_level and example["kind"] not in ("manual", starts.KIND, repeats.KIND):
-        about = "first stock levels, a field that is merged by hand, the start of a counter, or a repeat"
+    if not is_level and example["kind"] not in ("manual", starts.KIND, repeats.KIND, equal_rows.KIND):
+        about = "first stock levels, a field that is merged by hand, the start of a counter, a repeat, or copies"
         raise Rejected(f"Conflict {id} is not about {about}.", hint="Leave out --all.")
     if side not in (sides := [each["system"] for each in example["sides"]]):
         raise Rejected(f"Conflict {id} has no side {side!r}.", hint=f"Its sides: {', '.join(sides)}.")

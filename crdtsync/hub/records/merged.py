@@ -13,11 +13,12 @@ from msgspec import Struct
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.trace_context import TraceMark
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import NEVER, Edit, Time
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Time
 
 VERSION_STEP = 1000  # the numbers in between are for deliveries that an operator asks for
 HOLDING = ("manual", "review", "error", "creation")  # kinds of open conflict that freeze a field
 HELD: Final = "held"  # the kind that freezes a whole record after a gap; see `recovery/held_rows.py`
+NUMBER_OF_COPIES: Final = "copies"  # the kind that freezes a row without a key; see `stages/merge/equal_rows.py`
 WHOLE_RECORD = "*"  # in place of a field, for a conflict about all of them
 PARKING = "~moving-"  # starts the key of a parked record; see `stages/merge/renaming.py`
 FORMER_MARK = b"~former"  # shows without decoding that a row may have a `Former`
@@ -184,6 +185,8 @@ class Merged(Published):
         """The id of the conflict that a field waits for, or ""."""
         if self.is_held:
             return self.conflicts[WHOLE_RECORD].id
+        if self.open_conflict(EXISTS) == NUMBER_OF_COPIES:
+            return self.conflicts[EXISTS].id
         return next(
             (self.conflicts[each].id for each in (WHOLE_RECORD, name) if self.open_conflict(each) in HOLDING), ""
         )

@@ -42,6 +42,15 @@ class Step(Struct, gc=False):
     is_certain: bool  # the application has made it.  Otherwise a scan has found it, or the hub may have caused it
 
 
+class RivalUpdate(Struct, gc=False):
+    """One database has updated a row without a key, while another has deleted it or updated it differently."""
+
+    link: str  # its name
+    time: float
+    rival: str  # the name of the other's link
+    has_rival_deleted: bool
+
+
 class PostedMovement(Struct, gc=False):
     """A movement that this unit of work posts to one of the record's ledgers."""
 
@@ -78,6 +87,9 @@ class Cause(Struct):
     forked: list[str] = []  # fields that the office and a branch have changed while both were merging
     totals: dict[str, Any] = {}  # what those of them that are numbers would be as counters, if that is known
     steps: dict[str, list[Step]] = {}  # by field, in order
+    # Of a row without a key that an update has led to; see `merge/equal_rows.py`.
+    is_repeated_update: bool = False  # two databases have made that update
+    rival_update: RivalUpdate | None = None
 
     @property
     def source(self) -> Source:

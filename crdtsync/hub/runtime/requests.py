@@ -22,7 +22,7 @@ from crdtsync.hub.runtime.upkeep import pieces
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import overlaps
 from crdtsync.hub.stages.kept import erasure
-from crdtsync.hub.stages.merge import level_conflicts, oversold, repeats, starts
+from crdtsync.hub.stages.merge import equal_rows, level_conflicts, oversold, repeats, starts
 from crdtsync.hub.stages.merge.conflicts import digest_of_sides, note_unapplied
 from crdtsync.hub.stages.merge.lost_updates import set_lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
@@ -102,6 +102,8 @@ def resolve(
             value = merger.fields.stored_form(record.key, name, value)
             if value is None and name in merger.fields.ledgers:
                 raise Invalid("A count needs a whole number.")
+            if row["kind"] == equal_rows.KIND and (type(value) is not int or value < 0):
+                raise Invalid("Give the number of equal rows, or 0 to delete them.")
         except (Invalid, ValueError) as error:
             work.late[state.OPEN_CONFLICTS + id] = row | {"reason": f"The resolution by {by} was refused: {error}"}
         else:
@@ -136,7 +138,7 @@ def resolve_starts(pipeline: Pipeline, ids: list[str], side: str, by: str, reaso
                 continue
             if row["kind"] == repeats.KIND:
                 choose_side(pipeline, work, row, side, by, reason)
-            elif row["kind"] == "manual":
+            elif row["kind"] in ("manual", equal_rows.KIND):
                 manual[row["id"]] = values[side]
             elif row["kind"] == level_conflicts.KIND:
                 _resolve_level(pipeline, work, row | {"value": values[side], "by": by, "reason": reason}, 0)

@@ -38,14 +38,14 @@ class Chain:
         self.is_watched = stock == COUNTER
 
     def file(self):
-        text = (
-            f'[hub]\nfailover_after = "1.5s"\n[entities.products]\n{self.stock}\n[entities.orders]\n[entities.lines]\n'
-        )
+        text = f'[hub]\nfailover_after = "1.5s"\n[entities.products]\n{self.stock}\n'
+        text += "".join(f"[entities.{table}]\n" for table in TABLES if table != "products")
         for site in self.sites:
             text += f'[systems.{site}]\ntype = "sqlite"\npath = "{site}.db"\nnodes = ["{site}"]\n'
             text += "guard_triggers = true\n"
             for table in TABLES:
                 text += f'[[flows]]\nsystem = "{site}"\nentity = "{table}"\nresource = "{table}"\nall_columns = true\n'
+                text += "" if "primary key" in TABLES[table] else 'key = "*"\n'
                 text += f'direction = "{self._directions.get(site, "both")}"\n'
         return crdtsync.hub.parse(text, self._folder / "hub.toml")
 

@@ -97,7 +97,7 @@ def unlogged_edits(run, rows, conflicts):
             logged[run.operator.pair_about(conflict)] += values
     for number, edits in run.expectations.edits().items():
         for column, value in sorted(edits - texts_of(office.get(number, [])), key=str):
-            if str(value) not in str(logged[number]) and number not in run.operator.asked:
+            if str(value) not in str(logged[number]) and number not in run.operator.asked | run.operator.discarded:
                 yield number, 3, f"the {column} {value!r} {UNLOGGED}"
 
 

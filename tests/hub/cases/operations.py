@@ -171,6 +171,11 @@ def is_repeat(setting, pair):
     )
 
 
+def takes_row_twice(setting, pair):
+    """Return whether both sites update or delete a row without a key, so that the hub asks about its new versions."""
+    return setting.key == "keyless" and setting.overlaps and not {"nothing", "insert"} & {*pair[1:]}
+
+
 def may_clash(setting, pair):
     """Return whether the hub may find two new rows under the pair's key, and ask which one stays.
 

@@ -11,6 +11,7 @@ from tests.hub.cases import operations, proofs, tables
 from tests.hub.cases.dimensions import RECOVERIES
 from tests.hub.cases.held import HeldRows
 from tests.hub.cases.limits import has_one_unique_value_twice
+from tests.hub.cases.sites import RENAMED_COLUMN
 from tests.hub.cases.symptoms import FIRST_NAMES
 
 ROW_RESULTS = {"missing": ("deleted", "kept"), "extra": ("kept", "deleted")}  # with the system's side, and the hub's
@@ -31,6 +32,7 @@ class Operator:
         self.promises = []
         self.asked = set()  # the pairs that an incident's question was about
         self.misled = set()  # of those, the pairs for which no answer promised the right rows
+        self.discarded = set()  # the pairs of whose row without a key the operator has deleted a version
         self.clashes = []  # the pairs that had two new rows under one key
         self.other_questions = []
         self.needless = set()  # the pairs that the hub has asked about although it had proof
@@ -115,7 +117,15 @@ class Operator:
         pair = next((each for each in self._run.pairs if each.number == self.pair_about(question)), None)
         if question["kind"] == "repeat" and pair and operations.is_repeat(self._run.setting, pair):
             return self._about_repeat(question, truth)
+        if question["kind"] == "copies" and pair and operations.takes_row_twice(self._run.setting, pair):
+            return self._about_version(question, pair, truth)
         return self._ordinary(question)
+
+    def _about_version(self, question, pair, truth):
+        copies = int(self._true_row(f"{question['entity']}:{question['key']}", truth) is not None)
+        if not copies:
+            self.discarded.add(pair.number)
+        return {"side": next(each["system"] for each in question["sides"] if each["value"] == copies)}
 
     def note_incident(self, question, records):
         run = self._run
@@ -187,12 +197,13 @@ class Operator:
     def _true_row(self, record, truth, new_key=""):
         """Return the right row for a record, or None if it should have none under its key, or under the `new_key`."""
         (entity, _, key), values = record.partition(":"), self._rows.get(record, {})
-        key = new_key or key
+        key, entity = new_key or key, entity.removesuffix("_2")  # a new copy of a table has a new entity
         is_keyless = entity == "items" and self._run.setting.key == "keyless"
         names = ("label", "name", "note", "region") if is_keyless else ("label",)
         for row in truth.get(values.get("pair"), [[]])[0]:
             is_there = FIRST_NAMES.get(row["table"], row["table"]) == entity and str(row.get("id", key)) == key
-            if is_there and all(row[name] == values.get(name) for name in names):
+            renamed = {"name": row.get(RENAMED_COLUMN)} | row
+            if is_there and all(renamed[name] == values.get(name) for name in names):
                 return row
         return None
 

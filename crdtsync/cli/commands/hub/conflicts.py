@@ -181,8 +181,8 @@ def _flow_conflict_lines(row: Row) -> Iterator[str]:
     "--all",
     "for_all",
     is_flag=True,
-    help="For a conflict of the kind `manual`, or one about a counter column or first stock levels: choose the same "
-    "side in all conflicts of this kind about that column.",
+    help="For a conflict of the kind `manual` or `copies`, or one about a counter column or first stock levels: "
+    "choose the same side in all conflicts of this kind about that column.",
 )
 @click.option(
     "--reason",

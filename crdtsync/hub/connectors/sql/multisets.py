@@ -10,6 +10,8 @@ The hub's own change is not counted, since a later edit would pass for a part of
 written, which the writer notes unless it is the obvious one.  A restored hub has the notes of earlier writes, so it
 counts its echoes too, and takes each later edit again; see `Reinsertions.was_counted_early`.
 
+A two-way write leaves a row alone whose number the application has changed, since a count would then hide that change.
+
 Only an update that keeps the row's name is written as an update; see `row_forms`.
 """
 
@@ -20,7 +22,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import closing
 from dataclasses import replace
 from datetime import datetime, timedelta
-from itertools import chain, groupby
+from itertools import chain, groupby, pairwise
 from typing import Any
 from uuid import UUID
 
@@ -36,7 +38,7 @@ from crdtsync.hub.connectors.sql.tables import Table
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import binary_key
-from crdtsync.hub.spec import COPIES, ROW, Flow
+from crdtsync.hub.spec import COPIES, ROW, SUCCESSOR, Flow
 from crdtsync.hub.store.state import SHORT_KEY_BYTES
 
 PAGE_ROWS = 1000
@@ -57,6 +59,17 @@ def row_name(values: Mapping[str, Any], references: int, personal: Collection[st
 def naming_note(flow: Flow) -> str:
     """Return the note that lists the columns which name a copy's rows, by their first names.  Without it, all do."""
     return f"naming-columns/{flow.name}/{flow.first_resource}"
+
+
+def _updates_in(changes: Sequence[Event], events: Sequence[list[Event]]) -> Iterator[list[Event]]:
+    """Yield the events of the old and the new row of each update, given those of each change.
+
+    SQLite, which names no transactions, logs an update as a deletion and an insert with the same time.
+    """
+    yield from (each for each in events if len(each) == 2)
+    for place, (one, other) in enumerate(pairwise(changes)):
+        if one.deleted and other.type == "insert" and not one.transaction and one.time == other.time:
+            yield events[place] + events[place + 1]
 
 
 class Multiset:
@@ -183,7 +196,11 @@ class Multiset:
             found.type = "delete" if not copies else "insert" if copies == 1 and not is_gone else "update"
             return found
 
-        return [[event(change, key, *side, logged) for key, side in rows.items()] for change, rows, logged in steps]
+        found = [[event(change, key, *side, logged) for key, side in rows.items()] for change, rows, logged in steps]
+        for old, new in _updates_in(changes, found):
+            if old.deleted and not old.own:
+                old.data[SUCCESSOR] = {name: new.data.get(name) for name in (*self._references, ROW)}
+        return found
 
     def _as_remaining(self, key: Key, gone: Data, *, is_echo: bool) -> Data:
         """Return a deleted row's data in the form of a copy that is left, which would otherwise get the deleted form.
@@ -240,8 +257,11 @@ class Multiset:
         updates: dict[int, list[str]] = {}
         for index, write in writes.items():
             had, wanted = len(present[keys[index]]), 0 if write.deleted else write.data.get(COPIES, 1)
-            if write.only_new and had:
+            if had and (write.only_new or (write.is_new and self._flow.inbound and had != wanted)):
                 results[index] = Result("stale", ROW_EXISTS)
+            elif had not in (wanted, (write.expected or {}).get(COPIES, had)):
+                found = Event(self._flow.resource, write.data | write.key_data | {COPIES: had}, current=True)
+                results[index] = Result("stale", event=found, left_alone=list(write.changed))
             elif type(wanted) is not int or wanted < 0:
                 results[index] = Result("rejected", f"`{COPIES}` must be the number of equal rows. Correct the record.")
             elif had or self._flow.creates:

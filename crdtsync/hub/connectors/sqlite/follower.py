@@ -148,6 +148,8 @@ class Follower:
             rows, self._is_behind = changes.page_after(start.seq)
             if not rows:
                 return Page() if changes.latest() == start.seq else None
+            if self._is_behind and len(rows) > 1 and rows[-1][1] == "delete":
+                del rows[-1]  # it may be the first half of an update; see `triggers.py`
             if self._boundary <= start.seq:
                 self._boundary = changes.latest()
             if whole := [row for row in rows if row[0] <= self._boundary]:

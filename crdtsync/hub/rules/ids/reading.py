@@ -16,6 +16,7 @@ from crdtsync.hub.rules.ids import columns
 from crdtsync.hub.rules.ids.keys import as_id, as_value
 from crdtsync.hub.rules.ids.pairs import Keys, Pairs, PairTable
 from crdtsync.hub.rules.ids.types import Types
+from crdtsync.hub.spec import SUCCESSOR
 
 WHOLE_NUMBERS = {int, type(None)}
 
@@ -80,11 +81,9 @@ class Reader:
         return Logged(_translated(events, groups, keys, is_log=True), highest_ids)
 
     def _groups(self, events: Sequence[Event]) -> list[Group]:
-        """The `previous` rows follow the events, as events of their own."""
-        rows = [
-            *events,
-            *[Event(each.resource, each.previous, version=each.version) for each in events if each.previous],
-        ]
+        """The other keys of the events' rows follow the events, as events of their own."""
+        others = [Event(each.resource, key, version=each.version) for each in events if (key := _other_key(each))]
+        rows = [*events, *others]
         places = defaultdict(list)
         for place, row in enumerate(rows):
             places[row.resource].append(place)
@@ -155,11 +154,18 @@ def _translated(events: Sequence[Event], groups: list[Group], keys: dict[str, Ke
                 translated[place] = row
             else:
                 olds[place] = row.data
-    renamed = [place for place, event in enumerate(events) if event.previous] if olds else []
+    renamed = [place for place, event in enumerate(events) if _other_key(event)] if olds else []
     for old_place, place in enumerate(renamed, len(events)):
-        if old_place in olds:
-            translated[place] = dataclasses.replace(translated[place], previous=olds[old_place])
+        if old_place in olds and (event := translated[place]).previous:
+            translated[place] = dataclasses.replace(event, previous=olds[old_place])
+        elif old_place in olds:
+            translated[place] = dataclasses.replace(event, data=event.data | {SUCCESSOR: olds[old_place]})
     return translated
+
+
+def _other_key(event: Event) -> dict[str, Any] | None:
+    """Return the key columns that an updated row had before, or else has afterwards."""
+    return event.previous or (event.data.get(SUCCESSOR) if event.deleted else None)
 
 
 def _new_values(rows: list[Event], column: Column, keys: Keys, is_log: bool) -> list[Any]:

@@ -170,6 +170,8 @@ class Pipeline:
             for records in work.entities.values():
                 if records.moved:
                     self._merge_moved(work, records)
+                if self.merging and (merger := self.mergers.get(records.entity)) and merger.equal_rows.are_shared:
+                    merger.equal_rows.find_rival_updates(work, records)
                 for record in list(records.expanded.values()):
                     if record.to_merge:
                         self._merge(work, record)

@@ -13,17 +13,19 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.mapping.pages import Arrival, Invalid
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.merged import WHOLE_RECORD
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen
 from crdtsync.hub.rules.storage_classes import has_other_class
+from crdtsync.hub.spec import SUCCESSOR
 from crdtsync.hub.stages.edits import cascades, deletions, echoes, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
@@ -48,7 +50,7 @@ from crdtsync.hub.store.links.edit import (
 )
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
-from crdtsync.hub.store.links.observation import note_event, observe
+from crdtsync.hub.store.links.observation import note_event, note_successor, observe
 from crdtsync.hub.store.logs.verifications import CORRELATION
 from crdtsync.hub.store.pii import masked
 
@@ -334,6 +336,8 @@ class EditFinder:
         record, link, arrival, edited = sighting.record, sighting.link, sighting.arrival, sighting.edited or []
         record.dirty[self._route.link_prefix] = self._route.rules
         note_event(link, arrival.origin.received, arrival.version, arrival.event.ref)
+        if self._flow.is_keyless and self._route.two_way and EXISTS in edited:
+            note_successor(link, self._successor(arrival))
         if sighting.is_missed:
             self._mark_missed(link, edited)
         if arrival.changed_keys:
@@ -342,6 +346,13 @@ class EditFinder:
         record.note_steps(self._flow.link, link.edits, edited, is_certain=is_certain)
         self._hand_to_merge(record, sighting.snapshot, arrival, edited)
         return bool(edited)
+
+    def _successor(self, arrival: Arrival) -> str | None:
+        """Return the key of the record that an update has turned a row without a key into."""
+        with suppress(Invalid):
+            if arrival.event.deleted and (columns := arrival.event.data.get(SUCCESSOR)):
+                return self._route.mapper.key(columns)
+        return None
 
     def _mark_missed(self, link: Link, edited: list[str]) -> None:
         """An edit that only verification has found can be older than its rivals."""

@@ -12,6 +12,7 @@ One node at a time merges, so nodes never fight over a field.
 | `voided_edits`        | logs the edits that have lost to a deletion                         |
 | `contested_deletions` | asks whether such a record stays, if a shop is involved             |
 | `creations`           | conflicts about a key that two databases have both generated        |
+| `equal_rows`          | conflicts about concurrent changes of a row without a key           |
 | `time_stamps`         | the fields in which two new rows may differ and still be one        |
 | `starts`              | conflicts about a counter that had different values at the start    |
 | `lost_updates`        | counts concurrent edits, and keeps the amounts that a number lost   |

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from crdtsync.hub.records.merged import HELD, ConflictMark
+from crdtsync.hub.records.merged import HELD, NUMBER_OF_COPIES, ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.policies import Candidate
@@ -30,7 +30,7 @@ def sides_of(candidates: list[Candidate]) -> list[dict[str, Any]]:
 
 def answer_to(row: dict[str, Any], side: str, value: Any, by: str, reason: str) -> dict[str, Any]:
     """Return the request that resolves a conflict.  It says which edits the person has chosen among."""
-    seen = {"side": side, "seen": digest_of_sides(row)} if row["kind"] == "manual" else {}
+    seen = {"side": side, "seen": digest_of_sides(row)} if row["kind"] in ("manual", NUMBER_OF_COPIES) else {}
     seen = {"side": side} if row["kind"] in ("repeat", HELD) else seen
     return {"resolve": row["id"], "value": value, "by": by[:200], "reason": reason[:2000], **seen}
 

@@ -12,13 +12,13 @@ from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.validation import threshold
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.records.held_deletions import has_void_edits
-from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key
+from crdtsync.hub.records.merged import NUMBER_OF_COPIES, WHOLE_RECORD, Decision, Former, Winner, is_parking_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.cascades import note_unseen_row
 from crdtsync.hub.recovery.undated import UndatedEdits
-from crdtsync.hub.spec import POLICIES, STORE, HubConfig
+from crdtsync.hub.spec import COPIES, POLICIES, STORE, HubConfig
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.contested_deletions import ContestedDeletions
@@ -26,6 +26,7 @@ from crdtsync.hub.stages.merge.contradictions import Contradictions
 from crdtsync.hub.stages.merge.copied_totals import count_once
 from crdtsync.hub.stages.merge.corrections import correct
 from crdtsync.hub.stages.merge.creations import Creations
+from crdtsync.hub.stages.merge.equal_rows import EqualRows
 from crdtsync.hub.stages.merge.ledgers import Ledgers, LevelChange
 from crdtsync.hub.stages.merge.lost_updates import LostUpdates
 from crdtsync.hub.stages.merge.moved_rows import MovedRows
@@ -87,6 +88,7 @@ class Merger:
         self._undated = UndatedEdits(routes, conflicts)
         self.voided_edits = VoidedEdits(routes, self._policies, conflicts)
         self._contested_deletions = ContestedDeletions(fields, routes, self.voided_edits, conflicts)
+        self.equal_rows = EqualRows(routes, self.voided_edits, conflicts)
         self._contradictions = Contradictions(routes, conflicts)
         self.starts = Starts(fields.entity, routes, conflicts)
         self._lost_updates = LostUpdates(config, fields.entity.name, routes, conflicts)
@@ -165,6 +167,8 @@ class Merger:
         """Merge the edits, unless the systems' rows are different things under one key."""
         remote = take_remote_edits(work, record, self._routes)
         has_remote_edits = remote.are_found
+        if self.equal_rows.holds(work, record):
+            return
         if remote.deleted_at > NEVER:
             self._delete(record, remote.deleted_at)
             self._lost_updates.note(work, record, editors, before, lacks_steps=False)
@@ -183,6 +187,7 @@ class Merger:
             for deletion, shares in remote.deletions:
                 keep_shares(record, editors, deletion, shares)
             self._merge_edits(record, editors)
+            self.equal_rows.review(work, record, before)
             self._lost_updates.note(work, record, editors, before, lacks_steps=remote.lack_steps)
 
     def _branches(self, work: Work, record: Record) -> dict[str, Link]:
@@ -411,7 +416,12 @@ class Merger:
 
     def resolve(self, work: Work, record: Record, name: str, value: Any, by: str, reason: str) -> None:
         """Decide a conflict with a person's value, which is typed and sealed already.  Merge the record afterwards."""
-        if name != WHOLE_RECORD:
+        if name == COPIES and record.merged.open_conflict(EXISTS) == NUMBER_OF_COPIES:
+            name, record.cause.time = EXISTS, work.clock.time()
+            for each, chosen in self.equal_rows.decisions(work, record, value).items():
+                record.cause.time = self.overrule(work, record, each, chosen, record.cause.time)
+            record.touch(None)
+        elif name != WHOLE_RECORD:
             record.cause.time = self.overrule(work, record, name, value, work.clock.time())
             links = [work.link(record, route.link_prefix) for route in self._routes if route.two_way]
             for counter, total in totals_of_kept_row(links, self._counters).items() if name == EXISTS and value else ():

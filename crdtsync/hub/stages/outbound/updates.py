@@ -43,7 +43,7 @@ class Updates:
     def __init__(self, store: State, route: Route, has_read_until: Callable[[float], bool]) -> None:
         self._store, self._route, self._has_read_until = store, route, has_read_until
         reader, policies = route.reading.flow, route.rules.policies
-        has_plain_columns = not (reader.transform or route.mapper.transforms_out or route.flow.is_keyless)
+        has_plain_columns = not (reader.transform or route.mapper.transforms_out)
         self._is_used = route.exact and has_plain_columns
         self._counters = [name for name, policy in policies.items() if policy == "sum"]
         self._never_overwritten = booked_fields(route)

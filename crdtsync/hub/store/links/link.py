@@ -70,7 +70,7 @@ class Link(Struct, array_like=True):
     # RULE: a write of the hub is here only with a mark, and a counter's edit is the total of the system's own changes.
     # An edit stays when the hub overwrites its value, so the record can always be merged again.
     edits: dict[str, Edit] = {}
-    ref: Any = None
+    ref: Any = None  # of a deleted row without a key, the key of the record that an update has turned it into
     synced: Time = 0  # when the hub last heard of the record from the system, or wrote it there
     correlation: str = ""  # of the event that brought the last edit
     # RULE: none is above `version`.  These fields were not in the newest event, or in any since a gap.

@@ -181,6 +181,11 @@ def note_event(link: Link, received: Time, version: Version = -math.inf, ref: An
         link.ref = ref
 
 
+def note_successor(link: Link, key: str | None) -> None:
+    """Note the record that an update has turned a row without a key into, if that is why the row has gone."""
+    link.ref = key
+
+
 def advance_to(link: Link, version: Version) -> None:
     """Note that the system's log has reached a version without a change of any field."""
     link.version = max(link.version, version)
