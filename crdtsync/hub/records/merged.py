@@ -124,6 +124,7 @@ class Provenance(Struct, array_like=True):
     former: Former | None = None
     taken: dict[str, dict[str, TakenEdit]] | None = None
     stand_ins: dict[str, StandIn] = {}
+    lost: dict[str, Any] = {}
 
 
 _provenance_of = attrgetter(*Provenance.__struct_fields__)
@@ -153,6 +154,8 @@ class Merged(Published):
     taken: dict[str, dict[str, TakenEdit]] | None = None
     # RULE: the stored link under such a prefix may be another record's, so nothing reads it.
     stand_ins: dict[str, StandIn] = {}
+    # RULE: by field, the amounts that `values` lack.  After a fork, their row in the store may be another side's.
+    lost: dict[str, Any] = {}
 
     @property
     def dropped_fields(self) -> list[str]:
@@ -201,8 +204,8 @@ class Merged(Published):
 
     def pack(self) -> bytes:
         """The row of an expanded record: the fields of `Published`, the packed `Provenance`, and any traces."""
-        provenance = _provenance_of(self) if self.stand_ins else _provenance_of(self)[:-1]
-        if self.taken is None and not self.stand_ins:  # the last fields are rarely used, and left out then
+        provenance = _provenance_of(self) if self.lost else _provenance_of(self)[: -1 if self.stand_ins else -2]
+        if self.taken is None and not (self.stand_ins or self.lost):  # the last fields are rarely used, and left out
             provenance = provenance[:-1] if self.moved or self.withdrawn or self.former else provenance[:-4]
         packed = codec.pack(provenance)
         is_shown = self.exists and not self.withdrawn

@@ -43,15 +43,13 @@ def test_the_nodes_switch_a_counter_one_after_the_other(chain, order, before, af
     shops.assert_right()
 
 
-@pytest.mark.parametrize(
-    "sales", [("office", "york", "york"), ("york", "york", "office", "office"), ("york", "office")], ids="-".join
-)
+@pytest.mark.parametrize("sales", ["office york york", "york york office office", "york office", "office york leeds"])
 def test_updates_that_were_lost_while_both_sides_merged_are_given_back(chain, sales):
     shops = chain("leeds", "york", stock="", is_mesh=True)
     for _ in range(2):
         shops.cluster.partition(["office"])
         until(lambda: shops.hubs["leeds"].pipeline.merging, 120)
-        sell(shops, *sales)
+        sell(shops, *sales.split())
         shops.cluster.heal()
         shops.agree()
     assert ["amounts are unknown" in each["cause"] for each in shops.conflicts()] == [False]
@@ -59,14 +57,27 @@ def test_updates_that_were_lost_while_both_sides_merged_are_given_back(chain, sa
     shops.assert_right()
 
 
-def test_the_question_says_so_if_lost_amounts_are_unknown(chain):
+@pytest.mark.parametrize("is_office_last", [False, True], ids=["the office first", "the office last"])
+def test_amounts_that_the_branches_have_lost_among_themselves_are_given_back_once(chain, is_office_last):
     shops = chain("leeds", "york", stock="", is_mesh=True)
-    shops.cluster.partition(["office"])
-    until(lambda: shops.hubs["leeds"].pipeline.merging, 120)
-    sell(shops, "office", "york", "leeds")
-    shops.cluster.heal()
-    shops.agree()
-    assert ["amounts are unknown" in each["cause"] for each in shops.conflicts()] == [True]
+
+    def sell_at_once():
+        for site in "leeds", "york", "york":
+            shops.check_out(site)
+        clock.sleep(2)
+
+    sell_at_once()
+    for with_office in True, False, True:
+        shops.cluster.partition(["office"])
+        until(lambda: shops.hubs["leeds"].pipeline.merging, 120)
+        sell(shops, *["office"] * (with_office and not is_office_last))
+        sell_at_once()
+        sell(shops, *["office"] * (with_office and is_office_last))
+        shops.cluster.heal()
+        shops.agree()
+    assert ["amounts are unknown" in each["cause"] for each in shops.conflicts()] == [False]
+    shops.answer("yes")
+    shops.assert_right()
 
 
 @pytest.mark.parametrize("values", [[0.1 + 0.2], [1e30, 0.7, 0.1]], ids=["one edit", "several"])

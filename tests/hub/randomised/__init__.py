@@ -24,7 +24,6 @@ A seed draws each of its features independently; `setups.py` lists them, and the
   It may report only the edits that `stranded` allows.
 - With `contention`, the sites add to the same numbers, edit the same fields, delete and insert the same rows, and share
   a queue of jobs.  No transfer may fail.  If a site keeps rows locked, the hub has to name them and deliver the rest.
-  A number that becomes a counter may lack only the amounts that `lost_visits` allows, which the operator then adds.
 - With `subsets`, rows move while their branches are cut off and edit them.
 - During an outage, no read may see a part of a transfer, or a sale without all its items.
 - After a lost log or a restore, the operator of `incidents` answers truthfully, and only once.
@@ -48,7 +47,6 @@ always one right result, and the comparison exempts no row.
 | `alterations`  | spells the changes of a table, and `retypings` lists those of a type    |
 | `questions`    | what the hub must or may ask about a migration, and the answers         |
 | `stranded`     | the reports about edits that a drop has overtaken                       |
-| `lost_visits`  | the operator's correction of amounts that the hub says it does not know |
 | `bare_updates` | the additions that the hub may take for one stock-take at two sites     |
 | `incidents`    | the true answers after a lost log or a restore, which `backups` makes   |
 | `held`         | the answers about held rows, and the corrections that they leave        |

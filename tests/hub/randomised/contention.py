@@ -167,7 +167,6 @@ class Contention:
         self.visit(dice.choice(self._trial.writers), dice.choice(HOT_ROWS))
 
     def visit(self, site, tag):
-        self._trial.questions.lost_visits.note_visit(site, tag)
         self._add(site, tag, "visits", 1)
 
     def _award_points(self, dice):

@@ -14,7 +14,6 @@ from tests.hub.randomised import commands
 from tests.hub.randomised.bare_updates import BareUpdates
 from tests.hub.randomised.contention import IS_COUNTER
 from tests.hub.randomised.dialects import quoted
-from tests.hub.randomised.lost_visits import LostVisits
 from tests.hub.randomised.moved_rows import MovedRows
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE
@@ -67,7 +66,7 @@ class Questions:
 
     def __init__(self, trial):
         self.answer, self._trial = "follow", trial
-        self.stranded_edits, self.lost_visits = StrandedEdits(trial), LostVisits(trial)
+        self.stranded_edits = StrandedEdits(trial)
         self.bare_updates, self.moved_rows = BareUpdates(trial), MovedRows(trial)
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._covered = []  # since then, the questions that an answer for always rules out so far
@@ -168,7 +167,6 @@ class Questions:
 
     def note_agreement(self):
         self.stranded_edits.note_agreement()
-        self.lost_visits.note_agreement()
         self.moved_rows.note_agreement()
         self._has_saved_whole |= self._may_save_whole()
         self._rekeyed, self._had_rows = [], [(table, self._tags(table)) for table in self._trial.schema.values()]
@@ -221,7 +219,6 @@ class Questions:
         if self._views:
             self._drop_views()
         self.stranded_edits.drop_reports()
-        self.lost_visits.correct()
         may_lack_rows = self._replaced or self._unexplained or self._migrated_again
         is_awaited = may_lack_rows or self.moved_rows.may_exist or not all(each.answered for each in self._expected)
         if is_awaited or self._trial.setup.is_contended or self._trial.setup.has_subsets:
@@ -282,8 +279,6 @@ class Questions:
         name = next(each for each in self._numbers if each in conflict["reason"])
         if self._resolve(conflict, sides["yes" if IS_COUNTER[name] else "no"]):
             del self._numbers[name]
-            if IS_COUNTER[name]:
-                self.lost_visits.note_answer(conflict)
 
     def _answer_about_rename(self, conflict):
         if conflict["sides"][-1]["system"] == "one-by-one":

@@ -1,4 +1,4 @@
-"""The simulated operator adds only those visits by hand whose amounts the hub has said that it does not know."""
+"""A number that becomes a counter after an outage gets all its visits back."""
 
 from contextlib import ExitStack
 
@@ -36,15 +36,12 @@ def after_outage(tmp_path):
 
 
 @pytest.mark.parametrize("is_mesh", [False, True], ids=["star", "mesh"])
-def test_one_branch_needs_no_correction(after_outage, is_mesh):
-    trial = after_outage(is_mesh=is_mesh)
-    trial.agree()
-    assert not any("correction" in line for line in trial.journal.lines(is_whole=True))
+def test_the_visits_of_an_outage_add_up(after_outage, is_mesh):
+    after_outage(is_mesh=is_mesh).agree()
 
 
-@pytest.mark.parametrize("tag", ["hot1", "hot2"], ids=["more than the outage explains", "another row"])
-def test_any_other_missing_visit_still_fails(after_outage, tag):
+def test_a_missing_visit_fails(after_outage):
     trial = after_outage(is_mesh=True)
-    trial.oracle.run(f"UPDATE accounts SET visits = visits + 1 WHERE tag = '{tag}'")
-    with pytest.raises(AssertionError, match=f"in accounts, {tag}: visits is"):
+    trial.oracle.run("UPDATE accounts SET visits = visits + 1 WHERE tag = 'hot1'")
+    with pytest.raises(AssertionError, match="in accounts, hot1: visits is"):
         trial.agree()

@@ -46,7 +46,10 @@ def lost_amounts(work: Work, record: Record) -> dict[str, Any]:
 
 
 def set_lost_amounts(record: Record, amounts: dict[str, Any]) -> None:
-    record.rows[amounts_key(record.entity, record.key)] = {name: each for name, each in amounts.items() if each} or None
+    amounts = {name: each for name, each in amounts.items() if each}
+    record.rows[amounts_key(record.entity, record.key)] = amounts or None
+    if amounts != record.merged.lost:
+        record.merged.lost, record.merged_changed = amounts, True
 
 
 class LostUpdates:

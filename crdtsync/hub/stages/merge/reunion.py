@@ -27,7 +27,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.rivals import Rival
 from crdtsync.hub.records.unmerged import new_edits
 from crdtsync.hub.records.work import EntityWork, Work
-from crdtsync.hub.stages.merge.lost_updates import is_number
+from crdtsync.hub.stages.merge.lost_updates import is_number, lost_amounts, set_lost_amounts
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.publishing import Earlier, publish
 from crdtsync.hub.stages.merge.renaming import resealed
@@ -93,7 +93,7 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival],
     cleaned = {name: value for name, value in present.items() if name not in stale}
     records.assumed_maps[record.key] = cleaned | {name: values[name] for name in stale & values.keys()}
     record.cause.forked = _changed_apart(records, copied)
-    record.cause.totals = _totals(records, record, copied)
+    _take_totals(work, record, copied)
     record.touch(None)
     merger.merge(work, record)
     record.to_merge = False
@@ -149,21 +149,21 @@ def _changed_apart(records: EntityWork, copied: Sequence[_Side]) -> list[str]:
     return [name for name, winner in winners if winner.system in branches and name in of_office]
 
 
-def _totals(records: EntityWork, record: Record, copied: Sequence[_Side]) -> dict[str, Any]:
-    """Return what the numbers that several sides have changed would be as counters, less the amounts lost before.
+def _take_totals(work: Work, record: Record, copied: Sequence[_Side]) -> None:
+    """Note what the numbers that several sides have changed would be as counters, less the amounts lost before.
 
-    A branch's link has the sum of its changes.  So this starts from a side that lacks only those of one branch.  With
-    more, the other side may have stored lost amounts of its own.
+    A branch's link has the sum of its changes, so this starts from a side that lacks only those of branches.  They
+    include the amounts that the other sides have lost, so only that side's amounts are kept.
     """
-    totals, links = {}, record.links
+    records, amounts = work.entity(record.entity), lost_amounts(work, record)
     for side in (each for each in copied if each.merged.exists):
         for name in side.rival.fields & {name for each in copied if each is not side for name in each.rival.fields}:
-            changes = [_unmerged_change(records, side, prefix, link, name) for prefix, link in links.items()]
+            changes = [_unmerged_change(records, side, prefix, link, name) for prefix, link in record.links.items()]
             has_all_edits = side.merged.store_edits.get(name) == record.merged.store_edits.get(name)
-            is_known = has_all_edits and None not in changes and sum(map(bool, changes)) <= 1
-            if is_known and is_number(value := side.merged.values.get(name)):
-                totals[name] = total([value, *changes])
-    return totals
+            if has_all_edits and None not in changes and is_number(value := side.merged.values.get(name)):
+                record.cause.totals[name], amounts[name] = total([value, *changes]), side.merged.lost.get(name)
+    if amounts or record.merged.lost:
+        set_lost_amounts(record, amounts)
 
 
 def _unmerged_change(records: EntityWork, side: _Side, prefix: str, link: Link, name: str) -> Any:
