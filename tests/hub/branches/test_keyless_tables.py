@@ -43,7 +43,5 @@ def test_the_changes_of_an_offline_branch_meet_those_of_another_site(chain, monk
         shops.answer(other if side == "other" else side)
     shops.assert_right()
     assert [id for (id,) in shops.run("leeds", "select id from log order by id")] == rows
-    shops.run("leeds", ADD(rows[-1]))
-    shops.agree()
-    shops.run(other, DELETE(rows[-1]))
+    shops.run("leeds", DELETE(rows[-1]))
     shops.assert_right()

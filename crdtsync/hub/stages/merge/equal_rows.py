@@ -12,7 +12,7 @@ takes no edits, and no two-way database gains or loses a copy.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import permutations
 from typing import Any, NamedTuple
 
@@ -32,7 +32,8 @@ from crdtsync.hub.store.links.marks import Basis
 
 KIND = NUMBER_OF_COPIES
 BOTH = "both"  # the side with which all changes count
-JUDGED = "~copies"  # the name of a mark, whose id stands for the inserts that raise no further question
+# The name of a mark.  Its id stands for the inserts that raise no further question, and its time for the other changes.
+JUDGED = "~copies"
 ADVICE = "Choose how often the table should have it. With a primary key, the hub could merge such changes by itself."
 CHANGED_BY_BOTH = "The table has no key, and {} have added or removed copies of this row at the same time. " + ADVICE
 UPDATED_BY_ONE = (
@@ -61,6 +62,11 @@ class _Table(NamedTuple):
     def deletion(self) -> Edit | None:
         edit = self.logged(EXISTS)
         return edit if edit is not None and not edit.value and not self.link.exists else None
+
+    @property
+    def has_unlogged_number(self) -> bool:
+        """Return whether a comparison or a forgotten echo has shown the number.  The recovery decides about that."""
+        return is_dated(time_of(self.link.edits.get(COPIES))) and self.logged(COPIES) is None
 
     def logged(self, name: str) -> Edit | None:
         """Return the application's last edit of a field, provided that the log has shown it."""
@@ -134,49 +140,46 @@ class EqualRows:
         record.touch(None)
         return False
 
-    def review(self, work: Work, record: Record, before: dict[str, Any]) -> None:
-        """Ask if a merge has met concurrent changes.  Call it afterwards, with the values that the record had."""
+    def review(self, work: Work, record: Record, before: dict[str, Any], judged: ConflictMark | None) -> None:
+        """Ask if a merge has met concurrent changes.  Call it afterwards, with the record's former values and mark."""
         if not self.are_shared or record.merged.open_conflict(EXISTS):
             return
-        tables, had = self._tables(work, record), before.get(COPIES)
-        inserters = self._take_inserters(record, tables)
-        if record.cause.rival_update and record.merged.exists:
-            self._ask_about_successor(record, tables, record.cause.rival_update)
-        elif not record.cause.is_repeated_update:
-            for rivals, total in self._rival_changes(record, tables, inserters, had):
+        tables, cause = self._tables(work, record), record.cause
+        inserters = _inserters(record, tables)
+        if judged is not None and judged.id == _digest_of(inserters):
+            inserters = []
+        if inserters or cause.is_repeated_update:
+            _note_judged(record, tables)
+        elif judged is not None:  # a deletion has taken it
+            record.merged.conflicts[JUDGED] = judged
+        if cause.rival_update and record.merged.exists:
+            self._ask_about_successor(record, tables, cause.rival_update)
+        elif not cause.is_repeated_update:
+            since = (judged and judged.since) or NEVER
+            rivals, total = self._rivals(record, tables, before.get(COPIES), since)
+            if inserters:
+                rivals, total = inserters, sum(each.copies for each in inserters)
+            if len(rivals) > 1 and not any(each.has_unlogged_number for each in rivals):
                 sides = [each.side() for each in rivals]
                 sides += [] if total is None else [Candidate(BOTH, BOTH, record.clock.time(), total, None, NEVER)]
                 self._ask(record, sides, CHANGED_BY_BOTH.format(" and ".join(each.system for each in rivals)))
-                return
 
-    def _take_inserters(self, record: Record, tables: list[_Table]) -> list[_Table]:
-        """Return the databases that have each inserted the row by themselves, if several have and that is news."""
-        merged, edits = record.merged, ((each, each.logged(EXISTS)) for each in tables if each.copies)
-        inserts = [(each, edit.time) for each, edit in edits if edit and edit.value and not is_reinsertion(edit)]
-        inserts = [(each, time) for each, time in inserts if time > merged.deleted_at]
-        if len(inserts) < 2:
-            return []
-        if merged.conflicts.get(JUDGED) == (mark := ConflictMark(state.digest([time for _, time in inserts])[:12], "")):
-            return []
-        merged.conflicts[JUDGED], record.merged_changed = mark, True
-        return [each for each, _ in inserts]
-
-    def _rival_changes(
-        self, record: Record, tables: list[_Table], inserters: list[_Table], had: Any
-    ) -> Iterator[tuple[list[_Table], int | None]]:
-        """Yield databases whose changes do not all count, with the number that the row would have if they did."""
-        if inserters:
-            yield inserters, sum(each.copies for each in inserters)
+    def _rivals(self, record: Record, tables: list[_Table], had: Any, since: Time) -> tuple[list[_Table], int | None]:
+        """Return the databases whose changes do not all count, with the number that the row would have if they did."""
         if record.merged.exists:
-            editors = [each for each in tables if each.logged(COPIES)]
-            total = _sum_of_steps(record, had) if all(not each.link.marks for each in tables) else None
-            if len(editors) > 1 and total not in (None, record.merged.values.get(COPIES)):
-                yield editors, total
-        elif deleters := [each for each in tables if time_of(each.deletion) == record.merged.deleted_at]:
-            unseen = {e.link for _, name, e in self._voided.unseen(record) if name == COPIES and e.value > (e.old or 0)}
-            has_deleted_own_row = had is not None and deleters[0].name in record.inserted
-            if keepers := [each for each in tables if each.copies and (has_deleted_own_row or each.name in unseen)]:
-                yield [*deleters, *keepers], None
+            total = _sum_of_steps(record, had)
+            is_lost = total not in (None, record.merged.values.get(COPIES))
+            return [each for each in tables if is_lost and is_dated(time_of(each.link.edits.get(COPIES)))], total
+        deleter = next((each for each in tables if time_of(each.deletion) == record.merged.deleted_at), None)
+        if deleter is None:
+            return [], None
+        unseen = (edit for _, name, edit in self._voided.unseen(record) if name == COPIES and edit.time > since)
+        adders = {edit.link for edit in unseen if edit.value > (edit.old or 0)}
+        has_deleted_own_row = had is not None and deleter.name in record.inserted
+        return [
+            deleter,
+            *(each for each in tables if each.copies and (has_deleted_own_row or each.name in adders)),
+        ], None
 
     def _ask_about_successor(self, record: Record, tables: list[_Table], update: RivalUpdate) -> None:
         """Without the update, the row would be missing, or else have a copy less."""
@@ -192,12 +195,13 @@ class EqualRows:
         row = self._conflicts.open_row(record, EXISTS) or {}
         record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {"field": COPIES}
 
-    def decisions(self, work: Work, record: Record, copies: int) -> dict[str, Any]:
-        """Return the values that give the row so many copies, in the order in which to set them.
+    def take_answer(self, work: Work, record: Record, copies: int) -> dict[str, Any]:
+        """Return the values that give the row the copies that a person has chosen, in the order in which to set them.
 
         A row that nobody has deleted keeps its age, by which `runtime/duplicates/` chooses between two rows.
         """
         tables, merged = self._tables(work, record), record.merged
+        _note_judged(record, tables)
         if not copies:
             return {EXISTS: False}
         if merged.exists and not any(time_of(each.deletion) > merged.time_of(EXISTS) for each in tables):
@@ -210,6 +214,23 @@ def _shares_rows(route: Route) -> bool:
     """Return whether a table without a key gets all changes of the others, so that it should have the same rows."""
     flow = route.flow
     return flow.is_keyless and route.two_way and route.exact and flow.creates and flow.deletes and flow.reads_deletes
+
+
+def _inserters(record: Record, tables: list[_Table]) -> list[_Table]:
+    """Return the databases that have each inserted the row by themselves, if several have."""
+    edits = ((each, edit) for each in tables if each.copies and (edit := each.logged(EXISTS)) and edit.value)
+    found = [each for each, edit in edits if edit.time > record.merged.deleted_at and not is_reinsertion(edit)]
+    return found if len(found) > 1 else []
+
+
+def _digest_of(inserters: list[_Table]) -> str:
+    return state.digest([each.link.edits[EXISTS].time for each in inserters])[:12]
+
+
+def _note_judged(record: Record, tables: list[_Table]) -> None:
+    """The hub does not write a number that a database has come by itself, so it would seem never to have arrived."""
+    mark = ConflictMark(_digest_of(_inserters(record, tables)), "", max(each.edited_at for each in tables))
+    record.merged.conflicts[JUDGED], record.merged_changed = mark, True
 
 
 def _sum_of_steps(record: Record, had: Any) -> int | None:

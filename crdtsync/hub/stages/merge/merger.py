@@ -26,7 +26,7 @@ from crdtsync.hub.stages.merge.contradictions import Contradictions
 from crdtsync.hub.stages.merge.copied_totals import count_once
 from crdtsync.hub.stages.merge.corrections import correct
 from crdtsync.hub.stages.merge.creations import Creations
-from crdtsync.hub.stages.merge.equal_rows import EqualRows
+from crdtsync.hub.stages.merge.equal_rows import JUDGED, EqualRows
 from crdtsync.hub.stages.merge.ledgers import Ledgers, LevelChange
 from crdtsync.hub.stages.merge.lost_updates import LostUpdates
 from crdtsync.hub.stages.merge.moved_rows import MovedRows
@@ -169,6 +169,7 @@ class Merger:
         has_remote_edits = remote.are_found
         if self.equal_rows.holds(work, record):
             return
+        judged = record.merged.conflicts.get(JUDGED)
         if remote.deleted_at > NEVER:
             self._delete(record, remote.deleted_at)
             self._lost_updates.note(work, record, editors, before, lacks_steps=False)
@@ -187,7 +188,7 @@ class Merger:
             for deletion, shares in remote.deletions:
                 keep_shares(record, editors, deletion, shares)
             self._merge_edits(record, editors)
-            self.equal_rows.review(work, record, before)
+            self.equal_rows.review(work, record, before, judged)
             self._lost_updates.note(work, record, editors, before, lacks_steps=remote.lack_steps)
 
     def _branches(self, work: Work, record: Record) -> dict[str, Link]:
@@ -418,7 +419,7 @@ class Merger:
         """Decide a conflict with a person's value, which is typed and sealed already.  Merge the record afterwards."""
         if name == COPIES and record.merged.open_conflict(EXISTS) == NUMBER_OF_COPIES:
             name, record.cause.time = EXISTS, work.clock.time()
-            for each, chosen in self.equal_rows.decisions(work, record, value).items():
+            for each, chosen in self.equal_rows.take_answer(work, record, value).items():
                 record.cause.time = self.overrule(work, record, each, chosen, record.cause.time)
             record.touch(None)
         elif name != WHOLE_RECORD:
