@@ -2,6 +2,8 @@
 
 import pytest
 
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.stages.outbound.ordered.lacking_cascades import LackingCascades
 from tests.hub.losses.site import rows
 
 HEADS = "id text PRIMARY KEY, code text NOT NULL UNIQUE"
@@ -45,6 +47,60 @@ def test_a_one_way_copy_that_is_no_mirror_gets_values_that_change_hands(pair, st
     pair.connect(tables("ON DELETE CASCADE"), ROWS, two_way=False)
     run(pair, *STORIES[story])
     assert len(pair.transactions()) == 1 and not pair.cascades()
+
+
+def head(old, new):
+    return f"UPDATE heads SET id = '{new}' WHERE id = '{old}'"
+
+
+def line(key, parent):
+    return f"UPDATE lines SET head = '{parent}' WHERE id = '{key}'"
+
+
+BY_KEY = {"heads": HEADS, "lines": "id text PRIMARY KEY, head text NOT NULL REFERENCES heads ON DELETE CASCADE"}
+BY_KEY_ROWS = ROWS.replace("('x', 'A'), ('y', 'C')", "('x', '1'), ('y', '2')")
+PARK = [line("x", 3), line("y", 3)]
+KEY_STORIES = {
+    "a key changes": [*PARK, head(2, 4), line("x", 1), line("y", 4)],
+    "a deleted parent's key is taken": [
+        *PARK,
+        "DELETE FROM heads WHERE id = '1'",
+        head(2, 1),
+        line("x", 1),
+        line("y", 1),
+    ],
+    "keys are swapped": [*PARK, head(1, 9), head(2, 1), head(9, 2), line("x", 1), line("y", 2)],
+}
+
+
+@pytest.mark.usefixtures("no_mirror")
+@pytest.mark.parametrize("loses_answer", [False, True], ids=["answered", "the answer is lost"])
+@pytest.mark.parametrize("story", KEY_STORIES)
+def test_a_one_way_copy_that_is_no_mirror_gets_new_keys_without_on_update_cascade(
+    pair, monkeypatch, story, loses_answer
+):
+    pair.connect(BY_KEY, BY_KEY_ROWS, two_way=False)
+    move, moved = LackingCascades.move, []
+
+    def move_and_lose_the_first_answer(*arguments):
+        moved.append(move(*arguments))
+        if loses_answer and len(moved) == 1:
+            raise Unavailable("The connection is lost.")
+        return moved[-1]
+
+    monkeypatch.setattr(LackingCascades, "move", move_and_lose_the_first_answer)
+    run(pair, *KEY_STORIES[story])
+    changes = [each for each in pair.copy.journal if each.table == "lines"]
+    assert moved and all(each.before and each.after for each in changes)
+
+
+@pytest.mark.usefixtures("no_mirror")
+def test_a_row_of_the_copys_own_keeps_its_parent_from_getting_a_new_key(pair):
+    pair.connect(BY_KEY, BY_KEY_ROWS, two_way=False)
+    pair.run("INSERT INTO lines VALUES ('own', '2')", pair.copy)
+    pair.run(";".join(KEY_STORIES["a key changes"]))
+    pair.until(lambda: "heads:4" in pair.refused())
+    assert ("own", "2") in rows(pair.copy, "lines") and ("2", "B") in rows(pair.copy, "heads")
 
 
 @pytest.mark.usefixtures("no_mirror")

@@ -200,3 +200,10 @@ def test_changes_that_no_order_gets_through_are_held_with_advice_that_works(
             source.run(BACK)
     expected = rows_of(source, setup)
     until(lambda: rows_of(target, setup) == expected and not rows(running, state.DEAD_LETTERS), 90)
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
+def test_a_copy_that_is_no_mirror_gets_a_deleted_parents_key_without_on_update_cascade(play, monkeypatch, kind):
+    monkeypatch.setattr("crdtsync.hub.stages.outbound.flows.may_be_mirror", lambda *_: False)
+    story = [move_children("B", "C")[0], *TAKE_OVER[1:]]
+    play(story, WAYS["one way"], {"on_update": "NO ACTION", "on_delete": "CASCADE"}, BY_KEY, kind)

@@ -162,7 +162,7 @@ class Mover:
             if batch := {key: item for key, item in items.items() if item.write.deleted == deleted}:
                 self.notice(list(batch))  # to repeat them if a write fails, and to go on from the keys that it frees
                 if batch := batch if related is None else (yield from self._make_way(batch, related)):
-                    yield from self._send(batch, below)
+                    yield from self._send(batch, below, related)
         return True
 
     def divert(self, moves: Mapping[str, str], below: Sequence[CarriedRows]) -> Steps[None]:
@@ -459,7 +459,9 @@ class Mover:
         else:
             self._planner.pass_row(work, former, recipient.key, recipient.row)
 
-    def _send(self, batch: dict[str, Item], below: Sequence[CarriedRows]) -> Steps[None]:
+    def _send(
+        self, batch: dict[str, Item], below: Sequence[CarriedRows], related: RelatedFlows | None = None
+    ) -> Steps[None]:
         """`batch` is by the rows' present keys."""
         yield from self._writer.keep_rate(len(batch))
         places = Places(Work(self._pipeline.state), self._route)
@@ -469,6 +471,9 @@ class Mover:
         yield from self._replication.wait()
         self._read_unseen_edits([item.write for item in batch.values()])
         results = yield from self._write(list(batch.values()))  # if it fails, the moves stay stored and are repeated
+        for index, item in enumerate(batch.values()):
+            if related is not None and item.write.previous and "foreign key" in results[index].reason.lower():
+                results[index] = related.move_with_children(self._flow.name, item) or results[index]
         self._worker.succeeded()
         given_up = self._hand_over_refused(batch, results)
         with self._pipeline.work() as work:
