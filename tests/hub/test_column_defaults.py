@@ -7,7 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.catalogue import Column
-from crdtsync.hub.stages.edits.defaults import Defaults, is_constant_default
+from crdtsync.hub.rules.migrations.values import is_constant_default
+from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.store.links import assumptions
 from tests.hub.clock import clock
 

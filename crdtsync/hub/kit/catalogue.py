@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
 
-from crdtsync.hub.kit.migrations import Identities, TableIdentity
+from crdtsync.hub.kit.migrations import BlankColumn, Identities, TableIdentity
 from crdtsync.hub.kit.rules import Rule
 
 OWN_PREFIXES = ("crdtsync_", "_crdtsync")  # of the names of the tables that the hub keeps for itself
@@ -230,6 +230,10 @@ class Catalogue(Protocol):
     ) -> Identities:
         """Identify these present tables.  `known` and `mark` are from the last result that the hub has stored."""
         return Identities({})
+
+    def blank_columns(self, table: str, key: Sequence[str], *, is_rebuilt: bool) -> list[BlankColumn]:
+        """Return the columns that may have been dropped and added again, if their `identities` would not show that."""
+        return []
 
     # -- the closest copies between kinds
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from typing import Any, NamedTuple
 
@@ -20,6 +20,14 @@ class TableIdentity(Struct, frozen=True):
 class Identities(NamedTuple):
     tables: dict[str, TableIdentity]  # by name.  A table that has none is known only by its name
     mark: Any = None  # the hub stores it with them, and hands it back
+
+
+class BlankColumn(NamedTuple):
+    """It has only its default, except in the rows whose changes the log still has."""
+
+    name: str
+    # Takes a row's key and a version.  Says whether the row has that default, and no change with a later version.
+    is_in_unchanged_row: Callable[[Mapping[str, Any], float], bool]
 
 
 class Migrating(Exception):

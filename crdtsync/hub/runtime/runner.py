@@ -121,7 +121,7 @@ class Hub:
         config = file if file.partition is not None else layout.main_part(file)
         self.node, self.config, self.pipeline = node, file, Pipeline(node, config, spans_for(config, node.name))
         self.pipeline.state.hub_node = node.name if config.partition is None else ""
-        self.context = WorkerContext(config, self.pipeline.state, self.pipeline.stats)
+        self.context = WorkerContext(config, self.pipeline.state, self.pipeline.stats, self.pipeline.routes)
         self.partitions: PartitionHost | None = None  # runs those of the file's partitions that this node holds
         self._adopt()
         upgrade.leave_format_1(self.pipeline)

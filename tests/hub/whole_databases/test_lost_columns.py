@@ -1,5 +1,7 @@
 """A two-way copy drops a column that its source keeps."""
 
+import re
+
 import pytest
 
 from crdtsync.hub.operations import letters, views
@@ -251,3 +253,103 @@ def test_a_deletion_in_a_held_copy_without_a_key_is_reported(site, hub):
     target.run("DELETE FROM item WHERE id = 1")
     letters.drop(store, [letter["id"]])
     both_keep(site, [(2, "b")])
+
+
+def as_peers(site):
+    """Make neither database the other's model."""
+    site.file.write_text(re.sub(r"(?m)^(table_like|schema|follow_\w+) = .*\n", "", site.file.read_text()))
+
+
+def start_peers(site, kinds, rule=""):
+    both = site.prepare(kinds, TWO_WAY, f"CREATE TABLE item ({KEYED} {rule})", both_migrate=True)
+    site.source.run("INSERT INTO item VALUES (1, 'a', 1), (2, 'b', 2)")
+    as_peers(site)
+    site.start()
+    has(site.target, ROWS, FIRST_ROWS)
+    site.becomes_healthy()
+    return both
+
+
+def decide_about_size(site, side, emptied):
+    """The other database keeps its values until the answer."""
+    until(lambda: "emptied" in str(status_of(site.running)), 30)
+    (other,) = {site.source, site.target} - {emptied}
+    assert other.run("SELECT size FROM item ORDER BY id") == [(1,), (2,)]
+    assert "size of item has lost its values" in answer(site, side)["cause"]
+
+
+@pytest.mark.parametrize(
+    ("rule", "options"),
+    [("", TWO_WAY), ("NOT NULL DEFAULT 7", TWO_WAY), ("DEFAULT 7", COUNTER)],
+)
+@pytest.mark.parametrize("way", ["stopped", "running", "rebuilt"])
+def test_a_sqlite_copy_that_has_added_a_column_again_unnoticed_asks(site, rule, options, way):
+    columns = f"{KEYED} {rule}"
+    _, target = start_with(site, SQLITE, columns, "(1, 'a', 1), (2, 'b', 2)", options)
+    clock.sleep(5)
+    if way != "running":
+        site.stop()
+    if way == "rebuilt":
+        rebuild(target, "item", columns, f"id, name, {7 if rule else 'NULL'}")
+    else:
+        target.run(DROP, f"{ADD} {rule}")
+    target.run("UPDATE item SET name = 'y' WHERE id = 2")
+    if way != "running":
+        site.start()
+    decide_about_size(site, "hub", target)
+    both_keep(site, [(1, "a", 1), (2, "y", 2)])
+    target.run("UPDATE item SET size = 7 WHERE id = 1")
+    both_keep(site, [(1, "a", 7), (2, "y", 2)])
+
+
+def test_such_a_column_is_noticed_under_local_ids_and_keeps_its_new_values(site):
+    source, target = site.prepare(SQLITE, TWO_WAY, "ALTER TABLE customer ADD city text")
+    site.start()
+    site.cross_ids()
+    source.run("UPDATE customer SET city = 'York' WHERE name = 'eve'")
+    has(target, "SELECT city FROM customer WHERE name = 'eve'", [("York",)])
+    clock.sleep(5)
+    site.stop()
+    target.run("ALTER TABLE customer DROP city", "ALTER TABLE customer ADD city text")
+    target.run("UPDATE customer SET city = 'Hull' WHERE name = 'bob'")
+    site.start()
+    answer(site, "hub")
+    for each in source, target:
+        has(each, "SELECT name, city FROM customer ORDER BY name", [("ann", None), ("bob", "Hull"), ("eve", "York")])
+    ends_well(site)
+
+
+def test_an_update_that_empties_a_column_beside_a_migration_asks_nothing(site):
+    _, target = start_with(site, SQLITE, KEYED, "(1, 'a', 1), (2, 'b', 2)")
+    site.stop()
+    target.run("UPDATE item SET size = NULL", "CREATE TABLE own (n int)", "CREATE INDEX names ON item (name)")
+    site.start()
+    both_keep(site, [(1, "a", None), (2, "b", None)])
+
+
+@pytest.mark.parametrize(("kinds", "pause"), [(SQLITE, 0), (SQLITE, 10), (POSTGRES, 0), (MARIADB, 0)])
+@pytest.mark.parametrize(("side", "sizes"), [("hub", (1, 2)), ("source", (7, 7))])
+def test_a_database_without_a_model_asks_about_a_column_that_it_has_added_again(site, kinds, pause, side, sizes):
+    source, target = start_peers(site, kinds, "DEFAULT 7")
+    if not pause:
+        site.stop()
+    source.run(DROP)
+    clock.sleep(pause)
+    source.run(f"{ADD} DEFAULT 7")
+    if not pause:
+        site.start()
+    decide_about_size(site, side, source)
+    for each in source, target:
+        has(each, ROWS, [(1, "a", sizes[0]), (2, "b", sizes[1])])
+    ends_well(site)
+
+
+def test_a_column_that_all_databases_have_dropped_returns_without_a_question(site):
+    both = start_peers(site, SQLITE)
+    for statement in DROP, ADD:
+        for each in both:
+            each.run(statement)
+            clock.sleep(10)
+            if (statement, each) == (ADD, site.source):
+                each.run("UPDATE item SET size = 5 WHERE id = 1")
+    both_keep(site, [(1, "a", 5), (2, "b", None)])

@@ -16,6 +16,7 @@ from crdtsync.hub.connectors.sql.dialect import ACTIONS
 from crdtsync.hub.connectors.sql.formula_reader import NoCounterpart
 from crdtsync.hub.connectors.sqlite import details, fitting, guards, migrations, object_writer, objects, rules
 from crdtsync.hub.connectors.sqlite.alterations import SQLiteAlterations
+from crdtsync.hub.connectors.sqlite.blank_columns import BlankColumns
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.definitions import drop_not_null, edit_definition
@@ -33,7 +34,7 @@ from crdtsync.hub.kit.catalogue import (
     SchemaRefused,
     TableDefinition,
 )
-from crdtsync.hub.kit.migrations import Identities, TableIdentity
+from crdtsync.hub.kit.migrations import BlankColumn, Identities, TableIdentity
 from crdtsync.hub.kit.rules import Rule
 from crdtsync.hub.spec import Flow
 from crdtsync.support.portable.files import open_private
@@ -204,7 +205,10 @@ class SQLiteCatalogue(Catalogue):
         if not tables:
             return Identities({})
         with self._database.reading() as db:
-            return Identities(migrations.identities(ChangeTable(db, self._system)))
+            return Identities(migrations.identities(ChangeTable(db, self._system)), db.one("PRAGMA schema_version"))
+
+    def blank_columns(self, table: str, key: Sequence[str], *, is_rebuilt: bool) -> list[BlankColumn]:
+        return list(BlankColumns(self._database, self._system, table, key).find(is_rebuilt=is_rebuilt))
 
     def switch(self) -> SQLiteSwitch:
         return SQLiteSwitch(self, self._database)

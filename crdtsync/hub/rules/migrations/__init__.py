@@ -14,6 +14,7 @@ database: `schema/tables/` repeats the changes in the copies.
 | `recopies`      | which changes need a new copy of the table, and whether one is possible      |
 | `values`        | what becomes of a value when its column gets another type                    |
 | `questions`     | asks a person whether a table or a column was renamed                        |
+| `emptied_columns` | what becomes of a column that was dropped and added again                  |
 | `losses`        | what else such a question covers                                             |
 | `holds`         | the tables that wait, and the copies that have yet to follow                 |
 | `column_notes`  | the changed columns, for the edits that a copy has made before it followed   |

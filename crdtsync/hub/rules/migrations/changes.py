@@ -44,11 +44,16 @@ class Change(NamedTuple):
 
 
 class Doubt(NamedTuple):
-    """Whether a table, or one of its columns, was renamed."""
+    """Whether a table, or one of its columns, was renamed, or whether a column is to stay emptied."""
 
     table: str  # its name in the earlier model
     column: str  # empty if it is about the table
     name: str  # that it may have now
+
+    @property
+    def is_of_values(self) -> bool:
+        """Return whether it is one of `emptied_columns.py`."""
+        return self.column == self.name
 
 
 Answers = Mapping[Doubt, bool]
@@ -167,7 +172,7 @@ def changes_between(
             yield Change(Kind.COLUMN_RENAMED, new.name, old.name)
         if (new.declared, new.kind) != (old.declared, old.kind):
             yield Change(Kind.WIDENED if holds_all_of(new, old) else Kind.CONVERTED, new.name)
-        elif _is_replaced(before, now, new.name):
+        if _is_replaced(before, now, new.name):
             yield Change(Kind.COLUMN_REPLACED, new.name)
         if new.nullable and not old.nullable:
             yield Change(Kind.LOOSENED)

@@ -65,10 +65,9 @@ def with_returns(naming: Naming, changes: Sequence[Change], flow: Flow, *, has_c
     return replace(naming, returned=naming.returned | {name: naming.returned.get(name, 0) + 1 for name in names})
 
 
-def with_refills(naming: Naming, changes: Sequence[Change], flow: Flow, time: float) -> Naming:
-    """For a two-way copy.  A column that it has dropped and added again is empty, and that is no edit."""
-    replaced = [each.name for each in changes if each.kind is Kind.COLUMN_REPLACED]
-    for name in sql.fields_from(flow, replaced):
+def with_refills(naming: Naming, columns: Sequence[str], flow: Flow, time: float) -> Naming:
+    """These columns were dropped and added again.  They are empty, and that is no edit."""
+    for name in sql.fields_from(flow, columns):
         if name in flow.fields and flow.fields[name].merge == "sum":
             naming = replace(naming, returned=naming.returned | {name: naming.returned.get(name, 0) + 1})
         naming = replace(naming, altered=naming.altered | {name: Alteration(time, is_replaced=True)})

@@ -1,8 +1,8 @@
-"""Asks a person whether a table or a column was renamed, where the database cannot tell.
+"""Asks a person whether a table or a column was renamed, where the database cannot tell, or about an emptied column.
 
 The doubts of one migration are one question, so they are gathered until the migration has ended.  The question also
-covers what the copies would ask about, and neither answer loses data.  A person who agrees with only a part of it can
-have it split.
+covers what the copies would ask about, and neither answer about a name loses data.  A person who agrees with only
+a part of it can have it split.
 """
 
 from __future__ import annotations
@@ -119,11 +119,18 @@ def _latest(losses: Sequence[Loss]) -> list[Loss]:
 
 def _open(store: State, doubts: Sequence[Doubt], flow: Flow, losses: Sequence[Loss]) -> list[Question]:
     """Open the question about these doubts.  Among several about one new name, the first is the most likely."""
-    by_new_name = grouped(doubts, lambda each: f"{each.column and each.table}/{each.name}")
+    emptied, renames = [e for e in doubts if e.is_of_values], [e for e in doubts if not e.is_of_values]
+    by_new_name = grouped(renames, lambda each: f"{each.column and each.table}/{each.name}")
     proposed = [first for first, *_ in by_new_name.values()]
-    reason = [*(_change(each, flow.system) for each in doubts), "The hub cannot tell whether that is a rename."]
+    reason = [_change(each, flow.system) for each in renames]
+    reason += ["The hub cannot tell whether that is a rename."] if renames else []
     follow = [f"{each.column or each.table} was renamed to {each.name}." for each in proposed]
-    keep = [f"{each.column or each.table} was dropped, and {each.name} is new." for each in doubts]
+    keep = [f"{each.column or each.table} was dropped, and {each.name} is new." for each in renames]
+    for each in emptied:
+        place = f"{each.column} of {each.table}"
+        reason.append(f"The column {place} has lost its values in {flow.system}, as if it was dropped and added again.")
+        follow.append(f"Empty {place} in all other systems too.")
+        keep.append(f"Give {place} its values again in {flow.system}.")
     renamed = {(each.table, each.column) for each in proposed}
     if others := [each for each in losses if each.topic == "type" or (each.table, each.column) not in renamed]:
         reason.append(f"The migration has also {', and '.join(map(described, others))}.")
@@ -133,13 +140,13 @@ def _open(store: State, doubts: Sequence[Doubt], flow: Flow, losses: Sequence[Lo
     id = flow_conflicts.open_conflict(
         store,
         flow,
-        "rename",
+        "rename" if renames else flow_conflicts.LOSSY,
         " ".join(reason),
         follow=" ".join(follow),
         keep=" ".join(keep),
         other_sides={ONE_BY_ONE: "Ask about each of them."} if len(doubts) > 1 or losses else None,
     )
-    return [Question(*each, id, each in proposed) for each in doubts]
+    return [Question(*each, id, each in proposed + emptied) for each in doubts]
 
 
 def _change(doubt: Doubt, system: str) -> str:

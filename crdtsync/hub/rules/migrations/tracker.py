@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from crdtsync.hub.config import renames
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.reach import reaches
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
@@ -35,6 +36,7 @@ from crdtsync.hub.rules.migrations.changes import (
 )
 from crdtsync.hub.rules.migrations.column_notes import ColumnNote, editing_copies, notes_about, store_note
 from crdtsync.hub.rules.migrations.documents import as_kept
+from crdtsync.hub.rules.migrations.emptied_columns import EmptiedColumns
 from crdtsync.hub.rules.migrations.holds import Hold, HoldReader, Holds, Loss, Question, load_holds, store_holds
 from crdtsync.hub.rules.migrations.keyless_copies import KeylessCopies
 from crdtsync.hub.rules.migrations.losses import losses_by
@@ -81,6 +83,7 @@ class _Look:
     gaps: dict[str, str] = field(default_factory=dict)  # by flow, why its rows have changed without a trace in the log
     changes: dict[str, list[Change]] = field(default_factory=dict)  # of the tables with flows, by their earlier names
     notes: list[ColumnNote] = field(default_factory=list)
+    refilled: dict[str, list[str]] = field(default_factory=dict)  # by flow, columns
 
 
 class _Conversion(NamedTuple):
@@ -99,7 +102,9 @@ class Findings(msgspec.Struct):
 class Tracker:
     """Any task of the system may call.  It alone writes the system's models, namings and holds."""
 
-    def __init__(self, config: HubConfig, store: State, system: str) -> None:
+    def __init__(self, config: HubConfig, store: State, system: str, routes: Mapping[str, Route] | None = None) -> None:
+        """Without the `routes`, it cannot see that a column has lost its values."""
+        self._routes = routes or {}
         config = config.whole if config.partition is None else config  # the main hub looks for its partitions too
         self._config, self._store, self._system = config, store, system
         self.is_used = config.systems[system].type in renames.MIGRATING
@@ -342,7 +347,7 @@ class Tracker:
             before = load_models(self._store, self._system)
             now, flows, mark = Reading(self._config, self._system, catalogue, before).models(holds.mark)
             look = _Look(before, now, flows, holds, list(namings))
-            self._compare(look)
+            self._compare(look, catalogue if mark != holds.mark else None)
             self._hold_for_references(look)
             self._hold_for_shared_keys(look, catalogue)
             self._changing = frozenset(each.entity for each in look.namings if each not in namings)
@@ -351,10 +356,12 @@ class Tracker:
                 return mark
             return holds.mark
 
-    def _compare(self, look: _Look) -> None:
-        """Leaves in `look.now` the models to store."""
+    def _compare(self, look: _Look, catalogue: Catalogue | None) -> None:
+        """Leaves in `look.now` the models to store.  Pass the `catalogue` if the schema may have changed."""
         time, is_followed = self._store.clock.time(), self._system in self._config.followed
         answers = questions.answers_to(self._store, self._system, look.holds.questions)
+        asked = list(map(questions.doubt_of, look.holds.questions))
+        emptied = EmptiedColumns(self._config, self._store, self._routes, asked, answers, catalogue)
         present, tables = dict(look.now), match_tables(look.before, look.now, answers, look.flows, time)
         for doubt in tables.doubts:
             if doubt.table not in look.flows:  # what may be a table that is left out stays out
@@ -366,12 +373,18 @@ class Tracker:
             personal = {flow.column_for(each) for flow in flows for each, spec in flow.fields.items() if spec.pii}
             columns = match_columns(old, new, answers, personal) if new else None
             unsettled += [each for each in (columns.doubts if columns else ()) if _reads(flows, old, each)]
+            changes = list(changes_between(old, new, columns.names, tables.names)) if new and columns else []
+            for flow in (each for each in flows if new and not self._copies_of(each)):
+                assert new is not None
+                verdict = emptied.judge(flow, old, new, changes)
+                unsettled += verdict.doubts
+                changes += [Change(Kind.COLUMN_REPLACED, each) for each in verdict.replaced]
+                look.refilled[flow.name] = verdict.refilled
             if new and columns and unsettled:
                 self._hold_for_answer(look, old, new.name, unsettled)
-                possible = possible_changes(old, new, columns.names, unsettled)
+                possible = possible_changes(old, new, columns.names, [e for e in unsettled if not e.is_of_values])
                 look.possible_losses += losses_by(self._config, self._store, name, flows, possible)
             elif new and columns:
-                changes = list(changes_between(old, new, columns.names, tables.names))
                 look.now[new.name] = _continued(old, new, changes, time, has_flows=bool(flows))
                 self._take_changes(look, old, new, changes)
             elif flows:
@@ -420,7 +433,8 @@ class Tracker:
         look.now.pop(present_name, None)
         look.now[old.name], flows = old, look.flows[old.name]
         look.doubts |= dict.fromkeys(doubts, flows[0])
-        hold = Hold(conditions.RENAME.name, old.name, "`crdtsync hub conflicts list` shows the question.")
+        condition = conditions.EMPTIED_COLUMN if all(each.is_of_values for each in doubts) else conditions.RENAME
+        hold = Hold(condition.name, old.name, "`crdtsync hub conflicts list` shows the question.")
         look.held |= dict.fromkeys((flow.entity for flow in flows), hold)
 
     def _take_changes(self, look: _Look, old: TableModel, new: TableModel, changes: list[Change]) -> None:
@@ -432,8 +446,9 @@ class Tracker:
             continued = outcomes.with_replacements(naming, new, flow, others) if changes else naming
             has_copies = bool(changes and self._copies_of(flow))
             continued = outcomes.with_returns(continued, changes, flow, has_copies=has_copies)
-            if flow.table_like and self._config.two_way(flow) and not flow.is_keyless:
-                continued = outcomes.with_refills(continued, changes, flow, self._store.clock.time())
+            continued = outcomes.with_refills(
+                continued, look.refilled.get(flow.name, ()), flow, self._store.clock.time()
+            )
             if has_copies:
                 continued = outcomes.with_conversions(continued, changes, old, new, flow, self._store.clock.time())
                 look.converted.update(flow.entity for each in changes if each.kind is Kind.CONVERTED)

@@ -1,4 +1,4 @@
-"""What becomes of a value when its column gets another type.  Nothing here calls a system."""
+"""Converts a value to its column's new type, and recognises a default.  Nothing here calls a system."""
 
 from __future__ import annotations
 
@@ -14,9 +14,12 @@ from uuid import UUID
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.kit.json_null import JsonText, loads_with_null, parsed
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.mapping.values import TYPES
 from crdtsync.hub.rules.migrations import documents
 from crdtsync.hub.spec import Alteration
+
+BOOLEANS = {"TRUE": True, "FALSE": False}
 
 
 def converted(value: Any, old: Column, new: Column) -> Any:
@@ -77,6 +80,16 @@ def logged_as_altered(value: Any, alteration: Alteration) -> Any:
     if is_parsed and alteration.json_type.startswith("sqlite") and type(value) is JsonText and value.is_json:
         return documents.as_read(value.text, alteration.json_type)  # the column has turned the text 1.50 into 1.5
     return as_altered(value, alteration)
+
+
+def is_constant_default(column: Column, value: Any) -> bool:
+    default = column.default if value is None else column.default or column.literal  # NULL can stand in for 'NaN'
+    if default.startswith(("X'", "x'")):
+        return bool(value == bytes.fromhex(default[2:-1]))
+    if default.startswith("'"):
+        text = default[1:-1].replace("''", "'")
+        return same(value, text) or (isinstance(value, str) and value == text.ljust(column.size or 0))
+    return bool(default) and same(value, BOOLEANS.get(default, default))
 
 
 def _require(condition: bool) -> None:

@@ -7,12 +7,13 @@ import logging
 import threading
 import traceback
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from random import Random
 from typing import Any
 
 from crdtsync import errors
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
 from crdtsync.hub.kit.duties import Duty, current_duty
@@ -80,8 +81,10 @@ Job = Callable[["Worker"], Steps[None] | None]  # only the jobs of partitions re
 class WorkerContext:
     """What the workers of one hub share, and the signals between them."""
 
-    def __init__(self, config: HubConfig, store: State, stats: Stats) -> None:
-        self.config, self.store, self.stats = config, store, stats
+    def __init__(
+        self, config: HubConfig, store: State, stats: Stats, routes: Mapping[str, Route] | None = None
+    ) -> None:
+        self.config, self.store, self.stats, self._routes = config, store, stats, routes
         self.started = store.clock.time()  # a reload keeps it
         self.backpressure, self.progress, self.witnesses = Backpressure(), Progress(), Witnesses(store.clock)
         self.schema_changes: Counter[str] = Counter()  # by system, how often the hub has changed its schema
@@ -95,7 +98,8 @@ class WorkerContext:
     def tracker(self, system: str) -> Tracker:
         """Return the one that the tasks of a system share."""
         kind = Tracker if self.config.partition is None else PartitionTracker
-        return self._trackers.get(system) or self._trackers.setdefault(system, kind(self.config, self.store, system))
+        tracker = self._trackers.get(system)
+        return tracker or self._trackers.setdefault(system, kind(self.config, self.store, system, self._routes))
 
     def activity(self, system: str) -> Activity:
         return self._activities.get(system) or self._activities.setdefault(system, Activity(self.store.clock))

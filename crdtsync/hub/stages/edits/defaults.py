@@ -27,11 +27,12 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.mapping.pages import Arrival
-from crdtsync.hub.mapping.sameness import is_stamp, same
+from crdtsync.hub.mapping.sameness import is_stamp
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
+from crdtsync.hub.rules.migrations.values import is_constant_default
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.links import assumptions, corrections
 from crdtsync.hub.store.links.edit import (
@@ -46,7 +47,6 @@ from crdtsync.hub.store.links.edit import (
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 
-BOOLEANS = {"TRUE": True, "FALSE": False}
 CLOCKS = ("CURRENT_TIMESTAMP", "CURRENT_DATE")
 
 
@@ -61,10 +61,10 @@ class Defaults:
     def assume_in_returned_columns(self, work: Work, record: Record, link: Link, row: Mapping[str, Any]) -> None:
         """Keep the default of a lost column that a person has added again from replacing the record's value.
 
-        Call it before the row is compared.  `schema/tables/lost_columns.py` has emptied the known value.
+        Call it before the row is compared.  `stages/inbound/renewals.py` has emptied the known value.
         """
         flow = self._flow
-        model = model_in(work.cached, flow.system, flow.resource) if flow.table_like and link.exists else None
+        model = model_in(work.cached, flow.system, flow.resource) if self._route.two_way and link.exists else None
         if model is None:
             return
         is_by_hand = model.returned_columns and not is_created_by_hub(work.state, flow)
@@ -198,16 +198,6 @@ def _added_column(work: Work, flow: Flow, field: str) -> tuple[Column | None, Ti
     name = column_of(flow.map[field]) if field in flow.map else flow.column_for(field)
     model = model_in(work.cached, flow.system, flow.resource)
     return (None, NEVER) if model is None else (model.table.column(name), model.added_at.get(name, NEVER))
-
-
-def is_constant_default(column: Column, value: Any) -> bool:
-    default = column.default if value is None else column.default or column.literal  # NULL can stand in for 'NaN'
-    if default.startswith(("X'", "x'")):
-        return bool(value == bytes.fromhex(default[2:-1]))
-    if default.startswith("'"):
-        text = default[1:-1].replace("''", "'")
-        return same(value, text) or (isinstance(value, str) and value == text.ljust(column.size or 0))
-    return bool(default) and same(value, BOOLEANS.get(default, default))
 
 
 def _may_be_default(column: Column, value: Any, created: Time, now: Time) -> bool:

@@ -27,9 +27,9 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.column_notes import LISTED, ColumnNote, editing_copies, followed_by, load_notes
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
-from crdtsync.hub.rules.migrations.values import nearest, survives
+from crdtsync.hub.rules.migrations.values import is_constant_default, nearest, survives
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.edits.defaults import is_constant_default, mark_as_first_value
+from crdtsync.hub.stages.edits.defaults import mark_as_first_value
 from crdtsync.hub.stages.outbound.migrated_values import MigratedValues, may_be_part_of
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import corrections

@@ -269,6 +269,13 @@ RENAME = _define(
     None,
     Phase.NEEDS_PERSON,
 )
+EMPTIED_COLUMN = _define(
+    "emptied column",
+    "A person has to say whether a column that a migration has emptied in {subject} gets its values back.",
+    Awaited.PERSON,
+    None,
+    Phase.NEEDS_PERSON,
+)
 NEW_COPY = _define("new copy", "The table {subject} is about to be copied again.", Awaited.SYSTEM, 15 * MINUTE)
 KEY = _define(
     "key", "The flow's key is no longer unique among the rows of {subject}.", Awaited.PERSON, None, Phase.NEEDS_PERSON

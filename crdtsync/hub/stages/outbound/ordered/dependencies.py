@@ -29,7 +29,7 @@ def _waits_for_person(delivery: Delivery) -> bool:
         losses = load_holds(context.store, flow.table_like or flow.system).losses
         joined = (each.entity for each in losses if each.topic == "type" and each.conflict and each.is_followed is None)
         return flow.entity in joined or any(row["entity"] == flow.entity for row in questions)
-    return reason.condition in (conditions.KEY, conditions.RENAME)
+    return reason.condition in (conditions.KEY, conditions.RENAME, conditions.EMPTIED_COLUMN)
 
 
 def waiting_briefly(waiting: Reasons, paused: Set[Delivery]) -> list[Delivery]:
