@@ -3,7 +3,10 @@
 import pytest
 
 from crdtsync.hub.stages.outbound.two_way import TwoWay
+from tests.hub.clock import clock
+from tests.hub.idleness import settle
 from tests.hub.losses.site import execute, flow, rows
+from tests.hub.whole_databases.databases import SQLite, has
 
 TABLE = "CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT, price INTEGER)"
 FLOWS = "".join(flow(system, extra="verify = false") for system in ("erp", "branch"))
@@ -104,3 +107,39 @@ def test_a_new_key_follows_its_row(site, way, origin):
     erp, branch = start(site, origin)
     deliver_after_unread(site, renumbering(way), "UPDATE items SET id = 7 WHERE name = 'Lamp'")
     assert rows(erp) == rows(branch) == [(1, "Desk", 10), (7, "Lamp", 10)]
+
+
+UNSYNCED = {  # how to add it, and how to read it
+    "column": (["ALTER TABLE items ADD shelf", "UPDATE items SET shelf = 'S' || id"], "SELECT id, shelf FROM items"),
+    "children": (
+        [
+            "CREATE TABLE shelves (item INTEGER REFERENCES items ON DELETE CASCADE ON UPDATE CASCADE, name TEXT)",
+            "INSERT INTO shelves SELECT id, 'S' || id FROM items",
+        ],
+        "SELECT * FROM shelves",
+    ),
+}
+
+
+@either_way
+@pytest.mark.parametrize("unsynced", UNSYNCED)
+def test_an_equal_row_keeps_what_is_not_synced(tmp_path, hub, way, unsynced):
+    erp, branch = SQLite(tmp_path / "erp.db"), SQLite(tmp_path / "branch.db")
+    erp.run(TABLE, "INSERT INTO items VALUES (1, 'Lamp', 10), (2, 'Lamp', 10)")
+    branch.run(TABLE)
+    text = "[entities.items]\n"
+    for name in "erp", "branch":
+        text += f'[systems.{name}]\ntype = "sqlite"\npath = "{tmp_path / name}.db"\n'
+        text += flow(name, extra='map = { name = "name", price = "price" }')
+    running, (statements, query) = hub(text), UNSYNCED[unsynced]
+    has(branch, "SELECT count(*) FROM items", [(2,)])
+    branch.run(*statements)
+    settle(running)
+    clock.stall("stream/branch")
+    branch.run("PRAGMA foreign_keys = ON", *renumbering(way))
+    erp.run("DELETE FROM items WHERE id = 1")
+    clock.sleep(2)
+    clock.stall()
+    clock.sleep(10)
+    assert branch.run(query) == [(1, "S2")]
+    assert erp.run("SELECT * FROM items") == [(1, "Lamp", 10)]

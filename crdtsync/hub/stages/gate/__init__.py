@@ -11,6 +11,7 @@
 |--------------|-----------------------------------------------------------------------------|
 | `gate`       | lets a batch of writes through, or withholds some                           |
 | `unread_edits` | checks that a row to be deleted is as the hub has read it                 |
+| `equal_rows` | checks that it is no other row, which differs only in unsynced columns      |
 | `unseen_children` | refuses a deletion whose cascade would take another site's new row     |
 | `cascades`   | counts the rows that foreign keys would take along with deletions           |
 | `allowances` | the answers that a person has given for later cases too                     |

@@ -124,3 +124,7 @@ def accept(store: State, flow: Flow) -> None:
 def forget_former(store: State, flow: Flow) -> None:
     """Call it once all flows of the entity and the system are accepted."""
     store.rows.delete(_former_key(flow))
+
+
+def bare_name(table: str) -> str:
+    return table.rpartition(".")[2].strip('"`').casefold()

@@ -31,7 +31,8 @@ from crdtsync.hub.rules.privacy.screen import Level, Screen
 from crdtsync.hub.rules.storage_classes import StorageClasses
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.gate import unseen_children
-from crdtsync.hub.stages.gate.addresses import holds_records
+from crdtsync.hub.stages.gate.addresses import bare_name, holds_records
+from crdtsync.hub.stages.gate.equal_rows import EqualRows
 from crdtsync.hub.stages.gate.unread_edits import UnreadEdits
 from crdtsync.hub.stages.kept.keeper import Keeper
 from crdtsync.hub.store import state
@@ -88,6 +89,7 @@ class Gate:
         self._witnesses, self._started = witnesses, pipeline.clock.time()
         self._was_copy = route.two_way and holder_of(pipeline.state, route.flow).copy is not None
         self._unread_edits = UnreadEdits(pipeline, route) if route.two_way and route.exact else None
+        self._equal_rows = EqualRows(pipeline, route) if route.two_way and route.exact else None
         self._obstructed: set[str] = set()  # the keys of two-way creations that have met a row once
 
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
@@ -314,8 +316,8 @@ class Gate:
         if self._screen is not None and self._screen.present_verdict(write.key).level == Level.OUTSIDE:
             return REACHES.format(tables=", ".join(sorted(row.cascade)))
         flows = self._pipeline.config.whole.flows_of(self._flow.system)
-        read = {_bare_name(flow.resource) for flow in flows if flow.inbound}
-        tables = sorted(table for table in row.cascade if _bare_name(table) in read)
+        read = {bare_name(flow.resource) for flow in flows if flow.inbound}
+        tables = sorted(table for table in row.cascade if bare_name(table) in read)
         return SPREADS.format(tables=", ".join(tables)) if tables else ""
 
     def _ends_claim(self, write: Write, cause: Cause, claim: Claim) -> bool:
@@ -384,6 +386,8 @@ class Gate:
             if seen := [(write, row) for write, row in doomed if row is not UNSEEN]:
                 if self._unread_edits is not None:
                     self._unread_edits.check(seen)
+                if self._equal_rows is not None:
+                    self._equal_rows.check(seen)
                 self._keeper.keep(connector, cause, seen)
         if decisions.claims or decisions.adopted:
             with self._pipeline.lock:
@@ -453,10 +457,6 @@ class Gate:
         changes = (entry.change for entry in entries)
         last = next((each for each in changes if (each.key, each.version) == (write.key, write.version)), None)
         return last is not None and last.kind == "create"
-
-
-def _bare_name(table: str) -> str:
-    return table.rpartition(".")[2].strip('"`').casefold()
 
 
 def _is_answer(write: Write) -> bool:
