@@ -235,6 +235,13 @@ class Catalogue(Protocol):
         """Return the columns that may have been dropped and added again, if their `identities` would not show that."""
         return []
 
+    def usual_value(self, table: str, column: str) -> Any:
+        """Return the most frequent value of a new column, if several rows have it, as an event has it.  Else None.
+
+        Override it if the first writes to a new column can be missing from the log.
+        """
+        return None
+
     # -- the closest copies between kinds
 
     def detailed(self, table: TableDefinition) -> TableDefinition:

@@ -14,7 +14,7 @@ from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.connectors.sql.closest import closest
 from crdtsync.hub.connectors.sql.dialect import ACTIONS
 from crdtsync.hub.connectors.sql.formula_reader import NoCounterpart
-from crdtsync.hub.connectors.sqlite import details, fitting, guards, migrations, object_writer, objects, rules
+from crdtsync.hub.connectors.sqlite import details, fitting, guards, migrations, object_writer, objects, rules, values
 from crdtsync.hub.connectors.sqlite.alterations import SQLiteAlterations
 from crdtsync.hub.connectors.sqlite.blank_columns import BlankColumns
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
@@ -40,6 +40,7 @@ from crdtsync.hub.spec import Flow
 from crdtsync.support.portable.files import open_private
 
 EXACT_DIGITS = 15  # SQLite turns a decimal into a float, which keeps so many
+SAMPLED_ROWS = 1000
 # The first pattern that occurs in a declared type gives its kind.
 KINDS: list[tuple[str, ColumnKind]] = [
     (r"^BOOL(EAN)?$", "boolean"),
@@ -209,6 +210,12 @@ class SQLiteCatalogue(Catalogue):
 
     def blank_columns(self, table: str, key: Sequence[str], *, is_rebuilt: bool) -> list[BlankColumn]:
         return list(BlankColumns(self._database, self._system, table, key).find(is_rebuilt=is_rebuilt))
+
+    def usual_value(self, table: str, column: str) -> Any:
+        sample = f"SELECT {quote(column)} AS value FROM {quote(table)} LIMIT {SAMPLED_ROWS}"
+        query = f"SELECT value FROM ({sample}) GROUP BY 1 HAVING count(*) > 1 ORDER BY count(*) DESC LIMIT 1"
+        with self._database.reading() as db:
+            return values.record([column], [db.one(query)], layout_of(db, table).kinds)[column]
 
     def switch(self) -> SQLiteSwitch:
         return SQLiteSwitch(self, self._database)

@@ -116,7 +116,7 @@ def _are_known_apart(one: TableModel, other: TableModel) -> bool:
 def match_columns(before: TableModel, now: TableModel, answers: Answers, personal: Collection[str]) -> Matching:
     """The `personal` columns never continue another, which would take their values out of its protection."""
     names = {name: name for name in before.columns if name in now.columns}
-    if not (before.identity and now.identity and before.identity.table == now.identity.table):
+    if not (before.identity and now.identity and now.continues(before)):
         return _match_by_name(before, now, names, answers)
     by_identity = {identity: name for name, identity in now.identity.columns.items()}
     moved = {name: by_identity[each] for name, each in before.identity.columns.items() if each in by_identity}

@@ -66,7 +66,7 @@ class EmptiedColumns:
         doubted = [each.name for each in self._asked if each.is_of_values and each.table == old.name]
         doubted += [name for name in shown if not flow.table_like and self._has_lost_values(flow, old, new, name)]
         if self._catalogue is not None and not old.is_missing:
-            is_rebuilt = not (old.identity and new.identity and old.identity.table == new.identity.table)
+            is_rebuilt = not new.continues(old)
             for blank in self._catalogue.blank_columns(flow.resource, sql.key_columns(flow), is_rebuilt=is_rebuilt):
                 is_suspect = blank.name in old.columns and blank.name not in doubted
                 if is_suspect and self._has_lost_unseen(

@@ -34,6 +34,7 @@ class TableModel(Struct):
     returned_columns: list[str] = []  # that were dropped and added again, perhaps by an older dump
     replaced_columns: list[str] = []  # likewise, between two looks
     outlived_columns: list[str] = []  # the dropped ones that a younger column has outlived, which no older dump does
+    fills: dict[str, str] = {}  # by column, a `digest_of_fill` of what a rebuild has given it in place of a default
 
     @property
     def name(self) -> str:
@@ -42,6 +43,15 @@ class TableModel(Struct):
     @property
     def columns(self) -> list[str]:
         return [column.name for column in self.table.columns]
+
+    def continues(self, earlier: TableModel) -> bool:
+        """Return whether the table is known to be the same one, and not to have been rebuilt."""
+        return bool(self.identity and earlier.identity and self.identity.table == earlier.identity.table)
+
+
+def digest_of_fill(value: Any) -> str:
+    """The value itself may be personal."""
+    return state.short_digest(repr(value))
 
 
 def load_models(store: State, system: str) -> dict[str, TableModel]:

@@ -43,6 +43,7 @@ from crdtsync.hub.rules.migrations.losses import losses_by
 from crdtsync.hub.rules.migrations.lost_keys import Migration, SystemKeys, lost_after
 from crdtsync.hub.rules.migrations.models import (
     TableModel,
+    digest_of_fill,
     former_names_of_release,
     load_model,
     load_models,
@@ -348,6 +349,7 @@ class Tracker:
             now, flows, mark = Reading(self._config, self._system, catalogue, before).models(holds.mark)
             look = _Look(before, now, flows, holds, list(namings))
             self._compare(look, catalogue if mark != holds.mark else None)
+            self._note_fills(look, catalogue)
             self._hold_for_references(look)
             self._hold_for_shared_keys(look, catalogue)
             self._changing = frozenset(each.entity for each in look.namings if each not in namings)
@@ -397,6 +399,18 @@ class Tracker:
         else:
             kept = {*look.flows, *(tables.names[name] for name in look.flows if name in tables.names)}
             look.now = {name: model for name, model in look.now.items() if name in kept}
+
+    def _note_fills(self, look: _Look, catalogue: Catalogue) -> None:
+        """A rebuild can give a new column one value in all rows, and declare no default.  Django's does."""
+        for name, changes in look.changes.items():
+            model = look.now.get(name)
+            if model and not model.continues(look.before[name]) and any(map(self._config.two_way, look.flows[name])):
+                added = {each.name for each in changes if each.kind is Kind.COLUMN_ADDED}
+                for column in (
+                    each.name for each in model.table.columns if each.name in added and not each.has_default
+                ):
+                    if (value := catalogue.usual_value(name, column)) is not None:
+                        model.fills[column] = digest_of_fill(value)
 
     def _hold_for_references(self, look: _Look) -> None:
         """A column that a migration adds is left to `new_tables`, which lists it and reads its values again."""
@@ -608,6 +622,7 @@ def _continued(
         dropped_columns=[name for name in dropped if name not in new.columns][-DROPPED_MAX:],
         new_columns=[name for name in added if name in new.columns],
         added_at={name: at for name, at in added_at.items() if name in new.columns},
+        fills={name: fill for name, fill in old.fills.items() if name in new.columns},
         returned_columns=[name for name in new.columns if name in returned],
         replaced_columns=[name for name in new.columns if name in replaced],
         outlived_columns=[name for name in outlived if name not in new.columns][-DROPPED_MAX:],

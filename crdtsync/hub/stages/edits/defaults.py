@@ -14,7 +14,8 @@ Two databases may add a column at different times.  What a migration has filled 
 In a row that the hub has inserted, it also loses to a NULL that the original row has in spite of a default.
 
 SQLite logs a new column only once the hub has noticed it.  What the application writes until then is found without a
-time, and still beats another database's default.
+time, and still beats another database's default.  Where a rebuild has filled the column in without declaring a default,
+its most frequent value counts as one.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.mapping.sameness import is_stamp
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.rules.migrations.models import model_in
+from crdtsync.hub.rules.migrations.models import digest_of_fill, model_in
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.rules.migrations.values import is_constant_default
 from crdtsync.hub.spec import Flow
@@ -138,6 +139,8 @@ class Defaults:
             elif lacked_triggers and not may_be_default and self._replaces_default(work, record, name, value):
                 after = record.merged.time_of(name)
                 corrections.date_edit(link, name, max(edit.time, just_after(after)), after=after)
+            elif lacked_triggers and edit.time <= INITIAL and self._differs_from_fills(work, name, value):
+                corrections.date_edit(link, name, just_after(record.merged.deleted_at))
             elif is_filled or is_constant_default(column, value):
                 mark_as_first_value(record, link, name)
 
@@ -152,6 +155,14 @@ class Defaults:
         if column is None or is_constant_default(column, value):  # a rebuild can fill it in without declaring it
             return False
         return is_constant_default(column, merged.values.get(field))
+
+    def _differs_from_fills(self, work: Work, field: str, value: Any) -> bool:
+        """Return whether rebuilds have filled a new column with other values, so that somebody has entered this one."""
+        fills = set[str]()
+        for flow in self._readers.values():
+            if model := model_in(work.cached, flow.system, flow.resource):
+                fills.update(fill for name, fill in model.fills.items() if field in sql.fields_from(flow, [name]))
+        return bool(fills) and digest_of_fill(value) not in fills
 
     def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
         """Return whether the hub has copied the row from one in which only a user can have left the field NULL."""
