@@ -7,6 +7,7 @@ import pytest
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.stages.outbound import screened_dues as dues
+from crdtsync.hub.stages.outbound.scheduled import REST_MAX
 from tests.hub.clock import clock
 from tests.hub.helpers import system
 from tests.hub.idleness import settle
@@ -84,17 +85,16 @@ def database(hub, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["current", "history"])
-def test_a_withdrawal_leaves_a_lake_with_the_next_run_and_an_erasure_at_once(lake, mode):
+def test_a_withdrawal_and_an_erasure_leave_a_lake_between_runs(lake, mode):
     lake.begin(RULES | {"end": SALES}, mode)
     assert (lake.ids("customer"), lake.ids("line")) == ([1, 3], [100, 300])
     assert lake.crm.rows("sales", "country", "total") == [("US", 4)]
     lake.change("UPDATE customer SET note = 'moved'", "UPDATE customer SET agreed = (id != 1)")
-    assert lake.ids("customer") == [1, 3]
+    clock.sleep(REST_MAX + 10)
     lake.is_healthy()
-
-    lake.run_next()
     assert (set(lake.ids("customer")), lake.ids("invoice"), lake.ids("line")) == ({2, 3}, [20, 30], [200, 300])
     assert lake.crm.mentions("customer", "c1@") == lake.crm.mentions("invoice", "1 High Street") == []
+    lake.run_next()
     assert lake.crm.rows("sales", "country", "total") == [("DE", 2), ("US", 3)]
 
     lake.change("UPDATE customer SET note = 'again'")
@@ -111,14 +111,26 @@ def test_a_withdrawal_leaves_a_lake_with_the_next_run_and_an_erasure_at_once(lak
 
 
 @pytest.mark.long
-def test_a_withdrawal_leaves_a_database_with_the_next_run(database, monkeypatch):
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_withdrawal_leaves_a_database_without_waiting_for_the_schedule(database, monkeypatch, restarts):
     database.begin(customers=5)
     monkeypatch.setattr(dues, "RECORDS_MAX", 1)
     database.change("UPDATE customer SET agreed = 0 WHERE id > 1")
-    database.delivers(1, 3, 4, 5)
-    database.run_next()
+    if restarts:
+        database.stop()
+        database.start(RULES)
+    clock.sleep(REST_MAX + 5)
     database.delivers(1)
     assert database.letters() == []
+
+
+@pytest.mark.long
+def test_a_consent_and_other_edits_wait_for_the_schedule(database):
+    runs = database.begin().schedules()
+    database.change("UPDATE customer SET note = 'moved'", "UPDATE customer SET agreed = 1")
+    clock.sleep(2 * REST_MAX)
+    database.delivers(1, 3)
+    assert database.schedules() == runs
 
 
 @pytest.mark.long

@@ -4,6 +4,7 @@
 |--------------------|---------------------------------------------------------------------------|
 | `loop`             | the one delivery loop: due, plan, gate, write, confirm, retry             |
 | `scheduled`        | that loop for flows with a `schedule`, which rest between their runs      |
+| `withdrawals`      | finds the withdrawals of consent between its runs                         |
 | `flows`            | builds a system's flows, and decides which of them share a loop           |
 | `delivery`         | the stages of one flow                                                    |
 | `dues`             | the strategy for what is due; `changes` has another, for every change     |

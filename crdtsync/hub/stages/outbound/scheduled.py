@@ -3,7 +3,7 @@
 A run lasts until each of the flows has had its first copy, and has delivered what was stored when the run began.  They
 end it together, so that a database is left with whole transactions.  Between runs the flows are closed and have no
 connection.  Only a request wakes them, such as a backfill or an erasure, and then they take no changes.  For a database
-it starts a run instead, since a requested row may refer to one that waits.
+it starts a run instead, since a requested row may refer to one that waits.  A withdrawal of consent starts a run too.
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Batches, BeforeWrite, Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from crdtsync.hub.stages.outbound.withdrawals import Withdrawals
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.logs.runs import Runs
+from crdtsync.hub.store.logs.runs import WANTED, Runs
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 REST_MIN = 0.5  # s between two looks at the requests
@@ -33,6 +34,8 @@ class ScheduledLoop(DeliveryLoop):
         super().__init__(worker, flows, batches, before_write)
         self._runs = {each: each.runs for each in flows if each.runs is not None}
         self._in_run: dict[Delivery, Runs] = {}
+        found = {each: Withdrawals.of(self._context.store, each.route) for each in self._runs}
+        self._withdrawals = {each: withdrawals for each, withdrawals in found.items() if withdrawals}
         self._runs_on_request = all(each.is_ordered and not each.route.two_way for each in flows)
 
     def run(self, candidates: Callable[[], Sequence[Delivery]]) -> Steps[None]:
@@ -68,6 +71,7 @@ class ScheduledLoop(DeliveryLoop):
         store, woken = self._context.store, Signal()
         requests = Changes(store, state.QUEUES + queues.outbox(""), woken, store.log_name)
         with closing(requests), closing(Changes(store, state.PAUSED, woken)), self._worker.woken.passed_on_to(woken):
+            self._ask_for_run_after_withdrawal(flows)
             if not flows or self._due(flows) or self._has_requests(flows):
                 return
             self._worker.disconnect()
@@ -79,6 +83,13 @@ class ScheduledLoop(DeliveryLoop):
             # Other flows can have many requests, which must not make this one look at each.
             yield min(REST_MIN, seconds)
             yield Wait(woken, seconds - REST_MIN)
+
+    def _ask_for_run_after_withdrawal(self, flows: Sequence[Delivery]) -> None:
+        """All flows take part, since their rows may refer to each other."""
+        watched = (each for each in flows if each in self._withdrawals)
+        if sum(self._withdrawals[each].has_news(self._runs[each].last.covered) for each in watched):
+            for each in flows:
+                self._context.store.rows.put(WANTED + each.flow.name, self._clock.time())
 
     def _takes_changes(self) -> bool:
         """The tier `batch` keeps its interval only while a first copy is still being read."""
