@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub.kit import gate_policy
+from crdtsync.hub.operations import letters, views
 from crdtsync.hub.stages.inbound import brakes
 from tests.hub.clock import clock
 from tests.hub.gate.site import count, effects, insert
@@ -107,3 +108,24 @@ def test_an_answer_for_good_does_not_cover_the_emptying_of_the_table(site):
     delete(site.erp, "true")
     until(lambda: site.conflicts("open") or not count(site.shop))
     assert count(site.shop) == 20
+
+
+@pytest.mark.parametrize("directions", [("in", "out"), TWO_WAY], ids=["one-way", "two-way"])
+def test_a_flow_that_is_not_verified_sets_a_burst_aside_until_it_is_replayed(site, directions):
+    site = site()
+    insert(site.erp, range(1, 41))
+    site.start(erp="verify = false", directions=directions)
+    site.await_equal()
+    store = site.store
+    delete(site.erp, "id = 1")
+    site.await_equal()
+    delete(site.erp, "true")
+    until(lambda: len(list(views.dead_letters(store))) == 39)
+    insert(site.erp, [2])
+    clock.sleep(5)
+    assert count(site.shop) == 39
+    held = list(views.dead_letters(store))
+    assert "more than 50% of the table" in held[0]["reason"]
+    letters.replay(store, [each["id"] for each in held])
+    site.await_equal()
+    assert count(site.shop) == 1 and not list(views.dead_letters(store))

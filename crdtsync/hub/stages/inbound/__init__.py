@@ -18,6 +18,7 @@
 | `log_waits`   | lets a task wait until other databases' logs have been read         |
 | `restarts`    | knows of a restart of the server that the stream has yet to meet    |
 | `brakes`      | tells such a burst from `routine_deletions`                         |
+| `unverified_deletions` | sets it aside if the flow cannot be verified               |
 | `quarantine`  | sets aside the events that cannot be applied                        |
 | `other_writers` | reports edits of a table whose `writer` is another system         |
 | `reporting`   | the event log's entries and the statistics of a page                |

@@ -99,6 +99,10 @@ class Brake:
         """Whether inserts would make up for recent deletions."""
         return self._net > 0
 
+    def is_concerned_by(self, events: Sequence[Event]) -> bool:
+        """Return whether the events have to be weighed."""
+        return self.is_counting or bool(self.flow.where) or any(event.deleted for event in events)
+
     @property
     def is_guessing(self) -> bool:
         """Whether only the share has stopped the deletions, and their transaction may yet bring the rows back."""

@@ -88,7 +88,7 @@ class InboxReader:
                 check_events(events, "complete_webhooks")
             events = confirm_deletions(events, worker.connector, worker.flows)
             if not (origin.attempts or origin.baseline):
-                events = self._intake.gaps.screen(events)
+                events = self._intake.screen(events)
             self._intake.apply(events, origin)
 
     def _events_of(self, entry: dict[str, Any]) -> tuple[Origin, list[Event]]:

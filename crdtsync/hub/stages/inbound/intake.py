@@ -31,6 +31,7 @@ from crdtsync.hub.stages.inbound.own_effects import AddedNulls, MoveEffects
 from crdtsync.hub.stages.inbound.quarantine import Quarantine
 from crdtsync.hub.stages.inbound.reporting import Reporter, summarise
 from crdtsync.hub.stages.inbound.resumption import Resumption
+from crdtsync.hub.stages.inbound.unverified_deletions import HELD, UnverifiedDeletions
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import NEVER
 from crdtsync.hub.store.logs import queues
@@ -53,6 +54,7 @@ class Intake:
         config, store = pipeline.config, pipeline.state
         self.routes = [pipeline.routes[flow.name] for flow in config.flows_of(system) if flow.inbound]
         self.gaps, self.slow_reads = Gaps(config, store, pipeline.lock, self.routes, verified), SlowReads()
+        self._unverified = UnverifiedDeletions(config, store, self.routes, verified)
         self.filling: set[str] = set()  # see `Origin.filling`
         self.resumption = Resumption(pipeline, self.routes, self.filling, verified)
         self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
@@ -88,6 +90,10 @@ class Intake:
         """Return whether the last events of a kind of origin have mostly taken the shortcut, so more fit in a step."""
         return self._is_quick.get(kind, False)
 
+    def screen(self, events: list[Event]) -> list[Event]:
+        """Call it for what a system has reported by itself, before `apply`.  Raises Unavailable."""
+        return self._unverified.screen(self.gaps.screen(events))
+
     def apply(
         self, events: list[Event], origin: Origin, rows: Rows | None = None, before_effects: Hook | None = None
     ) -> int:
@@ -98,8 +104,11 @@ class Intake:
         """
         if events and not origin.attempts:
             self._quarantine.check_room()
-        elif origin.attempts:  # a replay asks the store again, since its limits may have changed
-            events = [dataclasses.replace(e, error="") if e.error.startswith(STORE_REFUSES) else e for e in events]
+        elif (
+            origin.attempts
+        ):  # a replay asks the store again, since its limits may have changed, and releases a deletion
+            lifted = (STORE_REFUSES, HELD)
+            events = [dataclasses.replace(e, error="") if e.error.startswith(lifted) else e for e in events]
         if origin.kind == "stream" and self.resumption.is_under_way:
             events = self.resumption.without_old_log(events)
         usual = EXPRESS_EVENTS_AT_ONCE if self.is_quick(origin.kind) else EVENTS_AT_ONCE

@@ -181,7 +181,7 @@ class Source:
         for event in events:
             event.current = True
         self._intake.apply(
-            self.gaps.screen(events), Origin("poll", self._clock.time(), self._reader_of(flow).flow.name)
+            self._intake.screen(events), Origin("poll", self._clock.time(), self._reader_of(flow).flow.name)
         )
 
     def orders_read_until(self, flow: Flow) -> float:

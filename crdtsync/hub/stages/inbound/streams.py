@@ -289,7 +289,7 @@ class PageReader:
         """Returns the stored position."""
         if page.gaps or page.rescan:
             self._note_gaps(page)
-        if page.events and (events := self._intake.gaps.screen(page.events)) is not page.events:
+        if page.events and (events := self._intake.screen(page.events)) is not page.events:
             page = dataclasses.replace(page, events=events)
         key, moved = self._position_key(method), page.position is not None and page.position != position
         follows_failure = self.read_until < self._intake.gaps.taken_over_at
