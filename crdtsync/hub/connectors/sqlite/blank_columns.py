@@ -36,7 +36,11 @@ class BlankColumns:
     def _is_blank(self, layout: Layout, name: str) -> bool:
         query = f"SELECT {quoted(self._key)} FROM {quote(self._table)} WHERE {_has_value(layout, name)}"
         with self._database.reading() as db:
-            keys = db.rows(f"{query} LIMIT ?", len(self._last_changes) + 1)
+            changes = ChangeTable(db, self._system)
+            recorded = db.one(f"SELECT count(*) FROM {changes.table}") if changes.exists else 0
+            if db.rows(f"{query} LIMIT 1 OFFSET ?", recorded):  # which spares reading the changes
+                return False
+            keys = db.rows(query)
         return all(key in self._last_changes for key in keys)
 
     def _is_unchanged_and_blank(self, layout: Layout, name: str, key: Mapping[str, Any], version: float) -> bool:

@@ -67,7 +67,7 @@ class EmptiedColumns:
         doubted += [name for name in shown if not flow.table_like and self._has_lost_values(flow, old, new, name)]
         if self._catalogue is not None and not old.is_missing:
             is_rebuilt = not new.continues(old)
-            for blank in self._catalogue.blank_columns(flow.resource, sql.key_columns(flow), is_rebuilt=is_rebuilt):
+            for blank in self._catalogue.blank_columns(new.name, sql.key_columns(flow), is_rebuilt=is_rebuilt):
                 is_suspect = blank.name in old.columns and blank.name not in doubted
                 if is_suspect and self._has_lost_unseen(
                     flow, old, new, blank, LOST_IN_REBUILD_MIN if is_rebuilt else 1
