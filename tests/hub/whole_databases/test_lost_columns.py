@@ -75,6 +75,15 @@ def test_a_column_that_is_added_again_before_the_hub_has_looked_gets_the_sources
     has(source, ROWS, [(1, "x", 7), (2, "y", 2)])
 
 
+def test_a_column_that_is_added_again_with_another_type_gets_the_sources_values(site):
+    source, target = start_with(site, POSTGRES, KEYED, "(1, 'a', 1), (2, 'b', 2)")
+    site.stop()
+    target.run(DROP, "ALTER TABLE item ADD size bigint", "UPDATE item SET name = 'y' WHERE id = 2")
+    site.start()
+    for each in source, target:
+        has(each, ROWS, [(1, "a", 1), (2, "y", 2)])
+
+
 OTHER_TABLE = """
 [entities.customer]
 [[flows]]

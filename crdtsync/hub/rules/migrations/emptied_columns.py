@@ -2,7 +2,7 @@
 
 | the database                                             | what happens                                       |
 |----------------------------------------------------------|----------------------------------------------------|
-| is the model of copies                                   | the column is a new one, and the copies follow     |
+| is the source of copies                                  | the column is a new one, and the copies follow     |
 | is a copy, and its catalogue shows the drop              | it gets the values again                           |
 | is a copy in SQLite, where only the values show the drop | a person is asked                                  |
 | is neither                                               | a person is asked, unless no other has the column  |
@@ -56,9 +56,9 @@ class EmptiedColumns:
         self._catalogue = catalogue
         self._config, self._store, self._routes, self._asked, self._answers = config, store, routes, asked, answers
 
-    def judge(self, flow: Flow, old: TableModel, new: TableModel, changes: Collection[Change]) -> Verdict:
-        """Call it for a flow that reads a table without copies."""
-        if flow.is_keyless or flow.movements or flow.dry_run or not self._config.two_way(flow):
+    def judge(self, flow: Flow, old: TableModel, new: TableModel | None, changes: Collection[Change]) -> Verdict:
+        """Call it for a flow that reads a copy, or a table without copies."""
+        if new is None or flow.is_keyless or flow.movements or flow.dry_run or not self._config.two_way(flow):
             return Verdict([], [], [])
         shown = [each.name for each in changes if each.kind is Kind.COLUMN_REPLACED]
         if not flow.table_like:  # `schema/tables/lost_columns.py` has seen to the drop in a copy

@@ -376,8 +376,7 @@ class Tracker:
             columns = match_columns(old, new, answers, personal) if new else None
             unsettled += [each for each in (columns.doubts if columns else ()) if _reads(flows, old, each)]
             changes = list(changes_between(old, new, columns.names, tables.names)) if new and columns else []
-            for flow in (each for each in flows if new and not self._copies_of(each)):
-                assert new is not None
+            for flow in (each for each in flows if each.table_like or not self._copies_of(each)):
                 verdict = emptied.judge(flow, old, new, changes)
                 unsettled += verdict.doubts
                 changes += [Change(Kind.COLUMN_REPLACED, each) for each in verdict.replaced]
@@ -406,9 +405,7 @@ class Tracker:
             model = look.now.get(name)
             if model and not model.continues(look.before[name]) and any(map(self._config.two_way, look.flows[name])):
                 added = {each.name for each in changes if each.kind is Kind.COLUMN_ADDED}
-                for column in (
-                    each.name for each in model.table.columns if each.name in added and not each.has_default
-                ):
+                for column in added - {each.name for each in model.table.columns if each.has_default}:
                     if (value := catalogue.usual_value(name, column)) is not None:
                         model.fills[column] = digest_of_fill(value)
 
@@ -460,9 +457,8 @@ class Tracker:
             continued = outcomes.with_replacements(naming, new, flow, others) if changes else naming
             has_copies = bool(changes and self._copies_of(flow))
             continued = outcomes.with_returns(continued, changes, flow, has_copies=has_copies)
-            continued = outcomes.with_refills(
-                continued, look.refilled.get(flow.name, ()), flow, self._store.clock.time()
-            )
+            refilled = look.refilled.get(flow.name, ())
+            continued = outcomes.with_refills(continued, refilled, flow, self._store.clock.time())
             if has_copies:
                 continued = outcomes.with_conversions(continued, changes, old, new, flow, self._store.clock.time())
                 look.converted.update(flow.entity for each in changes if each.kind is Kind.CONVERTED)
