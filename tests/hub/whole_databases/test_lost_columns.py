@@ -251,19 +251,6 @@ def test_the_hold_of_a_copy_without_a_key_ends_when_the_source_drops_the_column_
     both_keep(site, [(2, "x"), (3, "c")])
 
 
-def test_a_deletion_in_a_held_copy_without_a_key_is_reported(site, hub):
-    source, target = start(site, hub, KEYLESS, both_migrate=True)
-    target.run(DROP, "DELETE FROM item WHERE id = 1")
-    clock.sleep(20)
-    source.run(DROP)
-    clock.sleep(20)
-    (letter,) = views.dead_letters(store := site.running.pipeline.state)
-    assert "Their old versions come back" in letter["reason"]
-    target.run("DELETE FROM item WHERE id = 1")
-    letters.drop(store, [letter["id"]])
-    both_keep(site, [(2, "b")])
-
-
 def as_peers(site):
     """Make neither database the other's model."""
     site.file.write_text(re.sub(r"(?m)^(table_like|schema|follow_\w+) = .*\n", "", site.file.read_text()))

@@ -2,8 +2,8 @@
 
 Its rows are known by their values, so they would replace the model's rows, which would lose that column's values.
 
-A table that the hub has not created may just be the first to get a migration.  Its hold then ends when the model gets
-it too.  The rows that it has deleted meanwhile return, since the model still has them, so a person is told of those.
+A table that the hub has not created may just be the first to get a migration.  Its hold then ends once the model has
+got it too and has been compared.  Its own comparison then finds what it has deleted meanwhile; see `shortened_rows.py`.
 """
 
 from __future__ import annotations
@@ -47,7 +47,8 @@ class KeylessCopies:
                 return earlier
             fields.update(earlier.lost_fields)
         if not (lost := _columns_of(fields, reader, model)):
-            return None
+            was_held = earlier is not None and earlier.condition == conditions.LOST_COLUMN.name
+            return earlier if was_held and open_gap(self._store, reader.name) else None
         if (gap := open_gap(self._store, flow.name)) and "restored" in gap.kinds:
             return None  # verification asks about its rows
         return Hold(conditions.LOST_COLUMN.name, now.name, self._advice(flow, reader, lost), tuple(sorted(fields)))
@@ -60,8 +61,11 @@ class KeylessCopies:
         return own is not None and self.hold_after(hold, flow, (), own) is None
 
     def report_unread(self, hold: Hold, flow: Flow, events: Sequence[Event]) -> None:
-        """Call it with the events that a hold drops.  A table that the hub has created is saved and copied again."""
-        if hold.condition != conditions.LOST_COLUMN.name or is_created_by_hub(self._store, flow):
+        """Call it with the events that a hold drops.  Only a comparison would find their deletions.
+
+        A table that the hub has created is saved and copied again.
+        """
+        if hold.condition != conditions.LOST_COLUMN.name or flow.verify or is_created_by_hub(self._store, flow):
             return
         if any(each.resource == flow.resource and not each.own and each.type != "insert" for each in events):
             reason = (

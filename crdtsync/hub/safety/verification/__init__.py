@@ -17,6 +17,7 @@ the background within a budget.  After a gap, `recovery/rounds.py` has one run a
 | `timing`         | how it waits for the changes that are in flight                     |
 | `late_changes`   | finds those that a record's version does not show                   |
 | `source_pass`    | judges the mismatches of a system that the hub reads                |
+| `shortened_rows` | prepares that for a table without a key that has dropped a column   |
 | `target_pass`    | those of a system that it only writes to                            |
 | `passes`         | what the two share                                                  |
 | `repairs`        | takes in missed edits, and has records delivered again              |

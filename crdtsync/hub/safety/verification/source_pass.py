@@ -16,6 +16,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.questions import Questions
 from crdtsync.hub.recovery.reused_ids import has_lost_row
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass
+from crdtsync.hub.safety.verification.shortened_rows import ShortenedRows
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
@@ -55,6 +56,8 @@ class SourcePass(Pass):
         self._listed_at = 0.0  # when the listing ended
 
     def run(self) -> Steps[Question | None]:
+        if self._takes_unknown_rows and self._flow.is_keyless and self._side.route.two_way:
+            yield from ShortenedRows(self._job).assume(lambda: self._rest(asked_system=False))
         yield from self._judge_all()
         for key, differences in self._comparison.incurable.items():
             self.tally.add_incurable(key, differences[0])
