@@ -357,7 +357,7 @@ LAST_EDITS = _define(
 )
 STANDBY = _define(
     "standby",
-    "The hub writes new rows and keys to {subject} only after a standby node has stored them.",
+    "The hub writes to {subject} only after a standby node has stored the change.",
     Awaited.HUB,
     15 * MINUTE,
 )
