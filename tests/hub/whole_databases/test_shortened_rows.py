@@ -8,8 +8,8 @@ from crdtsync.hub.operations import views
 from tests.hub.clock import clock
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.sites import has, site
-from tests.hub.whole_databases.test_lost_columns import DROP, KEYLESS, MAPPED, both_keep, start
 from tests.hub.whole_databases.test_lossy_migrations import answer
+from tests.hub.whole_databases.test_lost_columns import DROP, KEYLESS, MAPPED, both_keep, start
 
 pytestmark = pytest.mark.long
 
