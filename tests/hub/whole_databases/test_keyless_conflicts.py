@@ -124,6 +124,20 @@ def test_a_database_that_deletes_its_own_row_takes_no_equal_row_from_the_other(s
     sites.agree(1, 2, 2, 3)
 
 
+@pytest.mark.parametrize("updater", [FIRST, SECOND], ids=["it is read first", "it is read last"])
+def test_an_updated_row_is_not_doubled_if_the_other_database_saves_the_old_row_again(sites, updater):
+    sites.running.stop()
+    sites.databases[updater].run(update(1, 5))
+    clock.sleep(0.05)
+    sites.databases[1 - updater].run(delete(1), insert(1))
+    sites.apart([], [])
+    if updater == FIRST:  # the update is delivered before the other log is read, as if it had come later
+        sites.agree(2, 2, 5)
+    else:
+        sites.answer(*questions(sites.running), FIRST)
+        sites.agree(1, 2, 2)
+
+
 def test_a_page_does_not_end_within_an_update(sites, monkeypatch):
     monkeypatch.setattr("crdtsync.hub.connectors.sqlite.database.PAGE_ROWS", 3)
     migration = "UPDATE log SET level = level + 10"
@@ -137,7 +151,15 @@ def test_changes_of_one_row_in_turn_raise_no_question(sites):
     first, second = sites.databases
     first.run(update(1, 5))
     sites.agree(2, 2, 5)
-    second.run(insert(1), update(1, 6), insert(5))
+    second.run(insert(1))
+    sites.agree(1, 2, 2, 5)
+    second.run(delete(1))
+    sites.agree(2, 2, 5)
+    first.run(insert(1), update(1, 7))
+    sites.agree(2, 2, 5, 7)
+    second.run(insert(1), delete(7))
+    sites.agree(1, 2, 2, 5)
+    second.run(update(1, 6), insert(5))
     sites.agree(2, 2, 5, 5, 6)
     first.run(insert(5, 1), delete(6))
     sites.agree(1, 2, 2, 5, 5, 5)

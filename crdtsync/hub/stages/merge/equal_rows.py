@@ -13,7 +13,7 @@ takes no edits, and no two-way database gains or loses a copy.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import permutations
+from itertools import product
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
@@ -73,6 +73,17 @@ class _Table(NamedTuple):
         edit = self.link.edits.get(name)
         return edit if edit and is_dated(edit.time) and self.link.basis(name, edit.time) is Basis.REPORTED else None
 
+    def has_taken_same_row(self, update: Edit) -> bool:
+        """Return whether the application has deleted or updated the row that another has, and no earlier or later one.
+
+        That also counts if it has inserted the row again since.
+        """
+        if (edit := self.logged(EXISTS)) is None or self.link.last_seen(EXISTS) >= update.time:
+            return False
+        if not edit.value:
+            return max(update.after, edit.after) < min(update.time, edit.time)
+        return edit.time > update.time and (is_reinsertion(edit) or (edit.old is False and edit.after > update.after))
+
     def side(self, copies: int | None = None) -> Candidate:
         return Candidate(self.system, self.name, self.edited_at, self.copies if copies is None else copies, None, NEVER)
 
@@ -92,9 +103,9 @@ class EqualRows:
     def find_rival_updates(self, work: Work, records: EntityWork) -> None:
         """Have the successors merged of each row that two databases have taken away, and tell them what to ask."""
         for record in [each for each in records.expanded.values() if each.to_merge]:
-            deleters = [each for each in self._tables(work, record) if each.deletion]
-            for updater, rival in permutations(deleters, 2):
-                if updater.link.ref and (self._is_news(record, updater) or self._is_news(record, rival)):
+            tables = self._tables(work, record)
+            for updater, rival in product([each for each in tables if each.deletion and each.link.ref], tables):
+                if rival is not updater and (self._is_news(record, updater) or self._is_news(record, rival)):
                     self._compare(work, record, updater, rival)
 
     def _is_news(self, record: Record, table: _Table) -> bool:
@@ -102,12 +113,12 @@ class EqualRows:
         return is_read_here or not is_merged(record.merged, table.name, table.link)
 
     def _compare(self, work: Work, record: Record, updater: _Table, rival: _Table) -> None:
-        update, other = updater.link.edits[EXISTS], rival.link.edits[EXISTS]
-        if updater.link.ref == rival.link.ref:
+        update = updater.link.edits[EXISTS]
+        if rival.deletion and updater.link.ref == rival.link.ref:
             successor = work.record(record.entity, updater.link.ref)
             successor.cause.is_repeated_update = True
             successor.touch(())
-        elif max(update.after, other.after) < min(update.time, other.time):  # or one row was inserted after the other
+        elif rival.has_taken_same_row(update):
             successor = self._last_successor(work, record.entity, updater.link.ref, update.time)
             successor.cause.rival_update = RivalUpdate(updater.name, update.time, rival.name, not rival.link.ref)
             successor.touch(())
