@@ -41,6 +41,8 @@ NAMES_PER_BUCKET = 16  # bucket_names_max, as a multiple of buckets_max
 PATTERNS_MAX = 256  # bucket patterns in one setting; a member's patterns travel in its member record
 PATTERN_BYTES_MAX = 64  # as for a bucket name, not counting the "*"
 RESERVED_BUCKETS = "~crdtsync-"  # prefix of the buckets that every member holds, and no edge node
+SITE_BUCKETS = "~site-"  # + its name: the bucket of a hub's invited site
+SITE_ROLE = "~site"  # the edge role of such a site's certificate. `edge_roles` cannot have this name
 EDGE_ROLE = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}\Z")
 ZERO_ALLOWED = ("bootstrap_expect", "lease", "retire_after")
 ACTOR_HEADROOM_DIVISOR = 16  # 1/16 of actors_per_part_max is headroom; see actors_max
@@ -250,6 +252,11 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     def is_edge(self) -> bool:
         """Whether this is an edge node, which ignores `listen` and `advertise`."""
         return self.role == "edge"
+
+    @property
+    def is_site(self) -> bool:
+        """Whether this is the edge node of a hub's invited site, whose certificate is that of a node."""
+        return self.is_edge and bool(self.buckets) and self.buckets == site_buckets(site_of_bucket(self.buckets[0]))
 
     @property
     def is_spoke(self) -> bool:
@@ -518,6 +525,17 @@ def check_patterns(what: str, patterns: Collection[str]) -> None:
             )
 
 
+def site_buckets(name: str) -> tuple[str, str]:
+    """Return the only buckets that an invited site may use: that of its records, and that of its logs."""
+    return SITE_BUCKETS + name, f"{SITE_BUCKETS}{name}.log"
+
+
+def site_of_bucket(bucket: str) -> str:
+    """Return the invited site whose records are in a bucket, or "" for any other bucket."""
+    name = bucket.removeprefix(SITE_BUCKETS)
+    return name if name != bucket and "." not in name else ""
+
+
 def check_edge_role(name: str) -> str:
     """Return the name of a role of edge certificates, or raise ConfigError."""
     if not EDGE_ROLE.match(name):
@@ -584,7 +602,7 @@ def check_address(what: str, address: str, anywhere: bool) -> None:
 
 def check_can_serve(what: str, address: str, config: Config) -> None:
     """Raise ConfigError for a TCP listener of an edge node with TLS, whose certificate no client would accept."""
-    if config.is_edge and config.tls_cert and not is_socket(what, address):
+    if config.is_edge and not config.is_site and config.tls_cert and not is_socket(what, address):
         raise ConfigError(
             f"{what} is {address!r}, but the certificate of an edge node is not valid for a server.",
             hint="Set http_cert and http_key." if what == "http" else f"Set {what} to unix:PATH.",

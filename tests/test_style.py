@@ -114,7 +114,7 @@ ARROWS = {
 # The modules at the top, which define a connector, belong to the first.
 HUB_LAYERS = [
     "kit", "tasks", "store", "mapping", "connectors", "config", "records",
-    "rules", "stages", "commerce", "operations", "schema", "safety", "runtime",
+    "rules", "stages", "relay", "commerce", "operations", "schema", "safety", "runtime",
 ]  # fmt: skip
 # The same holds for the folders of `stages`.
 STAGE_LAYERS = [

@@ -31,7 +31,7 @@ from crdtsync.backup.content import Summary
 from crdtsync.backup.reader import Backup, Rows
 from crdtsync.backup.workers import chains_of_workers, without_workers_files
 from crdtsync.backup.writer import Progress
-from crdtsync.config import Config
+from crdtsync.config import Config, site_of_bucket
 from crdtsync.encryption import Keys
 from crdtsync.errors import BackupMismatch, CrdtsyncError, DiskFull, FileThere
 from crdtsync.membership import leases
@@ -62,7 +62,8 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
     rows: int
     backup: Summary  # the last of the chain
     members: list[str]  # addresses of the cluster's members when the backup was made
-    spokes: list[str] = []  # names of the members that had no address, such as invited sites
+    spokes: list[str] = []  # names of the members that had no address
+    sites: list[str] = []  # names of the hub's invited sites whose buckets it has
 
 
 def restore(
@@ -202,6 +203,7 @@ def _build(
             cluster=store.identity.cluster(),
             rows=rows,
             backup=chain.last.summary(),
+            sites=sorted(filter(None, map(site_of_bucket, store.buckets.names()))),
             members=[address for _, state, address in header.members if state == MEMBER and address],
             spokes=[node for node, state, address in header.members if state == MEMBER and not address],
         )

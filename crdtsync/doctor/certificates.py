@@ -30,7 +30,7 @@ def check_files(config: Config, for_node: bool) -> tuple[Material | None, list[F
     days = (min(material.not_after, material.ca_not_after) - time.time()) / DAY
     which = "certificate" if material.not_after <= material.ca_not_after else "CA"
     findings = [check_expiry(f"The {which} of {identity}", days)]
-    role = EDGE if config.is_edge else NODE
+    role = EDGE if config.is_edge and not config.is_site else NODE
     if for_node and (identity.role != role or config.name not in ("", identity.name)):
         wanted = f"{role} {config.name!r}" if config.name else "an edge node" if config.is_edge else "a node"
         message = f"tls_cert: {config.tls_cert!r} is for {identity}, not for {wanted}."

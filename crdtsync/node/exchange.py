@@ -21,7 +21,7 @@ ENGINE_WAIT = 0.25  # s that one look waits for an engine that is applying a lar
 REASONS_SHOWN = 4
 # The refusals that a retry does not change, by code.
 FINAL: dict[str, type[CrdtsyncError]] = {
-    "cluster": ClusterMismatch, "settings": ClusterMismatch, "identity": Denied, "role": Denied,
+    "cluster": ClusterMismatch, "settings": ClusterMismatch, "identity": Denied, "role": Denied, "site": Denied,
     "protocol": Offline, "kinds": Offline,
 }  # fmt: skip
 

@@ -26,6 +26,8 @@ REMEDIES = {
     "features": UPGRADE,
     "identity": "Give each node the certificate that was made for its name.",
     "role": "Start a node that has an edge certificate with --role edge, and list its role in the servers' edge_roles.",
+    "site": "Start that site with `crdtsync start DIR` of this release, and without `role` and `buckets`. If it "
+    "was evicted before its upgrade, invite it again and give it a new directory. Otherwise its key may be stolen.",
     COPY: COPY_HINT,
     "name_taken": "Stop one of the two nodes that have this name.",
     "actor": "Restart one of the two nodes.",

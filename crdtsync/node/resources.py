@@ -73,7 +73,7 @@ def load_tls(config: Config, path: str | os.PathLike[str] | None = None) -> TlsF
                 f"tls_cert: {config.tls_cert!r} is for {files.identity}, not for a node.",
                 hint='Set role="edge" (--role edge). A member needs a certificate from `crdtsync tls node`.',
             )
-        files.require(EDGE if config.is_edge else NODE, parent_of(config.name) or None)
+        files.require(EDGE if config.is_edge and not config.is_site else NODE, parent_of(config.name) or None)
     return files
 
 

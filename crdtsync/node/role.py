@@ -44,7 +44,9 @@ def claim(store: Store, config: Config) -> None:
         )
     if not config.is_edge:
         return
-    if not marked and (store.identity.cluster() or store.buckets.names()):
+    is_sites_backup = config.is_site and config.buckets[0] in store.buckets.names()
+    is_sites_backup = is_sites_backup and set(store.buckets.names()) <= set(config.buckets)
+    if not (marked or is_sites_backup) and (store.identity.cluster() or store.buckets.names()):
         raise ConfigError(
             f'The directory belongs to the member {store.node!r}, and role is "edge".',
             hint="Let the member leave its cluster, and start the edge node in an empty directory.",

@@ -77,9 +77,14 @@ def caller(context: Any, *, edges: bool = False) -> Identity:
     identity = identity_of(uri.decode("utf-8", "replace") for uri in auth.get("peer_uri", ()))
     if b"true" in auth.get("ssl_session_reused", ()) and _has_expired(auth):
         raise BadIdentity(f"The certificate of {identity} has expired.", hint="Replace it and reconnect.")
-    if not edges and (identity.role == EDGE or SITE.encode() in auth["peer_uri"]):
+    if not edges and (identity.role == EDGE or is_site(context)):
         raise only_for_replication(identity)
     return identity
+
+
+def is_site(context: Any) -> bool:
+    """Return whether an RPC's caller has the certificate of a hub's invited site."""
+    return SITE.encode() in context.auth_context().get("peer_uri", ())
 
 
 def _has_expired(auth: Any) -> bool:

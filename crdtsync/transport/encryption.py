@@ -21,13 +21,14 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from crdtsync.config import Config, is_loopback, split_address
+from crdtsync.config import SITE_ROLE, Config, is_loopback, split_address
 from crdtsync.errors import BadIdentity
 from crdtsync.security.credentials import (
     ServerCredentials,
     caller,
     channel_credentials,
     invitation_of,
+    is_site,
     name_options,
     node_certificate,
     peer_address,
@@ -129,7 +130,7 @@ class Encryption:
         if identity.role not in (NODE, EDGE):
             raise BadIdentity(f"The certificate belongs to {identity}, but only nodes may replicate.", hint="")
         self.files.revocations.check(node_certificate(context))
-        return identity.name, identity.edge_role or None
+        return identity.name, SITE_ROLE if is_site(context) else identity.edge_role or None
 
     def invitation(self, context: Any, *, first: bool) -> str:
         """Return "SITE/ID" if the caller has the certificate of an invitation, or "". `first` is as for `caller`."""

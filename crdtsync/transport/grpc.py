@@ -23,7 +23,7 @@ import grpc.aio
 import msgspec
 from google.protobuf.message import DecodeError
 
-from crdtsync.config import Config
+from crdtsync.config import SITE_ROLE, Config
 from crdtsync.errors import BadIdentity, Closed, CrdtsyncError, InvariantViolated, ListenFailed, Revoked
 from crdtsync.replication.messages import Hello, Message, Part
 from crdtsync.security.credentials import node_certificate
@@ -245,7 +245,8 @@ class GrpcTransport(BaseTransport):
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "the node is stopping")
             reached = "edges_max" if edge else f"its limit of {limit:,} links"
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"the node has reached {reached}")
-        ours = offers(self._zstd and not edge)  # a history takes too much memory for thousands of devices
+        is_device = edge and edge_role != SITE_ROLE  # a history takes too much memory for thousands of devices
+        ours = offers(self._zstd and not is_device)
         await context.send_initial_metadata(ours)
         certificate = node_certificate(context) if node else None
         stream = Incoming(context, ours)
@@ -356,7 +357,7 @@ class GrpcTransport(BaseTransport):
                 return f"UNAVAILABLE: {error}"
             if refusal := self._tls.refusal(certificate):
                 return refusal
-            ours = offers(self._zstd and not self._config.is_edge)
+            ours = offers(self._zstd and (self._config.is_site or not self._config.is_edge))
             call = channel.stream_stream(EXCHANGE)(metadata=ours)
             reason = await self._wait_accepted(call) or self._tls.distrust(address)
             if not reason:

@@ -1,6 +1,7 @@
 """An office and an invited branch of a release share a counter, and are upgraded one after the other.
 
-A site of 0.6.0 is refused meanwhile, and its sales arrive once it is upgraded.
+A site of 0.6.0 is refused meanwhile, and its sales arrive once it is upgraded.  The branch's node ends as
+an edge node, without the other branch's customer.
 """
 
 import json
@@ -20,10 +21,13 @@ from tests.system.integration.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
+FOREIGN = "ben@york.example"
 TABLES = (
     "CREATE TABLE stock (id INTEGER PRIMARY KEY, quantity INTEGER)",
     "CREATE TABLE sale (id INTEGER PRIMARY KEY, units INTEGER)",
+    "CREATE TABLE customer (id INTEGER PRIMARY KEY, branch_id INTEGER, email TEXT)",
     "INSERT INTO stock VALUES (1, 100)",
+    f"INSERT INTO customer VALUES (1, 7, 'ada@leeds.example'), (2, 8, '{FOREIGN}')",
 )
 
 
@@ -72,6 +76,10 @@ class Site:
         status = self.command(NEW, "hub", "status", "--node", self.name).stdout
         return words in status and self.log.read_text().count(words) == 1
 
+    def files_with(self, text):
+        files = (file for file in (self.folder / self.name).rglob("*") if file.is_file())
+        return [file.name for file in files if text.encode() in file.read_bytes()]
+
     def state_format(self):
         address = f"unix:{self.folder / self.name}/admin.sock"
         with observing_old_nodes(), crdtsync.connect(address, timeout=PATIENCE) as client:
@@ -101,15 +109,15 @@ def test_every_sale_counts_once_while_the_sites_are_upgraded(version, first, tmp
         office.run(release, *command)
     office.start(release)
     until(lambda: office.is_healthy(release), PATIENCE)
-    token = office.run(release, "hub", "invite", "branch", "--node", "office", "--address", address).strip()
-    if version not in PEER_RELEASES:
-        refused = branch.command(NEW, "start", "refused", "--invite", token, "--database", branch.database.url)
-        assert refused.returncode and "The office runs a release before 0.7.0" in refused.stderr
+    invite = "hub", "invite", "branch", "--node", "office", "--address", address, "--where", "branch_id = 7"
+    token = office.run(release, *invite).strip()
+    refused = branch.command(NEW, "start", "refused", "--invite", token, "--database", branch.database.url)
+    assert refused.returncode and "The office runs 0.7.0 or an earlier release" in refused.stderr
     branch.start(release, "--invite", token, "--database", branch.database.url)
     agree()
     sell_at_both()
     agree()
-    assert office.state_format() == 4
+    assert office.state_format() == 4 and branch.files_with(FOREIGN)
 
     for site in (office, branch) if first == "office" else (branch, office):
         sell_at_both()
@@ -120,6 +128,16 @@ def test_every_sale_counts_once_while_the_sites_are_upgraded(version, first, tmp
             agree()
         else:
             until(partial(site.warns_of, "runs a release before 0.7.0"), PATIENCE)
+    if first == "branch":  # which has stayed a member, since the office could not serve it yet
+        status = partial(office.command, NEW, "hub", "status", "--node", "office")
+        until(lambda: "has the rows of all sites in its files" in status().stdout, PATIENCE)
+        branch.kill()
+        sell_at_both()
+        branch.start(NEW)
+        agree()
+    sell_at_both()
+    agree()
+    assert not branch.files_with(FOREIGN) and branch.database.rows("SELECT id FROM customer") == [(1,)]
     until(lambda: office.is_healthy(NEW), PATIENCE)
     office.run(NEW, "hub", "verify", "--node", "office")
     assert office.has(sales) and branch.has(sales)

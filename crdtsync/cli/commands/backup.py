@@ -302,12 +302,17 @@ def restore(
 
 def _how_to_start(done: Restored) -> str:
     known = ", ".join(done.members) or "the address of a member"
-    if done.members and done.node in done.spokes:
+    if done.members and done.node in (*done.spokes, *done.sites):
         return f"For an invited site, put its folder site/ back and start it as before. Otherwise add --join ({known})."
     if len(done.members) == 1 and done.spokes:
         return (
             f"To replace the node at {known}, start it as before, with that name and address: the first site that "
             "dials it admits it. With --new-cluster it would refuse all its sites."
+        )
+    if len(done.members) == 1 and done.sites:
+        return (
+            f"To replace the office at {known}, start it with that name and address, and once with --new-cluster. Its "
+            "sites then connect to it again, and its hub asks about the rows that have changed since the backup."
         )
     return f"Start it with --join ({known}), or once with --new-cluster to start a new cluster."
 

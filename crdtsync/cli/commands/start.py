@@ -141,6 +141,10 @@ def load_settings(
             say(RETURNING.format(system=site.system))
         for note in offer.notes if offer else ():
             say(note)
+    if site is not None and not site.is_edge:
+        from crdtsync.daemon.sites.handover import hand_over
+
+        site = hand_over(directory, site, site_files.node_settings(directory, site, given).config)
     if site is not None:
         settings = site_files.node_settings(directory, site, given)
         own = site_files.hub_config(site, url, hub_file, insecure=settings.config.insecure)

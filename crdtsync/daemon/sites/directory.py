@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from crdtsync.config import site_buckets
 from crdtsync.daemon.settings.sources import Effective, Given, effective, from_table
 from crdtsync.errors import ConfigError
 from crdtsync.storage.directory import Directory
@@ -36,6 +37,11 @@ class Membership(msgspec.Struct):
     insecure: bool = False
     hub_file: str = ""  # the absolute path of its own
     needs_review: bool = False  # it has joined with rows, and its hub may not start before their plan is accepted
+    is_edge: bool = False  # false for a site of 0.7.0, whose node is a member; see `handover.py`
+
+    @property
+    def own_bucket(self) -> str:
+        return site_buckets(self.name)[0] if self.is_edge else self.bucket
 
 
 def load(directory: Path) -> Membership | None:
@@ -70,6 +76,7 @@ def node_settings(directory: Path, site: Membership, given: list[Given]) -> Effe
     folder = directory / FOLDER
     files = {"tls_ca": AUTHORITIES, "tls_cert": CERTIFICATE, "tls_key": KEY}
     values = {"name": site.name, "join": [site.office], "listen": "", "serve": "", "cluster": site.cluster}
+    values |= {"role": "edge", "buckets": list(site_buckets(site.name))} if site.is_edge else {}
     values |= {key: str(folder / name) for key, name in files.items()}
     return effective([*from_table(values, str(folder / MEMBERSHIP)), *given])
 
@@ -85,5 +92,5 @@ def hub_config(site: Membership, url: str = "", hub_file: Path | None = None, *,
     if database.type != site.type:
         raise ConfigError(f"{site.name} has joined with a {site.type} database.", hint="Pass that one's URL.")
     return database.own_file(
-        site.name, site.system, site.bucket, hub_file or (Path(site.hub_file) if site.hub_file else None)
+        site.name, site.system, site.own_bucket, hub_file or (Path(site.hub_file) if site.hub_file else None)
     )

@@ -20,7 +20,6 @@ from crdtsync.hub.schema.setup.site_database import SiteDatabase, check_database
 from crdtsync.security.invitations import Token, new_key, signing_request
 from crdtsync.storage.directory import TABLE, check_marker
 from crdtsync.transport.enrolment import call_office
-from crdtsync.version import OLDEST_PEER
 
 NEW_DIRECTORY = "A site joins with a new directory. To start this one as it is, leave the invitation out."
 
@@ -46,7 +45,7 @@ def join(
     key_file = directory / files.FOLDER / files.KEY
     has_key = key_file.exists()
     key = key_file.read_bytes() if has_key else new_key()
-    request = Request(signing_request(key), database.type, force=force)
+    request = Request(signing_request(key), database.type, force=force, is_edge=True)
 
     offer = _ask(token, request, config)
     if (has_node or before is not None) and not offer.is_known:
@@ -55,6 +54,7 @@ def join(
     site = Membership(
         token.site, token.id, token.address, offer.system, offer.bucket, offer.cluster,
         database.type, database.url_to_keep, insecure, own_file, before is not None and before.needs_review,
+        before.is_edge if before is not None and has_node else True,
     )  # fmt: skip
     request.has_series = database.type == "mysql" and server_has_series(files.hub_config(site, url))
     if not has_node:
@@ -71,9 +71,9 @@ def join(
 
 
 def _check_database(site: Membership, url: str, offer: Offer) -> None:
-    if offer.arrival is None:  # it has ignored the contents, and would take the site's rows without a review
+    if not offer.has_relay:
         raise InvitationRefused(
-            f"The office runs a release before {OLDEST_PEER}, which is too old for this site.",
+            "The office runs 0.7.0 or an earlier release, which would give this site the rows of all others.",
             hint=f"Upgrade the office, and repeat this command. {STILL_VALID}",
         )
     if offer.arrival != "returning":  # such a one may have migrations to catch up on
@@ -84,10 +84,10 @@ def _check(token: Token, given: list[Given]) -> None:
     if time.time() >= token.expires:
         end = dt.datetime.fromtimestamp(token.expires, dt.UTC)
         raise InvitationRefused(f"The invitation for {token.site} expired on {end:%Y-%m-%d %H:%M} UTC.")
-    fixed = {"name": token.site, "role": Config().role, "tls_ca": None, "tls_cert": None, "tls_key": None}
+    fixed = {"name": token.site, "role": "edge", "tls_ca": None, "tls_cert": None, "tls_key": None}
     for each in (each for each in given if each.value != fixed.get(each.name, each.value)):
         raise ConfigError(
-            f"The invitation makes this node a member with the name {token.site}, and gives it its certificate.",
+            f"The invitation makes this node an edge node with the name {token.site}, and gives it its certificate.",
             hint=f"Leave out the setting {each.name} ({each.origin}).",
         )
 

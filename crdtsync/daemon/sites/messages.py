@@ -21,6 +21,7 @@ class Request(Struct):
     contents: Contents | None = None  # of its database, once it knows the tables.  A site that has a node sends none
     force: bool = False  # see `admit`
     has_series: bool = False  # its MySQL server leaves ids for other databases
+    is_edge: bool = False  # its release runs a site as an edge node
 
 
 class Refusal(Struct, tag=True):
@@ -39,3 +40,4 @@ class Offer(Struct, tag=True):
     arrival: Arrival | None = None  # if the request has had contents
     renames: list[Naming] = []  # in the office's database whose tables the site gets
     notes: list[str] = []  # for the person who starts the site
+    has_relay: bool = False  # the office's release serves such a site

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
 
 import msgspec
@@ -19,8 +20,8 @@ from crdtsync.hub.kit.waiting import looks
 from crdtsync.hub.operations.site_ids import notes_for_joined
 from crdtsync.hub.rules.ids.brought_ids import make_room
 from crdtsync.hub.runtime.removal import returns
-from crdtsync.hub.schema.setup.site_admission import STILL_VALID, Arrival, admit
-from crdtsync.hub.store import sites
+from crdtsync.hub.schema.setup.site_admission import STILL_VALID, Arrival, admit, refuse_foreign_rows
+from crdtsync.hub.store import contacts, sites
 from crdtsync.hub.store.sites import Site
 from crdtsync.node.calls import Answering
 from crdtsync.security.invitations import has_key_of, load_authority, site_certificate
@@ -50,10 +51,13 @@ class Reception:
         name, _, id = invitation.partition("/")
         request = msgspec.msgpack.decode(body, type=Request)
         try:
+            if not request.is_edge:
+                hint = f"Install the office's release of crdtsync at the site, and repeat this command. {STILL_VALID}"
+                raise InvitationRefused(f"{name} runs a release that would hold the rows of all sites.", hint=hint)
             with self._lock:
                 offer = self._offer(self._invited(name, id, request), request)
             if request.accepts:
-                self._await_adoption(offer.system)
+                self._await_adoption(name, offer.system)
         except (InvitationRefused, ConfigError) as error:
             log.warning("The site %s cannot join. %s", name, error.message)
             return msgspec.msgpack.encode(Refusal(error.message, error.hint))
@@ -81,6 +85,8 @@ class Reception:
         if is_replacing:
             self._require_absence(site.name)
         file = self._file_with(site)
+        if request.contents is not None and arrival == "with rows" and not (request.force or request.accepts):
+            refuse_foreign_rows(file, self._store, site, request.contents)
         shared, certificate = shared_part(file), ""
         if request.accepts:
             if sites.load(self._store, site.name) != invited:  # the check of a large file takes seconds
@@ -100,6 +106,7 @@ class Reception:
         return Offer(
             site.system, self._store.name, cluster, shared, is_known, self._tls.material.ca, certificate, arrival,
             stored_namings(self._store, site.source), notes_for_joined(file, site, has_rows=arrival == "with rows"),
+            has_relay=True,
         )  # fmt: skip
 
     def _make_room(self, file: HubConfig, site: Site, highest_ids: dict[str, int]) -> None:
@@ -126,8 +133,7 @@ class Reception:
     def _require_absence(self, name: str) -> None:
         """Raise InvitationRefused if the site's node stays in contact.  Two nodes must not run one database."""
         for _ in looks(ABSENCE_SECONDS, clock=self._store.clock):
-            member = self._hub.node.status(count_lag=False)["members"].get(name)
-            if member is None or member["state"] != "member" or member["absent"]:
+            if contacts.absences(self._store).get(name, math.inf) is not None:
                 return
         hint = f"Stop it, or wait a minute if its machine has just failed. Then repeat this command. {STILL_VALID}"
         raise InvitationRefused(f"The former node of {name} is still in contact with the office.", hint=hint)
@@ -143,13 +149,12 @@ class Reception:
             raise InvitationRefused(text, hint=hint) from None
         return file
 
-    def _await_adoption(self, system: str) -> None:
-        """Wait until the stored file has the site, so that the site's first copy of the store has its flows.
-
-        The site's hub takes them as a reload if they come later.
-        """
+    def _await_adoption(self, name: str, system: str) -> None:
+        """Wait until the relay has filled the site's bucket.  The site's hub waits for that if it takes longer."""
+        copy, key = sites.copy_of(self._store, name), sites.SITES + name
         for _ in looks(ADOPTION_SECONDS, clock=self._store.clock):
-            if system in sites.load_file(self._store).sites:
+            is_current = system in sites.load_file(copy).sites and copy.rows.get(key) == self._store.rows.get(key)
+            if is_current or sites.members_among(self._store, [name]):
                 return
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from crdtsync.config import Config
@@ -22,15 +24,21 @@ def first_plan(directory: Path, settings: Config, own: HubConfig) -> Row:
 
     Raises Unreachable, and the errors of opening a node.
     """
+    # The hub's stages would report what they do to the plan's copy.
+    with only_errors_logged(), Node(directory, settings) as node:
+        store = State(node, own.hub.bucket)
+        if not any(own.site in sites.load_file(store).sites for _ in looks(ADOPTION_SECONDS)):
+            hint = "See `crdtsync hub status` at the office, and repeat this command."
+            raise Unreachable("The office's hub does not have this site.", hint=hint, changed="")
+        return plan(own, node, joining=own.site)
+
+
+@contextmanager
+def only_errors_logged() -> Iterator[None]:
     log = logging.getLogger("crdtsync")
     level = log.level
-    log.setLevel(logging.ERROR)  # the hub's stages would report what they do to the plan's copy
+    log.setLevel(logging.ERROR)
     try:
-        with Node(directory, settings) as node:
-            store = State(node, own.hub.bucket)
-            if not any(own.site in sites.load_file(store).sites for _ in looks(ADOPTION_SECONDS)):
-                hint = "See `crdtsync hub status` at the office, and repeat this command."
-                raise Unreachable("The office's hub does not have this site.", hint=hint, changed="")
-            return plan(own, node, joining=own.site)
+        yield
     finally:
         log.setLevel(level)

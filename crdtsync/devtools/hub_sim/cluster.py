@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from crdtsync.backup.chain import Chain
 from crdtsync.backup.restorer import assign_cluster, load_chain
-from crdtsync.config import make_config
+from crdtsync.config import make_config, site_buckets
 from crdtsync.devtools.hub_sim.machine import LONG, SimulatedDisk, SimulatedMachine
 from crdtsync.devtools.hub_sim.nodes import SETTINGS, kill_node, open_node
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
@@ -29,7 +29,7 @@ class SimulatedCluster:
     """Nodes with the given names, which have all joined on return.  A context manager that closes them.
 
     `skews` has the error of each machine's time of day in seconds.  `settings` are those of `crdtsync.open`.
-    The `spokes` open no port, and dial all the nodes that do.
+    The `spokes` open no port, and dial all the nodes that do.  Only a cluster that `has_sites` takes `add_site`.
     """
 
     def __init__(
@@ -39,9 +39,11 @@ class SimulatedCluster:
         *,
         skews: Mapping[str, float] | None = None,
         spokes: Iterable[str] = (),
+        has_sites: bool = False,
         **settings: Any,
     ) -> None:
         self.time, self.names = time, list(names)
+        self._has_sites = has_sites
         self.delay = 0.001  # s that a message takes from one node to another
         self._skews, self._settings, self._spokes = skews or {}, settings, set(spokes)
         self._addresses = {name: f"127.0.0.1:{port}" for port, name in enumerate(names, 1)}  # in memory only
@@ -73,18 +75,27 @@ class SimulatedCluster:
         none of them.
         """
         assert name not in self._nodes, f"{name} is up"
+        reachable = {"listen": self._addresses[name], "role": "member"}  # a partition needs every node's address
         node = self._nodes[name] = open_node(
             self.time,
             name,
             skew=self._skews.get(name, 0),
             disk=self._disks[name],
-            transport=lambda config: MemoryTransport(replace(config, listen=self._addresses[name]), self._network),
+            transport=lambda config: MemoryTransport(replace(config, **reachable), self._network),
             **self._settings | self._network_settings(name),
         )
         return node
 
+    def add_site(self, name: str) -> Node:
+        """Start the edge node of an invited site.  It is not among the `names`, which are the members."""
+        self._addresses[name] = f"127.0.0.1:{len(self._addresses) + 1}"
+        self._disks[name] = SimulatedDisk()
+        return self.start(name)
+
     def _network_settings(self, name: str) -> dict[str, Any]:
-        if len(self.names) == 1:
+        if name not in self.names:
+            return {"role": "edge", "join": [self._addresses[self._founder]], "buckets": site_buckets(name)}
+        if len(self.names) == 1 and not self._has_sites:
             return {}
         seeds = [self._addresses[other] for other in self.names if other != name and other not in self._spokes]
         if name in self._spokes:

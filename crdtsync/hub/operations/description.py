@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from crdtsync.config import SITE_BUCKETS
 from crdtsync.hub.config.lineage import Lineage
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.fields import Fields
@@ -110,6 +111,7 @@ class Description(msgspec.Struct, dict=True):
 def find_all(node: Any, bucket: str | None = None) -> list[State]:
     """The state of every hub that has run in the node's cluster, or in one bucket."""
     names = [name for name in node.buckets() if not name.startswith(OTHER_BUCKETS)] if bucket is None else [bucket]
+    names = [name for name in names if not name.startswith(SITE_BUCKETS)] or names  # the office has its sites' too
     return [store for name in names if (store := State(node, name)).check_format()]
 
 

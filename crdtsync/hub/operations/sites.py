@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import Row, instant
@@ -52,6 +54,24 @@ def add_sites(store: State, hub: Description, beats: dict[str, Row], found: Row)
     offices = registry.office_nodes(store) if entries else ()
     found["alerts"] = [alert for alert in found["alerts"] if not is_explained(alert)]
     found["alerts"] += [_warning(site, is_office=name in offices).as_row() for name, site in away.items()]
+    members = (name for name, each in entries.items() if each.state == "joined" and name in beats)
+    holding_all = [_holds_all(name, entries[name].system) for name in members if not beats[name].get("is_edge")]
+    found["alerts"] += [alert.as_row() for alert in (*_refusals(store), *holding_all)]
+
+
+def _holds_all(name: str, system: str) -> Alert:
+    text = (
+        f"The site {name} has the rows of all sites in its files, as in 0.7.0. Upgrade the office, and then restart "
+        "that site with this release while it can reach the office."
+    )
+    return alerts.SETUP.alert(text, system, "member")
+
+
+def _refusals(store: State) -> Iterator[Alert]:
+    """Yield one warning for each site with changes that the office has not taken."""
+    for system, rows in grouped(store.rows.items(registry.REFUSED), lambda row: row[0].partition("/")[0]).items():
+        more = f" It has refused {len(rows) - 1:,} more." if len(rows) > 1 else ""
+        yield alerts.SETUP.alert(rows[0][1] + more, system, "refused")
 
 
 def _site(node: str, systems: list[str], beat: Row | None, outbound: dict[str, list[Row]], now: float) -> Row:

@@ -39,6 +39,7 @@ from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import WITHHELD
 from crdtsync.hub.recovery import reports
 from crdtsync.hub.rules.roles import MERGE
+from crdtsync.hub.store import sites as registry
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import COPIED
 from crdtsync.hub.store.inventory import removed_sites, retirement, usage
@@ -136,6 +137,15 @@ def _is_held(store: State) -> bool:
 
 def outbound_lags(store: State, flows: list[FlowInfo]) -> dict[str, Lag]:
     """By flow, for those that have begun to deliver."""
+    lags: dict[str, Lag] = {}
+    nodes = {} if store.is_sites_copy else {site.system: name for name, site in registry.load_all(store).items()}
+    for node, some in grouped(flows, lambda flow: nodes.get(flow.system, "")).items():
+        copy = registry.copy_of(store, node) if node else store
+        lags |= _lags_in(copy if copy.rows.get(registry.FILE) is not None else store, some)
+    return lags
+
+
+def _lags_in(store: State, flows: list[FlowInfo]) -> dict[str, Lag]:
     lags, by_consumer = {}, {}
     for flow in (flow for flow in flows if flow.outbound):
         if (cursor := cursors.load(store, flow.name, flow.fingerprint)) is not None:

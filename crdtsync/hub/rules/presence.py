@@ -6,7 +6,7 @@ import math
 
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store import state
+from crdtsync.hub.store import contacts, state
 from crdtsync.hub.store.logs.heartbeats import Beat
 from crdtsync.hub.store.state import State
 
@@ -21,11 +21,11 @@ def is_away(config: HubConfig, store: State, system: str) -> bool:
         return False
     shared, now = store.shared_objects.setdefault("", {}), store.clock.monotonic()
     if now > shared.get(SERVED, (-math.inf,))[0] + FRESH_SECONDS:
-        shared[SERVED] = now, store.node.status(count_lag=False)["members"], {}
-    _, members, answers = shared[SERVED]
+        shared[SERVED] = now, contacts.absences(store), {}
+    _, absences, answers = shared[SERVED]
     if system not in answers:
-        nodes = (node for node in config.whole.systems[system].nodes if node in members)
-        near = (node for node in nodes if (members[node]["absent"] or 0) < config.hub.failover_after)
+        nodes = (node for node in config.whole.systems[system].nodes if node in absences)
+        near = (node for node in nodes if (absences[node] or 0) < config.hub.failover_after)
         answers[system] = any(_serves(store, node, system) for node in near)
     return not answers[system]
 
@@ -40,8 +40,7 @@ def is_down(config: HubConfig, store: State, system: str) -> bool:
 
 def last_contact(store: State) -> float:
     """Return the latest time at which another node may have got this one's writes."""
-    members = store.node.status(count_lag=False)["members"]
-    silences = (each["absent"] or 0 for name, each in members.items() if name != store.node.name)
+    silences = (seconds or 0 for seconds in contacts.absences(store).values())
     return float(store.clock.time() - min(silences, default=0) + UNHEARD_SECONDS)
 
 

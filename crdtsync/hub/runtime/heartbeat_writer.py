@@ -13,7 +13,7 @@ from typing import Any
 from crdtsync.hub.config.branches import branch_systems, may_merge
 from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store import state
+from crdtsync.hub.store import contacts, state
 from crdtsync.hub.store.logs.heartbeats import NEWS_WANTED, Beat, Beats
 from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.state import State
@@ -43,17 +43,23 @@ class HeartbeatWriter:
         beat = beat | {"seen": seen, "rests": pace * REST_SECONDS, "absent": self._find_absent(beat, others)}
         members = self._store.node.members() if seen else {}  # a client may not list them
         beat["evicted"] = [node for node in seen if members.get(node, {}).get("state") != "member"]
+        if config.sites is not None and not (pace or config.site):  # the office has several nodes
+            beat["serves"] = contacts.served(self._store)
         news, figures = self._news_in(beat), self._figures_in(beat, with_gauges=is_alone)
         pause = IDLE_SHARE * beat["failover_after"] if is_alone else beat["rests"]
         if figures != self._figures:
             pause = (pace - 1) * BUSY_SECONDS
         if news != self._news or not 0 <= beat["time"] - self._written_at < pause:
+            if config.sites is not None and not config.site:
+                beat["news"] = state.digest(self._news_in(beat | {"absent": {}}))[:8]  # see `relay/views.py`
             self._store.rows.put(state.HEARTBEATS + self._me, beat)
             self._news, self._figures, self._written_at = news, figures, beat["time"]
         self.is_holding_back = figures != self._figures
 
     def _pace(self, config: HubConfig) -> int:
         """Return the factor on this hub's pauses, or 0 if another hub needs each of its heartbeats."""
+        if self._store.is_sites_copy:
+            return max(len(config.sites.names if config.sites else ()), 1)
         lists = [system.nodes for system in config.whole.systems.values()]
         if config.hub.coordination != "majority" or config.partition is not None:
             return 0
@@ -76,11 +82,11 @@ class HeartbeatWriter:
         A spoke that has a link leaves the other spokes to the office, or each absence would be news from all sites.
         """
         resting = [node for node, each in others.items() if each.get("rests")]
-        members = self._store.node.status(count_lag=False)["members"] if resting else {}
-        reached = {name for name, each in members.items() if each["state"] == "member" and each["absent"] is None}
-        self._reached_at |= dict.fromkeys(reached, beat["time"])
-        if reached > {self._me} and not members[self._me]["address"]:
-            resting = [node for node in resting if members.get(node, {}).get("address")]
+        absences = contacts.absences(self._store) if resting else {}
+        reached = {name for name, seconds in absences.items() if seconds is None}
+        self._reached_at |= dict.fromkeys(reached, float(beat["time"]))
+        if reached and beat["is_spoke"]:
+            resting = [node for node in resting if not others[node].get("is_spoke")]
         now = self._store.clock.monotonic()
         self._missed_since = {node: self._missed_since.get(node, now) for node in resting if node not in reached}
         self._absent = {

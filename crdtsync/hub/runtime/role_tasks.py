@@ -7,6 +7,7 @@ from functools import partial
 from crdtsync.hub.commerce.deliveries import extend
 from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.derived import held_systems
+from crdtsync.hub.relay.releases import Releases
 from crdtsync.hub.rules.roles import MERGE
 from crdtsync.hub.runtime import continuity, merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.alerts.gauges import log_meters
@@ -92,6 +93,8 @@ class RoleTasks:
         workers += pulse_takers(self._context, role)
         workers += log_meters(self._context, role)
         workers += copy_meters(ranged, pipeline.routes, role)
+        if pipeline.state.is_sites_copy and pipeline.config.systems[role].subset:
+            workers.append(Worker(self._context, f"releases/{role}", Releases(pipeline, role).run))
         workers += [sequences.worker] if sequences else []
         return with_guard(pipeline, self._context, role, workers, source)
 

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from crdtsync.errors import ConfigError, ListenFailed, MembershipMisuse, StartingOver
+from crdtsync.errors import BucketLoading, ConfigError, ListenFailed, MembershipMisuse, StartingOver
 from crdtsync.hub.commerce.actions.starts import note_starts
 from crdtsync.hub.config import added, load
 from crdtsync.hub.config.counters import ANSWERS
 from crdtsync.hub.config.sites import office
+from crdtsync.hub.relay.task import pass_last_heartbeat_on, relay
 from crdtsync.hub.rules.ids.new_references import note_new_references
 from crdtsync.hub.rules.ids.origins import store_origins
 from crdtsync.hub.rules.roles import MERGE, heartbeat_interval
@@ -114,6 +115,9 @@ class Hub:
     ) -> None:
         store = State(node, config.hub.bucket)
         store.check_held()
+        is_new_site = node.config.is_site and store.rows.get(state.HEARTBEATS + node.name) is None
+        if is_new_site and config.site not in sites.load_file(store).sites:
+            raise BucketLoading("The office has not sent this site its first copy yet.")
         self._scheduler, self._reload_workers = scheduler or Threads(), reload_workers
         target = Target(lambda: self.config, self.check_file, self._reload_partitions, self._take_file)
         self._reloader = Reloader(target, config, store, self._scheduler)
@@ -140,6 +144,7 @@ class Hub:
         self._upkeep, self._disk = Upkeep(self.pipeline), DiskMeter(self.pipeline.state)
         self._supervisor = Worker(self.context, "roles", self._supervise)
         self._purger = Worker(self.context, "purge", partial(purge, store))
+        self._relay: Worker | None = None
         self._pulses = Pulses(self.context)
         self._heartbeat = HeartbeatWriter(self.pipeline.state, self.pipeline.stats)
         self._watching = ExitStack()
@@ -210,6 +215,8 @@ class Hub:
             try:
                 self._upkeep.flush()
                 self._write_heartbeat()
+                if self._relay is not None:
+                    pass_last_heartbeat_on(self.pipeline.state)
             except (MembershipMisuse, StartingOver) as error:  # the other hubs take over after failover_after
                 log.info("The hub cannot record that it has stopped. %s", error.message)
 
@@ -270,6 +277,10 @@ class Hub:
 
     def _take_file(self, file: HubConfig) -> None:
         """Go through the steps of a start.  No task of a role may be running.  Raises ConfigError and ListenFailed."""
+        with self.pipeline.lock:  # the relay is running
+            self._start_with(file)
+
+    def _start_with(self, file: HubConfig) -> None:
         before, store = self.config, self.pipeline.state
         try:
             self._configure(file, renews_tls=file.as_loaded is not before.as_loaded)
@@ -295,7 +306,7 @@ class Hub:
 
     def _shut_down(self) -> None:
         workers = [worker for workers in (*self._held.values(), *self._released.values()) for worker in workers]
-        workers.append(self._purger)
+        workers += filter(None, (self._purger, self._relay))
         for worker in workers:
             worker.stop()
         self._reloader.stop(STOP_SECONDS)
@@ -350,6 +361,17 @@ class Hub:
             self._purger = Worker(self.context, "purge", partial(purge, self.pipeline.state))
             self._purger.start(self._scheduler)
 
+    def _follow_relay(self, *, merges: bool) -> None:
+        """The relay runs on the node that merges, from the first site on.  It outlasts a reload."""
+        if self._relay is None:
+            if merges and self.config.sites is not None and not self.config.site:
+                self._relay = Worker(self.context, "relay", partial(relay, self.pipeline))
+                self._relay.start(self._scheduler)
+        elif self._relay.join(0):
+            self._relay = None
+        elif not merges:
+            self._relay.stop()
+
     def _leave(self) -> None:
         """End the work of a site that has been removed.  Its last heartbeat tells the removal that it may go on."""
         if not self._is_retired:
@@ -376,6 +398,7 @@ class Hub:
         self._release(set(self._held) - wanted)
         starting = sorted(wanted - set(self._held) - set(self._released)) if not self._is_draining else []
         roles = {*self._held, *starting}
+        self._follow_relay(merges=MERGE in {*terms, *self._released})
         format = self._follow_format(merging=MERGE in roles)
         if not alone:
             self.pipeline.change_log.leave_overtaken_segments()
@@ -430,6 +453,7 @@ class Hub:
         beat = {
             "time": self.pipeline.clock.time(),
             "is_spoke": not self.node.address,
+            "is_edge": self.node.config.is_edge,
             "started": self._started,
             "stopped": self._stopped,
             "address": self.address,
@@ -460,8 +484,7 @@ class Hub:
             draining = {"state": "waiting", "waiting_for": drain.as_row()}
             released = (worker for workers in list(self._released.values()) for worker in workers)
             of_roles |= {worker.name: worker.status() | draining for worker in released}
-        if self._purger.failures:
-            of_roles[self._purger.name] = self._purger.status()
+        of_roles |= {each.name: each.status() for each in (self._purger, self._relay) if each and each.failures}
         return of_roles | self._coordination.workers() | self._reloader.workers()
 
 

@@ -1,23 +1,32 @@
 """The registry of invited sites, and the part of the hub file that the office shares with them.
 
 A site's node has the site's name.  The office is every other node that runs a hub.
-Any member can write these rows, so they hold no secret, and their readers take no code, path or address from them.
+A site can write its copy of these rows, and any member the originals.  So they hold no secret, and their
+readers take no code, path or address from them.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Literal
 
 import msgspec
 
+from crdtsync.config import site_buckets
 from crdtsync.hub.spec import Addition
 from crdtsync.hub.store import state
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import State, unpack_row
 
 ROOT = state.ROOT + "invited/"
 SITES = ROOT + "sites/"  # + name: a `Site`
 OFFICE = ROOT + "office/"  # + node: it has run the office's file
 FILE = ROOT + "file"  # a `SharedFile`
+REFUSED = ROOT + "refused/"  # + system/digest of a row's name: why the office has not taken that row of the site
+RELAYING = ROOT + "relaying"  # the office's release has a relay, so a site need not be a member
+
+# Only in a site's bucket.
+LEAVING = ROOT + "leaving/"  # + entity/key: a `Leaving`
+RELEASED = ROOT + "released/"  # + entity/key: the id of the `Leaving` whose row is gone from the site's database
 
 DatabaseType = Literal["", "postgres", "mysql", "sqlite"]
 
@@ -49,6 +58,28 @@ class SharedFile(msgspec.Struct):
     is_partial: bool = False  # the document lacks entities, flows or such keys
     obstacle: str = ""  # why the office can have no sites
     has_equal_ids: bool = False  # the office's own setting, for `hub invite`
+
+
+class Leaving(msgspec.Struct, array_like=True, frozen=True):
+    """Marks a record that a site still has, although it is outside the site's subset."""
+
+    id: str
+    by_edit: bool  # an edit has taken it out, rather than another condition or a backfill
+
+
+def copy_of(store: State, name: str) -> State:
+    """Return the state as the site with this name has it."""
+    return State(store.node, site_buckets(name)[0])
+
+
+def members_among(store: State, names: Iterable[str]) -> list[str]:
+    """Return the sites whose nodes are members of the cluster, as those of 0.7.0 are, and so have all records."""
+    members = store.node.members()
+    return [name for name in names if members.get(name, {}).get("state") == "member"]
+
+
+def leaving(store: State, entity: str, keys: list[str]) -> list[Leaving | None]:
+    return [Leaving(*unpack_row(row)) if row else None for row in store.rows.packed(f"{LEAVING}{entity}/", keys)]
 
 
 def load(store: State, name: str) -> Site | None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 import xxhash
 from msgspec import Struct
 
+from crdtsync.config import SITE_BUCKETS, site_buckets
 from crdtsync.errors import BucketLoading, BucketNotHeld, ConfigError
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
@@ -127,6 +128,8 @@ def log_bucket(bucket: str) -> str:
     """Has the queues and logs of the hub in `bucket`."""
     if bucket.startswith(PARTITION_BUCKETS):
         return f"{bucket}-log"
+    if bucket.startswith(SITE_BUCKETS):
+        return site_buckets(bucket.removeprefix(SITE_BUCKETS))[1]
     return "~hub" if bucket == "default" else f"~hub-{digest(bucket)[:8]}"
 
 
@@ -163,7 +166,7 @@ def short_digest(text: str) -> str:
     return xxhash.xxh3_64_hexdigest(text.encode())
 
 
-def _unpack(packed: bytes) -> Any:
+def unpack_row(packed: bytes) -> Any:
     return codec.unpack(zlib.decompress(packed[1:]) if packed[:1] == COMPRESSED else packed)
 
 
@@ -175,7 +178,7 @@ class Rows:
 
     def get(self, key: str, default: Any = None) -> Any:
         packed = self.bucket.lwwregister(key).value
-        return default if packed is None else _unpack(packed)
+        return default if packed is None else unpack_row(packed)
 
     def load(self, key: str, decode: Callable[[bytes], T]) -> T | None:
         """`decode` is from `codec.decoder`."""
@@ -221,7 +224,7 @@ class Rows:
     def items(self, prefix: str) -> Iterator[tuple[str, Any]]:
         """(key without the prefix, value) in key order."""
         for item in self.bucket.items(prefix):
-            yield item.key[len(prefix) :], _unpack(item.value)
+            yield item.key[len(prefix) :], unpack_row(item.value)
 
 
 class State:
@@ -244,6 +247,11 @@ class State:
         """The node's name; empty for a client."""
         return str(getattr(self.node, "name", ""))
 
+    @property
+    def is_sites_copy(self) -> bool:
+        """Whether it has only what the office's relay has given to one site; see `relay/`."""
+        return self.name.startswith(SITE_BUCKETS)
+
     def check_held(self) -> None:
         """Raise ConfigError if the node does not hold both buckets, or BucketLoading if it is still copying one."""
         try:
@@ -263,15 +271,15 @@ class State:
         return found is not None
 
     def put_large(self, key: str, value: Any) -> None:
-        """Store a row that grows with the number of flows, unless it is there already.  It needs a node.
-
-        The row is compressed only if the store could not take it otherwise, since releases cannot read that form.
-        """
-        packed = codec.pack(value)
-        if len(packed) + VALUE_HEADER_BYTES > self.node.config.cluster.value_bytes_max:
-            packed = COMPRESSED + zlib.compress(packed)
-        if self.rows.packed("", [key]) != [packed]:
+        """Store a row that grows with the number of flows, unless it is there already.  It needs a node."""
+        if self.rows.packed("", [key]) != [packed := self.pack_large(value)]:
             self.rows.put_packed({key: packed})
+
+    def pack_large(self, value: Any) -> bytes:
+        """Compress a row only if the store could not take it otherwise, since releases cannot read that form."""
+        packed = codec.pack(value)
+        fits = len(packed) + VALUE_HEADER_BYTES <= self.node.config.cluster.value_bytes_max
+        return packed if fits else COMPRESSED + zlib.compress(packed)
 
     def is_paused(self, flow: str) -> bool:
         return self.rows.get(PAUSED + flow) is not None

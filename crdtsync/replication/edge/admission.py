@@ -7,6 +7,7 @@ A Refuse names the failed check by a stable code:
     cluster                     they belong to different clusters
     identity                    the certificate belongs to another node
     role                        the server does not know the certificate's role, or the certificate acts as a member
+    site                        an invited site asks for more than its own buckets
     name_taken                  a member has this name, or a later incarnation of the device is linked
     busy                        the server cannot take the device now
 """
@@ -17,7 +18,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from crdtsync.config import Config
+from crdtsync.config import SITE_ROLE, Config, site_buckets
 from crdtsync.membership.leases import LEASE_DEFAULT
 from crdtsync.membership.placement import normalized
 from crdtsync.membership.records import EVERYTHING, MEMBER, MemberRecord, Patterns
@@ -43,6 +44,8 @@ def rights_of(settings: Config, name: str, role: str | None) -> Rights | None:
     """Return the rights of a certificate's role, or None if it is unknown. Without an edge certificate, all."""
     if role is None:
         return Rights(EVERYTHING, EVERYTHING)
+    if role == SITE_ROLE:
+        return Rights(site_buckets(name), site_buckets(name))
     if role not in settings.edge_roles or "*" in name:
         return None
     given = settings.edge_roles[role]
@@ -107,6 +110,8 @@ def check_serving(ctx: Context) -> Refusal | None:
 
 def check_device(ctx: Context, link: Link, hello: Hello, role: str | None) -> Refusal | None:
     """Return why a server must not serve the node that sent this Hello."""
+    if hello.edge is None and role == SITE_ROLE:
+        return Refusal("site", f"the site {hello.node} asks to be a member, and so for the rows of all sites")
     if hello.edge is None:
         text = f"{hello.node} has the certificate of an edge node, so it cannot be a member"
         return Refusal("role", text, 'Start it with role="edge", or give it the certificate of a member.')
@@ -116,7 +121,10 @@ def check_device(ctx: Context, link: Link, hello: Hello, role: str | None) -> Re
     if rights_of(ctx.settings, hello.node, role) is None:
         text = f"{ctx.store.node} does not know the role {role!r} of the certificate"
         return Refusal("role", text, "Add the role to edge_roles on every server.")
-    if hello.node == ctx.store.node or ctx.is_counted(hello.node):
+    if role == SITE_ROLE and not set(hello.edge.patterns) <= set(site_buckets(hello.node)):
+        return Refusal("site", f"the site {hello.node} asks for other buckets than its own")
+    # A site that has been a member is evicted only once it has come back as an edge node.
+    if hello.node == ctx.store.node or (ctx.is_counted(hello.node) and role != SITE_ROLE):
         return Refusal("name_taken", f"a member is named {hello.node}", "Give every node a name of its own.")
     leases = ctx.replica.leases.table
     if hello.node not in leases and len(leases) >= ctx.settings.edges_max:

@@ -70,6 +70,8 @@ class Routes:
         """Return {address: server}, with "" for a seed that has not been reached."""
         members = self.ctx.store.identity.members().values()
         found = {address: self.nodes.get(address, "") for address in self.seed_addresses(self.seeds)}
+        if self.ctx.settings.is_site:  # its firewall may allow only the address of its invitation
+            return found
         return found | {record.address: record.node for record in members if record.state == MEMBER and record.address}
 
     def for_session(self, wanted: Patterns, assigned: Assigned, leased: Iterable[str]) -> list[str]:

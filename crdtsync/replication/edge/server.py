@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
+from crdtsync.config import SITE_ROLE
 from crdtsync.errors import EnvironmentFault, PeerFault
 from crdtsync.membership.clusters import is_restored
 from crdtsync.membership.leases import RESTORED, Lease
@@ -146,16 +147,19 @@ class EdgeServer:
         ctx, device = self.ctx, self.devices.get(number)
         link = ctx.links.get(number) if device is None else device.link
         greets = type(message) is m.Hello and message.edge is not None
+        if link is not None and not greets and self._roles.get(number) == SITE_ROLE and ctx.is_counted(link.node):
+            del self._roles[number]  # a site of 0.7.0 is a member until it has handed its writes over
         stray = type(message) in (m.EdgeReport, m.EdgeFetch)
         if link is None or not (device or greets or stray or number in self._roles):
             return False
         if number in self._roles:  # withdrawing a role is how a stolen certificate is locked out
-            link.is_ours = self._roles[number] in ctx.settings.edge_roles
+            link.is_ours = self._roles[number] in (SITE_ROLE, *ctx.settings.edge_roles)
         try:
             check(message, ctx.settings)
             if device is not None:
                 self._dispatch(device, message)
             elif isinstance(message, m.Refuse):
+                link.name = link.name or link.node
                 ctx.report_refusal(link, message.code, message.text, message.hint, by_peer=True)
                 self.handshake.drop(link, "refused")
             elif isinstance(message, m.Hello) and link.state == states.GREETING:
@@ -408,6 +412,7 @@ class EdgeServer:
             name: {
                 "online": name in self.named, "buckets": list(lease.patterns), "role": lease.role,
                 "expires_in": max(lease.expires_ms - wall_ms if lease.expires_ms else lease.length_ms, 0) / 1000,
+                "offline_for": max(wall_ms + lease.length_ms - lease.expires_ms, 0) / 1000 if lease.expires_ms else 0.0,
                 "delays_collection": behind.get(name, []), "rescue_files": lease.rescue_files,
                 "skew": self.named[name].session.skew if name in self.named else None,
             }

@@ -316,4 +316,4 @@ class Uplinks:
         return bool(offers) and all(subsumes(saved.loaded, pattern) for pattern in needed)
 
 
-_CODES = CODES | {"role"}
+_CODES = CODES | {"role", "site"}

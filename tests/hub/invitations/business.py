@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 import crdtsync.hub
+from crdtsync.config import site_buckets
 from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
 from crdtsync.devtools.hub_sim.machine import SimulatedDisk
 from crdtsync.hub.config.added import with_additions
@@ -102,8 +103,8 @@ class Business:
             text = self._file.read_text().replace("\nnew_tables =", '\nexcept = ["prices"]\nnew_tables =')
             self._file.write_text(text + ONE_WAY_PRICES)
         stack.enter_context(clock.made_virtual())
-        names = ["office", "leeds"]
-        cluster = Cluster(clock.virtual, names, skews=dict.fromkeys(names, clock.skew), spokes=["leeds"])
+        skews = dict.fromkeys(["office", "leeds"], clock.skew)
+        cluster = Cluster(clock.virtual, ["office"], skews=skews, has_sites=True)
         self.cluster = stack.enter_context(cluster)
         self.office = hub(crdtsync.hub.load(self._file), node=cluster.node("office"))
         self.store = self.office.pipeline.state
@@ -111,7 +112,7 @@ class Business:
         clock.sleep(1)
 
     def _own_file(self, system):
-        return SiteDatabase(self.till.url, insecure=False).own_file("leeds", system, self.store.name, None)
+        return SiteDatabase(self.till.url, insecure=False).own_file("leeds", system, site_buckets("leeds")[0], None)
 
     def _file_with(self, site):
         return with_additions(self.office.config.as_loaded, self.store, joining=replace(site, state="joined"))
@@ -130,10 +131,10 @@ class Business:
         if arrival == "returning":
             returns.resume(self._file_with(site), self.store, site.system, contents)
         sites.save(self.store, replace(site, state="joined"))
-        until(lambda: site.system in sites.load_file(self.store).sites)
+        until(lambda: site.system in sites.load_file(sites.copy_of(self.store, "leeds")).sites)
+        clock.sleep(0.5)
         if not self.cluster.is_up("leeds"):
-            self.cluster.start("leeds")
-        until(self.cluster.is_converged)
+            (self.cluster.start if before else self.cluster.add_site)("leeds")
         self.start_site()
         return arrival
 

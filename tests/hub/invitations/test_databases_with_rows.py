@@ -10,9 +10,9 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.daemon.sites import directory
-from crdtsync.errors import ConfigError, CrdtsyncError
+from crdtsync.errors import ConfigError, CrdtsyncError, InvitationRefused
 from crdtsync.hub.operations import actions, views
-from crdtsync.hub.store import sites
+from crdtsync.hub.store import sites, state
 from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -276,6 +276,19 @@ def test_a_delivery_of_which_the_office_has_not_heard(database, office, kind):
         agree(office, till, [[("Jam", 49), ("Tea", 90)], *expected[1:]])
         office.database.run("UPDATE stock SET quantity = quantity + 1 WHERE name = 'Tea'")  # a person has counted
     agree(office, till, expected)
+
+
+def test_a_copy_with_the_rows_of_other_branches_is_refused_until_those_are_deleted(office, tmp_path):
+    office.database.run("INSERT INTO orders (note, state) VALUES ('ours', 'new'), ('theirs', 'paid')")
+    until(lambda: len(list(office.store.bucket.keys(state.merged_prefix("orders")))) == 2)
+    till = fill(SQLite(tmp_path / "till.db"))
+    till.run("INSERT INTO orders (note, state) VALUES ('ours', 'new'), ('theirs', 'paid')")
+    token = office.invite("leeds", "--where", "state = 'new'")
+    with pytest.raises(InvitationRefused, match="outside its subset, in orders"):
+        office.join(token, url=till.url, yes=True)
+    till.run("DELETE FROM orders WHERE note = 'theirs'")
+    await_status(office.run_site(token, url=till.url), "healthy")
+    assert office.database.rows("SELECT note FROM orders ORDER BY note") == [("ours",), ("theirs",)]
 
 
 def test_a_shop_with_a_condition_is_asked_before_it_loses_the_rows_outside_that(office, tmp_path, capsys):

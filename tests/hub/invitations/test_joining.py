@@ -12,11 +12,10 @@ import crdtsync
 from crdtsync.access import guard_of
 from crdtsync.config import Config
 from crdtsync.daemon.sites import directory
-from crdtsync.errors import ConfigError, CrdtsyncError, Denied, InvitationRefused, Unreachable
+from crdtsync.errors import ConfigError, CrdtsyncError, InvitationRefused, Unreachable
 from crdtsync.hub.store import sites
 from crdtsync.security.invitations import Token, load_authority, new_token
 from crdtsync.transport import enrolment
-from crdtsync.transport.base import ENROL
 from tests.cli.running import call
 from tests.hub.helpers import until
 from tests.hub.invitations.office import Office, succeed
@@ -39,8 +38,7 @@ def test_a_site_gets_its_rows_and_restarts_with_or_without_the_token(office):
     has(SQLite(office.folder / "leeds.db"), "SELECT name, quantity FROM stock", [("Tea", 100)])
     assert (site.node.name, site.node.address, site.roles) == ("leeds", "", ["leeds"])
     assert (office.folder / "leeds/site/node.key").stat().st_mode & 0o077 == 0
-    with pytest.raises(Denied, match="needs an invitation"):
-        site.node.call("office", ENROL, b"", timeout=20)
+    assert site.node.buckets() == ["~site-leeds", "~site-leeds.log"] and list(office.node.members()) == ["office"]
     office.close()
     assert office.join(token) == office.join(None) == office.join(None, url=None)
 
@@ -114,7 +112,7 @@ def test_an_interrupted_join_can_be_repeated(office, monkeypatch, step):
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(directory, "write_atomically", write_until_step)
         office.join(token)
-    assert office.run_site(token).node.members()["leeds"]["state"] == "member"
+    assert office.run_site(token).node.online
 
 
 @pytest.mark.long

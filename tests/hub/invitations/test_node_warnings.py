@@ -54,7 +54,7 @@ def test_an_office_on_an_empty_directory_names_the_site_that_it_refuses(office):
     office.start()
     until(lambda: conditions(office.hub) == ["refused"] and "refused" in conditions(site))
     done = office.command("status", "--strict")
-    assert done.code and "office refuses leeds" in done.out
+    assert done.code and "leeds refuses office" in done.out
     office.stop()
     shutil.rmtree(office.directory)
     kept.rename(office.directory)

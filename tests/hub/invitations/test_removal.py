@@ -53,6 +53,7 @@ def test_only_an_absent_branch_is_offered_for_removal(database, office):
     until(lambda: absences(site))
     assert "link to the office" in absences(site)[0] and "hub remove" not in absences(site)[0]
     site.stop()
+    office.hub = office.enter_context(crdtsync.hub.run(office.node, office.file))
     until(lambda: any("hub remove FILE --site leeds" in text for text in absences(office.hub)))
 
 

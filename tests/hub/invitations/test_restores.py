@@ -61,8 +61,9 @@ def test_a_lost_directory_is_restored_as_the_command_advises(office, site, till,
     shutil.move(tmp_path / name, tmp_path / "lost")
     advice = succeed("backup", "restore", tmp_path / "backup", tmp_path / name, "--name", name).out
     if name == "office":
-        assert "start it as before" in advice and "would refuse all its sites" in advice
-        office.start()
+        assert "once with --new-cluster" in advice
+        office.start(new_cluster=True)
+        answer_and_correct(office, till, 81)
     else:
         assert "put its folder site/ back" in advice
         shutil.copytree(tmp_path / "lost/site", tmp_path / "leeds/site")

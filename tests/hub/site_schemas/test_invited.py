@@ -29,7 +29,7 @@ def test_commands_leave_the_other_database_alone(office, tmp_path):
         systems = plan(running.config.as_loaded, running.node)["systems"]
         assert len(systems) == 2 and not any(each["errors"] for each in systems)
         assert sum(f"connects to {other}." in note for each in systems for note in each["notes"]) == 1
-        compared = Reconciler(State(running.node), running.config.as_loaded).with_store()
+        compared = Reconciler(State(running.node, running.config.hub.bucket), running.config.as_loaded).with_store()
         assert sorted((bool(row["skipped"]), row["read"], row["error"]) for row in compared) == [
             (False, 1, ""),
             (True, 0, ""),

@@ -226,9 +226,10 @@ def _state(
 def _opened(directory: Path, stack: ExitStack) -> Any:
     """Return None if the node is running."""
     import crdtsync
+    from crdtsync.node.role import remembered
 
     try:
-        return stack.enter_context(crdtsync.open(directory))
+        return stack.enter_context(crdtsync.open(directory, **remembered(directory)))
     except StoreInUse:
         return None
 

@@ -10,6 +10,7 @@ The screen of `rules/privacy` withholds every row of a divided table that is no 
 | module      | job                                                                 |
 |-------------|---------------------------------------------------------------------|
 | `shape`     | derives the rule for each table from its columns and foreign keys   |
+| `rows`      | reads a record's condition and references                           |
 | `graph`     | computes the members from the rows' references, change by change    |
 | `selection` | feeds the graph from the records and the change log                 |
 

@@ -14,9 +14,22 @@ from typing import NamedTuple
 
 from crdtsync.hub.store.state import short_digest
 
-SCHEMA = """
+REFERENCES = """
     PRAGMA journal_mode = OFF;
     PRAGMA automatic_index = OFF;
+    CREATE TABLE address (parent INT, name TEXT, PRIMARY KEY (parent, name)) WITHOUT ROWID;
+    CREATE INDEX parents ON address (name);
+    CREATE TABLE reference (child INT, name TEXT, follows INT, PRIMARY KEY (child, name, follows)) WITHOUT ROWID;
+    CREATE INDEX children ON reference (name, follows);
+    CREATE VIEW needed AS SELECT child AS start, parent AS end FROM reference CROSS JOIN address USING (name);
+    CREATE VIEW needing AS SELECT parent AS start, child AS end FROM address CROSS JOIN reference USING (name);
+    CREATE VIEW followed AS
+        SELECT child AS start, parent AS end FROM reference CROSS JOIN address USING (name) WHERE follows = 1;
+    CREATE VIEW following AS
+        SELECT parent AS start, child AS end FROM address CROSS JOIN reference USING (name) WHERE follows = 1;
+"""
+SCHEMA = f"""
+    {REFERENCES}
     CREATE TABLE node (
         id INTEGER PRIMARY KEY, entity TEXT, key TEXT,
         digest TEXT,  -- of its `Node`.  NULL if the record does not exist
@@ -26,17 +39,7 @@ SCHEMA = """
         by_edit INT,  -- whether an edit has taken it out.  NULL for a member
         UNIQUE (entity, key));
     CREATE INDEX unstored ON node (id) WHERE is_member != stored;
-    CREATE TABLE address (parent INT, name TEXT, PRIMARY KEY (parent, name)) WITHOUT ROWID;
-    CREATE INDEX parents ON address (name);
-    CREATE TABLE reference (child INT, name TEXT, follows INT, PRIMARY KEY (child, name, follows)) WITHOUT ROWID;
-    CREATE INDEX children ON reference (name, follows);
     CREATE TABLE doubt (id INTEGER PRIMARY KEY);  -- the nodes that are being computed again
-    CREATE VIEW needed AS SELECT child AS start, parent AS end FROM reference CROSS JOIN address USING (name);
-    CREATE VIEW needing AS SELECT parent AS start, child AS end FROM address CROSS JOIN reference USING (name);
-    CREATE VIEW followed AS
-        SELECT child AS start, parent AS end FROM reference CROSS JOIN address USING (name) WHERE follows = 1;
-    CREATE VIEW following AS
-        SELECT parent AS start, child AS end FROM address CROSS JOIN reference USING (name) WHERE follows = 1;
 """
 
 

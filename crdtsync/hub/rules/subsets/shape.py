@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 from crdtsync.hub.config.described import sources_of
 from crdtsync.hub.config.ids import holds_rows
@@ -36,6 +37,11 @@ class Unusable(Exception):
 class Shape:
     rules: dict[str, TableRule]  # by entity
     joins: dict[str, list[Join]]  # by entity, its references to divided tables.  It has all divided tables too
+
+    @cached_property
+    def referring(self) -> dict[str, list[Join]]:
+        """By entity, the references to it."""
+        return grouped((join for joins in self.joins.values() for join in joins), lambda join: join.parent)
 
     def follows(self, join: Join) -> bool:
         return (join.fields, join.parent) in self.rules[join.child].followed

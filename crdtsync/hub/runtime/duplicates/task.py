@@ -22,7 +22,7 @@ from crdtsync.hub.runtime.duplicates.questions import Questions, end_others, tak
 from crdtsync.hub.spec import COPIES
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import REST, Worker
-from crdtsync.hub.store import state
+from crdtsync.hub.store import contacts, state
 from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.tasks.steps import Signal, Steps
@@ -166,8 +166,7 @@ class Duplicates:
                     elif forward is not None and not Merging(pipeline, work, each.entity).forward(forward):
                         gone.append(forward)
             yield 0
-        members = self._store.node.status(count_lag=False)["members"]
-        if any(each["absent"] is not None for name, each in members.items() if name != self._store.node.name):
+        if any(seconds is not None for seconds in contacts.absences(self._store).values()):
             gone = []
         names = [(each.entity, each.key) for each in gone]
         self._gone_since = {name: self._gone_since.get(name, now) for name in names}

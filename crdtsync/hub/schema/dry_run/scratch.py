@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
 import crdtsync
 from crdtsync.errors import BucketNotHeld
@@ -15,6 +15,7 @@ from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.operations.description import FlowInfo, describe
 from crdtsync.hub.records.merged import VERSION_STEP, Published, next_version
+from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.merge.ledgers import add_entries
 from crdtsync.hub.store import state
@@ -88,10 +89,23 @@ def _copy_rows(original: State, copy: State) -> None:
         copy.bucket.set_many([item.key for item in items], [item.value for item in items])
 
 
+class _Map(NamedTuple):
+    key: str
+    value: dict[str, Any]
+
+
+def _maps(store: State, entity: str) -> Iterator[_Map]:
+    """An invited site has no maps, since it never merges."""
+    if not store.is_sites_copy:
+        return (_Map(item.key, item.value) for item in store.bucket.items(f"{entity}:") if item.type == "map")
+    prefix = state.merged_prefix(entity)
+    records = ((item.key.removeprefix(prefix), read_published(item.value)) for item in store.bucket.items(prefix))
+    return (_Map(f"{entity}:{key}", record.values) for key, record in records if record.values)
+
+
 def _copy_maps(original: State, copy: State, entity: str, ledgers: set[str]) -> None:
     """The merge would take a missing map for a deletion by a service."""
-    maps = (item for item in original.bucket.items(f"{entity}:") if item.type == "map")
-    for items in chunks(maps, MAPS_AT_ONCE):
+    for items in chunks(_maps(original, entity), MAPS_AT_ONCE):
         with copy.bucket.batch():
             for item in items:
                 values = as_none({name: value for name, value in item.value.items() if name not in ledgers})

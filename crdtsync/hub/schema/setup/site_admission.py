@@ -24,7 +24,13 @@ from crdtsync.hub.kit.waiting import looks
 from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.identity import former_sites, known, owners
 from crdtsync.hub.rules.identity.former_sites import FormerSite
-from crdtsync.hub.schema.setup.site_contents import Contents, misfits, tables_with_links, unrelated_entities
+from crdtsync.hub.schema.setup.site_contents import (
+    Contents,
+    foreign_entities,
+    misfits,
+    tables_with_links,
+    unrelated_entities,
+)
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import sites
 from crdtsync.hub.store.first_copies import was_ever_read
@@ -67,6 +73,20 @@ def admit(config: HubConfig, store: State, site: Site, contents: Contents, *, fo
             hint=f"Check the URL. If they do belong there, repeat this command with --force. {STILL_VALID}",
         )
     return Admission(site, "returning" if is_unheard else "with rows")
+
+
+def refuse_foreign_rows(config: HubConfig, store: State, site: Site, contents: Contents) -> None:
+    """A site pairs its rows only with those of its subset, so it would send any others to the office a second time.
+
+    `config` is the office's file with that site.  Raises InvitationRefused.
+    """
+    if site.where and (entities := foreign_entities(config, store, site.system, contents)):
+        raise InvitationRefused(
+            f"This database seems to have rows of the office that are outside its subset, in {listed(entities)}. The "
+            "site cannot see those at the office, and would send them there as new rows.",
+            hint=f"Delete the rows that do not belong to `{site.where}` from it, or use an empty database. If they are "
+            f"different rows with similar values, repeat this command with --force. {STILL_VALID}",
+        )
 
 
 def _arrival_without_rows(config: HubConfig, store: State, site: Site, found: Identity) -> Arrival:

@@ -25,6 +25,7 @@ from crdtsync.hub.kit.catalogue import Column, TableDefinition
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records.stored import load_published, read_link, read_record
+from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.rules.ids.brought_ids import highest_brought
 from crdtsync.hub.rules.ids.recorded import record_keys
 from crdtsync.hub.spec import Flow, HubConfig, Naming
@@ -178,7 +179,7 @@ def unrelated_entities(config: HubConfig, store: State, contents: Contents) -> l
     unrelated, unread = [], RECORDS_MAX
     for entity, table in sorted(contents.tables.items(), key=lambda item: len(item[1].digests)):
         count = 0
-        for digests in islice(_digests_of_records(config, store, entity), unread) if table.digests else ():
+        for _, digests in islice(_digests_of_records(config, store, entity), unread) if table.digests else ():
             if not table.digests.isdisjoint(digests):
                 return []
             count += 1
@@ -187,10 +188,26 @@ def unrelated_entities(config: HubConfig, store: State, contents: Contents) -> l
     return sorted(unrelated)
 
 
-def _digests_of_records(config: HubConfig, store: State, entity: str) -> Iterator[list[str]]:
+def foreign_entities(config: HubConfig, store: State, system: str, contents: Contents) -> list[str]:
+    """Return the entities in which the database has a telling value that only records outside its subset have."""
+    audiences, found = Audiences(store), []
+    audiences.configure(config, [system])
+    while audiences.read_on() is not None:
+        pass
+    for entity, table in sorted(contents.tables.items()):
+        if (rule := audiences.rules(system).get(entity)) is not None and rule.is_divided and table.digests:
+            inside, outside = set[str](), set[str]()
+            for key, digests in islice(_digests_of_records(config, store, entity), RECORDS_MAX):
+                if common := table.digests.intersection(digests):
+                    (inside if audiences.has(system, entity, key) else outside).update(common)
+            found += [entity] if outside - inside else []
+    return found
+
+
+def _digests_of_records(config: HubConfig, store: State, entity: str) -> Iterator[tuple[str, list[str]]]:
     fields = Fields(config.entities[entity], Cipher.of(config), store)
     for keys in record_keys(store, state.merged_prefix(entity)):
         for key, record in zip(keys, load_published(store, entity, keys), strict=True):
             if record.exists:
                 values = fields.unseal(record.values) | {KEY: key}
-                yield [_digest(field, value) for field, value in values.items()]
+                yield key, [_digest(field, value) for field, value in values.items()]

@@ -49,6 +49,7 @@ from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.rename_notices import RenameNotices
 from crdtsync.hub.stages.merge.switches import Switch
+from crdtsync.hub.store import contacts
 from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.logs.boundaries import Boundaries
 from crdtsync.hub.store.logs.change_log import ChangeLog
@@ -121,8 +122,7 @@ class Pipeline:
         """Return whether no record can change here, since this node neither merges nor reaches another."""
         if self.merging:
             return False
-        members = self.state.node.status(count_lag=False)["members"]
-        return all(each["absent"] is not None for name, each in members.items() if name != self.state.node.name)
+        return None not in contacts.absences(self.state).values()
 
     @contextmanager
     def work(self) -> Iterator[Work]:

@@ -22,7 +22,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.kit import codec
-from crdtsync.hub.kit.batching import packed_to_fit
+from crdtsync.hub.kit.batching import grouped, packed_to_fit
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Time
 from crdtsync.hub.store.logs.boundaries import Stamp
@@ -358,17 +358,24 @@ class ChangeLog:
     def erase(self, entity: str, key: str) -> set[str]:
         """Remove the values from all changes under a key, and its record's under former keys.  Returns the keys."""
         spans = [Span(key), *self.spans(entity, key)]
-        keys = {span.key for span in spans}
+        self._erase(entity, spans)
+        return {span.key for span in spans}
+
+    def erase_all(self, entity: str, keys: Iterable[str]) -> None:
+        """Like `erase` for several records, in one pass over the log."""
+        self._erase(entity, [span for key in keys for span in (Span(key), *self.spans(entity, key))])
+
+    def _erase(self, entity: str, spans: list[Span]) -> None:
+        keys = grouped(spans, lambda span: span.key)
         for item in self._bucket.items(f"{state.CHANGES}{entity}/"):
             page = _decode_page(item.value)
             packed = page.packed_changes()
             if not any(codec.pack(each) in packed for each in keys):  # much quicker than decoding the page
                 continue
             changes = page.changes()
-            kept = [_erased(one) if any(span.covers(one) for span in spans) else one for one in changes]
+            kept = [_erased(one) if any(span.covers(one) for span in keys.get(one.key, ())) else one for one in changes]
             if kept != changes:
                 self._store.rows.put(item.key, replace(page, compressed=_compress(list(map(codec.pack, kept)))))
-        return keys
 
     # -- retention
 

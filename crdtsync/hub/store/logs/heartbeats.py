@@ -11,7 +11,7 @@ import math
 from typing import Any
 
 from crdtsync.hub.spec import System
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.state import State
 
 AWAITED_SECONDS = 60  # for which a hub that has fallen silent makes the databases keep their logs
@@ -81,7 +81,7 @@ def adopt_former_cluster(store: State) -> None:
     """
     beats, members = dict(store.rows.items(state.HEARTBEATS)), store.node.members()
     is_member = members.get(store.node.name, {}).get("state") == "member"  # one that is joining knows no others yet
-    if is_member and (former := beats.keys() - members.keys()):
+    if is_member and (former := beats.keys() - members.keys() - sites.load_all(store).keys()):
         if store.node.name not in beats:
             latest = max((beats[node] for node in former), key=lambda beat: beat["time"])
             store.rows.put(state.HEARTBEATS + store.node.name, latest | {"stopped": True, "roles": []})

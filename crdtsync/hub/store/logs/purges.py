@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import Any
 
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.state import State
 
 REQUEST = state.ROOT + "purge"  # in both buckets: {"id", "by", "nodes"} of the latest request
@@ -21,6 +21,7 @@ WAITING = "The files of {} have yet to be rewritten. Start the hub there, or try
 def request(store: State) -> None:
     """Call it after the last write of an erasure.  A node that has the request in both buckets has the erasure."""
     nodes = {store.writer, *store.node.holders(store.name), *store.node.holders(store.log_name)}
+    nodes.update(name for name, site in sites.load_all(store).items() if site.state == "joined")
     row = {"id": store.clock.unique_id(), "by": store.writer, "nodes": sorted(nodes)}
     store.rows.put(REQUEST, row)
     store.logs.put(REQUEST, row)

@@ -1,0 +1,235 @@
+"""Says which sites should hold a record.
+
+The sites whose conditions divide the tables in the same way form a *group*, which has one graph.  The graph is not
+stored.  A start, a migration and a new condition are one case: the group reads all records of its divided tables again,
+and the sites that this concerns wait until it has.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from itertools import chain
+from typing import Any, Literal
+
+import msgspec
+
+from crdtsync.hub.config.renames import stored_namings
+from crdtsync.hub.kit.batching import chunks, grouped
+from crdtsync.hub.records.members import Members, TableRule
+from crdtsync.hub.records.stored import read_creator
+from crdtsync.hub.relay.graph import EVERY_SITE, Graph, Name, Node, Sites
+from crdtsync.hub.rules.subsets.rows import Filling, RowReader, matches
+from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Unusable, origins, stored_tables
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store import sites, state
+from crdtsync.hub.store.state import State
+
+RULES = sites.ROOT + "rules/"  # + system: by entity, the `TableRule` that the office has applied last
+KEYS_AT_ONCE = 500
+VALUES_CACHED = 4096  # combinations of the conditions' columns, for each of which all conditions are evaluated
+
+Readiness = Literal["ready", "waiting", "unusable"]
+
+
+class _Group:
+    def __init__(self, store: State, shape: Shape) -> None:
+        self._store, self.shape, self.graph = store, shape, Graph()
+        self.rules: dict[str, dict[str, TableRule]] = {}  # by system and entity
+        self.waiting: Sites = set()  # for `reading` to end
+        self.reading: Iterator[dict[Name, Sites]] | None = None
+
+    def configure(self, config: HubConfig, rules: dict[str, dict[str, TableRule]]) -> None:
+        self._reader = RowReader(config)
+        self._matching = lru_cache(VALUES_CACHED)(self._sites_matching)
+        new = {system for system in rules if rules[system] != self.rules.get(system)}
+        self.rules, self.waiting = rules, (self.waiting | new) & rules.keys()
+        if new:
+            self.reading = self._read_all()
+
+    def _read_all(self) -> Iterator[dict[Name, Sites]]:
+        for entity in self.shape.joins:
+            prefix = state.merged_prefix(entity)
+            for keys in chunks((name.removeprefix(prefix) for name in self._store.bucket.keys(prefix)), KEYS_AT_ONCE):
+                yield self.update(entity, dict(zip(keys, self._store.rows.packed(prefix, keys), strict=True)))
+
+    def update(self, entity: str, rows: Mapping[str, bytes | None]) -> dict[Name, Sites]:
+        moves = self.graph.update(entity, {key: self._node(entity, key, packed) for key, packed in rows.items()})
+        return {name: self.among(labels) for name, labels in moves.items()}
+
+    def among(self, labels: Sites) -> Sites:
+        return set(self.rules) if EVERY_SITE in labels else labels & self.rules.keys()
+
+    def _node(self, entity: str, key: str, packed: bytes | None) -> Node | None:
+        if packed is None or (row := self._reader.row(entity, key, packed)) is None:
+            return None
+        rule = self.shape.rules[entity]
+        matching: tuple[str, ...] = (EVERY_SITE,)
+        if rule.is_divided:
+            values = {field: row.get(field) for field in rule.fields.values()}
+            matching = self._matching(entity, _Values(values)) if values else ()
+        creator = read_creator(packed) if rule.is_divided and not rule.fields else ""
+        return Node(matching, creator, *self._reader.edges(self.shape, entity, row))
+
+    def _sites_matching(self, entity: str, values: _Values) -> tuple[str, ...]:
+        return tuple(system for system, rules in self.rules.items() if matches(rules[entity], values))
+
+
+class _Values(dict[str, Any]):
+    """A key of the cache.  Its text tells 1 from True, which a condition does too."""
+
+    def __hash__(self) -> int:  # type: ignore[override]
+        return hash(repr(self))
+
+
+class Audiences:
+    """Only one thread at a time may use it."""
+
+    def __init__(self, store: State) -> None:
+        self._store = store
+        self._groups: dict[str, _Group] = {}  # by a digest of their shape
+        self._group_of: dict[str, _Group] = {}  # by system
+        self._unshaped: Sites = set()  # they have a condition, and no group
+        self._unusable: Sites = set()  # those of them whose condition does not fit the tables
+        self._with_all: dict[str, Sites] = {}  # by entity, the sites that get all its records
+        self._entities: dict[str, set[str]] = {}  # by system
+        self._filling: Filling | None = None
+        self._editions = Counter[str]()
+
+    def configure(self, config: HubConfig, systems: list[str]) -> None:
+        """Take the file and the tables as they are now."""
+        before = {system: (self._entities[system], self.rules(system)) for system in self._entities}
+        self._entities = {system: {flow.entity for flow in config.flows_of(system)} for system in systems}
+        self._filling = Filling(config, self._store, self._filling)
+        shapes = self._shapes(config, [system for system in systems if config.systems[system].subset])
+        self._group_of, groups = {}, {}
+        for name, some in grouped(shapes, lambda system: _digest(shapes[system])).items():
+            group = groups[name] = self._groups.get(name) or _Group(self._store, shapes[some[0]])
+            group.configure(config, {system: shapes[system].rules for system in some})
+            self._group_of |= dict.fromkeys(some, group)
+        self._groups, self._with_all = groups, {}
+        for system in systems:
+            for entity in self._entities[system]:
+                if not config.systems[system].subset or (
+                    system in shapes and not shapes[system].rules[entity].is_divided
+                ):
+                    self._with_all.setdefault(entity, set()).add(system)
+        self._unshaped = {system for system in systems if config.systems[system].subset and system not in shapes}
+        for system in systems:
+            if self.readiness(system) != "ready" or before.get(system) != (self._entities[system], self.rules(system)):
+                self._editions[system] += 1
+
+    def edition(self, system: str) -> int:
+        """Return a number that grows whenever the site's records may change in a way that `update` does not report."""
+        return self._editions[system]
+
+    def _shapes(self, config: HubConfig, systems: list[str]) -> dict[str, Shape]:
+        assert self._filling is not None
+        tables, sources = stored_tables(config, self._store) if systems else {}, origins(config)
+        namings = grouped(config.namings, lambda naming: naming.system)
+        names = {flow.system for flow in sources.values()}
+        lacks_names = any(stored_namings(self._store, name) != namings.get(name, []) for name in names)
+        if lacks_names or tables.keys() < sources.keys():  # a renamed column would seem to be dropped
+            self._unusable &= set(systems)
+            earlier = ((system, self._group_of[system]) for system in systems if system in self._group_of)
+            return {
+                system: Shape(group.rules[system], group.shape.joins)
+                for system, group in earlier
+                if all(rule.condition == config.systems[system].subset for rule in group.rules[system].values())
+                and self._entities[system] <= group.rules[system].keys() <= config.entities.keys()
+            }
+        shapes, self._unusable = {}, set()
+        for system in systems:
+            condition = config.systems[system].subset
+            before = {name: rule for name, rule in self.stored_rules(system).items() if rule.condition == condition}
+            before = {name: rule for name, rule in before.items() if name in config.entities}
+            try:
+                shapes[system] = Shaper(config, self._store, tables, condition).shape(before, self._filling.is_filled)
+            except Unusable:  # the site's own hub finds that too, and reports it
+                self._unusable.add(system)
+        return shapes
+
+    @property
+    def awaits_filling(self) -> bool:
+        return self._filling is not None and bool(self._filling.unfilled)
+
+    def may_be_filled(self) -> bool:
+        """Return whether a column that has not counted so far may count now."""
+        return self._filling is not None and self._filling.may_be_filled()
+
+    # -- the rules
+
+    def stored_rules(self, system: str) -> dict[str, TableRule]:
+        """A site that has been a member has stored them itself."""
+        if (row := self._store.rows.get(RULES + system)) is not None:
+            return msgspec.convert(row, dict[str, TableRule])
+        members = Members(self._store, system)
+        return {entity: rule for entity in self._entities[system] if (rule := members.rule(entity))}
+
+    def rules(self, system: str) -> dict[str, TableRule]:
+        return self._group_of[system].rules[system] if system in self._group_of else {}
+
+    def store_rules(self, system: str) -> None:
+        """Call it once the site has got what follows from them."""
+        self._store.put_large(RULES + system, self.rules(system))
+
+    # -- the records
+
+    def readiness(self, system: str) -> Readiness:
+        if system in self._unshaped:
+            return "unusable" if system in self._unusable else "waiting"
+        return "waiting" if system in self._group_of and system in self._group_of[system].waiting else "ready"
+
+    def read_on(self) -> dict[Name, Sites] | None:
+        """Read some more records for the sites that wait.  Returns the moves, or None if no site waits."""
+        for group in self._groups.values():
+            if group.reading is not None:
+                if (moves := next(group.reading, None)) is None:
+                    group.reading, group.waiting = None, set()
+                return moves or {}
+        return None
+
+    def update(self, entity: str, keys: list[str]) -> dict[Name, Sites]:
+        """Take changed records.  Returns the sites that hold or have held each, also for the rows that they move."""
+        concerned = {(entity, key): set(self._with_all.get(entity, ())) for key in keys}
+        groups = [group for group in self._groups.values() if entity in group.shape.joins]
+        rows = self._store.rows.packed(state.merged_prefix(entity), keys) if groups else []
+        for group in groups:
+            for name, moved in group.update(entity, dict(zip(keys, rows, strict=True))).items():
+                concerned.setdefault(name, set()).update(moved)
+            for key in keys:
+                concerned[entity, key] |= group.among(group.graph.sites_of(entity, key))
+        return concerned
+
+    def sites_of(self, entity: str, key: str) -> Sites:
+        groups = (group for group in self._groups.values() if entity in group.shape.joins)
+        return self._with_all.get(entity, set()).union(*(e.among(e.graph.sites_of(entity, key)) for e in groups))
+
+    def entities(self, system: str) -> set[str]:
+        return self._entities[system]
+
+    def gets(self, system: str, entity: str) -> bool:
+        return entity in self._entities[system]
+
+    def has(self, system: str, entity: str, key: str) -> bool:
+        """Return whether a record of an entity that the site `gets` is in its subset."""
+        if system in self._with_all.get(entity, ()):
+            return True
+        return system in self._group_of and bool(
+            self._group_of[system].graph.sites_of(entity, key) & {system, EVERY_SITE}
+        )
+
+    def members(self, system: str) -> Iterator[Name]:
+        group = self._group_of.get(system)
+        whole = (entity for entity in self._entities[system] if system in self._with_all.get(entity, ()))
+        return chain(group.graph.members(system) if group else (), *map(self._all, whole))
+
+    def _all(self, entity: str) -> Iterator[Name]:
+        prefix = state.merged_prefix(entity)
+        return ((entity, name.removeprefix(prefix)) for name in self._store.bucket.keys(prefix))
+
+
+def _digest(shape: Shape) -> str:
+    divided = {entity: (rule.fields, rule.followed) for entity, rule in shape.rules.items() if rule.is_divided}
+    return state.short_digest(repr((divided, shape.joins)))

@@ -1,0 +1,161 @@
+"""Lists the rows other than records and links that cross between the office and a site, and says whose each is.
+
+A row that is not listed stays in the bucket in which it was written.  So list a new kind of row here if one side writes
+it and the other reads it.  Never let a site see another system's rows of a family that can have a record's values.
+
+The prefixes are below `~hub/`, or in the log bucket, and `*` stands for one part of a key.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Literal, NamedTuple
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.claims import table_id
+from crdtsync.hub.relay.copy import Row
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import digest
+
+# How a row's owner is found: it has none; the next part of its key `names` it; its `value` does; it is the site that
+# has written it `first`; or it is about a `record`, and goes where that goes.
+Owner = Literal["none", "names", "value", "first", "record"]
+# The sites that see a row: its `owner`; that, and all sites if it belongs to the `office`; or `all` in any case.
+Readers = Literal["owner", "office", "all"]
+
+
+class Family(NamedTuple):
+    prefix: str
+    owner: Owner
+    readers: Readers
+    is_writable: bool  # by its owner, or by any site if it has none
+    is_log: bool
+
+    @property
+    def start(self) -> str:
+        """What all its keys begin with."""
+        return ("" if self.is_log else state.ROOT) + self.prefix.partition("*")[0]
+
+
+def _families(
+    prefixes: str, owner: Owner, readers: Readers, *, is_writable: bool = True, is_log: bool = False
+) -> list[Family]:
+    return [Family(prefix, owner, readers, is_writable, is_log) for prefix in prefixes.split()]
+
+
+FAMILIES = [
+    # The file, and the state of the whole hub.
+    *_families(
+        """format config key links/ reload had-branches invited/file invited/office/ counter-answers counter-forms/
+        last-closed erased/ erasures/ unread-moves merge-requests-answered undecided/ held-question held-answer
+        counter-log/accepted/ ids/ ranges-allotted inventory/retired inventory/draining inventory/review
+        inventory/dropped/ purge""",
+        "none", "all", is_writable=False,
+    ),
+    *_families("~hub/purge", "none", "all", is_writable=False, is_log=True),
+    # What any node may note about an entity.
+    *_families(
+        """joins/ large/ referring/ inventory/decisions/ ids/*/highest ids/*/drawn/ ids/*/assigned/ news-wanted/""",
+        "none", "all",
+    ),
+    # What each node has to know of all systems.
+    *_families(
+        """backfills/ restored/ lost-since/ ranges/*/ inventory/series/ counter-log/receipts/*/""", "names", "all"
+    ),
+    # What a site has to know of its own system and of the office's.
+    *_families(
+        """nodes/ identities/ paused/ gaps/ copied/ went-back/ additions/ additions/names/ known-tables/ table-models/
+        migrations/ column-notes/ followed-notes/ described/ tables/ successions/ recopies/ generated/ readings/
+        mapped/ renewed/ adapted/ untranslated/ former/ in-step/""",
+        "names", "office",
+    ),
+    # What concerns only one system.
+    *_families(
+        """positions/ deliveries/ notes/ progress/ backfill-requests/ redeliveries/ verify/ runs/*/ runs-wanted/ brakes/
+        allowed/ previews/ returned/ identity-questions/ copy-questions/ successor-notices/ rights/ schemas/
+        foreign-keys-at-risk/ stray-ids/ renamed-ids/ ids-wanted/*/ ids/*/set-up/ ids/*/doubts/ ids/*/searched/
+        unmerged-spans/ merge-requests/ scanned-ahead/ postponed-deletions/ places/ keys-changed/ spellings/ mirrored/
+        claims/ claimed/ withheld/ surveys/ subsets/ renames/notices/ renames/office/positions/
+        renames/office/receipts/ counter-log/pages/ counter-log/unfinished/ inventory/systems/ inventory/objects/
+        inventory/own-rows/ inventory/retained/ discarded/ withdrawn/""",
+        "names", "owner",
+    ),
+    *_families(
+        "invited/sites/ invited/refused/ inventory/removed-sites/ renames/last/", "names", "owner", is_writable=False
+    ),
+    *_families(
+        "queues/in/ queues/out/ verified/ purges/ kept/ kept-returned/ put-back/ put-back-done/*/",
+        "names", "owner", is_log=True,
+    ),
+    *_families("dead/ open/ conflicts/", "value", "owner"),
+    *_families("held/ duplicates/", "record", "owner", is_writable=False),
+    *_families(
+        """openings/ joins-added/ returning/ duplicate-edits/ overlaps/ reused/ renames/office/requests/ undos/
+        listed-edits/ inventory/former-places/ heads/ pieces/""",
+        "first", "owner",
+    ),
+    *_families("events/ minutes/ queues/merge/ ~hub/heads/ ~hub/pieces/", "first", "owner", is_log=True),
+]  # fmt: skip
+# A site that was restored notes that for itself.  The office's later rows replace its own.
+OVERRIDABLE = _families("restored version-floor", "none", "all", is_writable=False)
+FAMILIES += OVERRIDABLE
+
+
+def _pattern(family: Family) -> str:
+    pattern = re.escape(("" if family.is_log else state.ROOT) + family.prefix).replace(r"\*", "[^/]+")
+    return pattern if family.prefix.endswith("/") else pattern + r"\Z"
+
+
+_BY_BUCKET = {
+    is_log: sorted((each for each in FAMILIES if each.is_log == is_log), key=lambda each: -len(each.prefix))
+    for is_log in (False, True)
+}
+_PATTERNS = {is_log: re.compile("|".join(f"({_pattern(e)})" for e in some)) for is_log, some in _BY_BUCKET.items()}
+
+
+def family_of(row: Row) -> tuple[Family | None, str]:
+    """Return a row's family, and the rest of its key."""
+    if (match := _PATTERNS[row.is_log].match(row.key)) is None:
+        return None, ""
+    assert match.lastindex is not None
+    return _BY_BUCKET[row.is_log][match.lastindex - 1], row.key[match.end() :]
+
+
+def starts(*, only_shared: bool) -> list[Row]:
+    """Return the prefixes under which the rows of the families are.  None of them begins with another."""
+    wanted = {Row(each.is_log, each.start) for each in FAMILIES if not (only_shared and each.readers == "owner")}
+    return sorted(
+        row
+        for row in wanted
+        if not any(other != row and other.is_log == row.is_log and row.key.startswith(other.key) for other in wanted)
+    )
+
+
+class Names:
+    """Tells from a part of a key which system it stands for."""
+
+    def __init__(self, config: HubConfig, routes: Mapping[str, Route]) -> None:
+        self._systems = {name: route.flow.system for route in routes.values() for name in _names_of_flow(route)}
+        for system in config.systems:
+            self._systems |= dict.fromkeys([system, digest(system)[:8]], system)
+
+    def system_of(self, family: Family, rest: str) -> str:
+        """Return "" for a system that is not in the file."""
+        part = rest.partition("/")[0]
+        if family.prefix.startswith("kept"):
+            part = part.partition("-")[0]
+        elif family.prefix == "described/" and (asker := self._systems.get(rest.split("/")[1])):
+            return asker
+        return self._systems.get(part) or self._systems.get(part.partition(".")[0], "")
+
+
+def _names_of_flow(route: Route) -> Iterator[str]:
+    """Yield the names and digests by which the rows of the families refer to a flow, its table or its link."""
+    flow = route.flow
+    yield from (flow.name, route.places, table_id(flow), digest(flow.link)[:8], digest(route.link_prefix))
+    yield from (digest(flow.name), digest(flow.name)[:12], digest(flow.name, flow.first_resource))
+    yield from (digest(flow.entity, flow.link), digest(flow.entity, flow.link)[:12], digest(flow.entity, flow.system))
+    yield from (digest(flow.system, flow.entity)[:12], digest(flow.system, flow.table_like))
+    yield f"local-ids-{state.short_digest(f'{flow.system}/{flow.entity}')}"  # the answer to its `IdRequest`

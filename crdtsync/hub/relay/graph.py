@@ -1,0 +1,159 @@
+"""Computes the members of many subsets at once, in a temporary SQLite database.
+
+The rules are those of `rules/subsets/graph.py`.  Here a row has a label for each site that owns or needs it, so the
+cost of a change depends on the sites that it concerns, and not on how many there are.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import weakref
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from crdtsync.hub.rules.subsets.graph import REFERENCES
+from crdtsync.hub.store.state import short_digest
+
+EVERY_SITE = "*"  # the label of a row whose table is not divided, and of the rows that it refers to
+MATCHES, IS_LOCAL, IS_OWN, IS_MEMBER = range(4)  # the kinds of label
+SCHEMA = f"""
+    {REFERENCES}
+    CREATE TABLE node (id INTEGER PRIMARY KEY, entity TEXT, key TEXT, digest TEXT, UNIQUE (entity, key));
+    CREATE TABLE label (node INT, kind INT, site TEXT, PRIMARY KEY (node, kind, site)) WITHOUT ROWID;
+    CREATE INDEX members ON label (site, node) WHERE kind = {IS_MEMBER};
+"""
+
+Sites = set[str]
+Name = tuple[str, str]  # the entity and the key of a record
+
+
+class Node(NamedTuple):
+    """What the graph knows of a row."""
+
+    matches: tuple[str, ...]  # the sites whose conditions it meets, or `EVERY_SITE`
+    creator: str  # the site at which it was entered, if its table follows others
+    addresses: list[str]  # by which others may refer to it
+    references: list[tuple[str, bool]]  # the addresses of its parents, and whether it follows each
+
+
+class Graph:
+    """Only one thread at a time may use it."""
+
+    def __init__(self) -> None:
+        self._db = sqlite3.connect("", check_same_thread=False)
+        weakref.finalize(self, self._db.close)
+        self._db.executescript(SCHEMA)
+        self._run = self._db.execute
+
+    def sites_of(self, entity: str, key: str) -> Sites:
+        """Return the sites that have the row as a member."""
+        query = f"SELECT site FROM node, label ON node = id WHERE entity = ? AND key = ? AND kind = {IS_MEMBER}"
+        return {site for (site,) in self._run(query, (entity, key))}
+
+    def members(self, site: str) -> Iterator[Name]:
+        query = f"SELECT entity, key FROM label CROSS JOIN node ON id = node WHERE site = ? AND kind = {IS_MEMBER}"
+        for label in (site, EVERY_SITE):
+            yield from self._run(query, (label,)).fetchall()
+
+    def update(self, entity: str, nodes: Mapping[str, Node | None]) -> dict[Name, Sites]:
+        """Take the present state of some rows.  Returns the sites for which a row has become a member, or ceased to."""
+        changed: set[int] = set()
+        children: set[int] = set()
+        parents: set[int] = set()
+        for key, node in nodes.items():
+            self._replace(entity, key, node, changed, children, parents)
+        owners = self._spread(IS_OWN, changed | children, set(), self._owners, "following", "followed")
+        moves = self._spread(IS_MEMBER, changed | parents | owners.keys(), changed, self._needers, "needed", "needing")
+        name = "SELECT entity, key FROM node WHERE id = ?"
+        named = {self._run(name, (id,)).fetchone(): sites for id, sites in moves.items()}
+        gone = [(entity, key) for key, node in nodes.items() if node is None]
+        self._db.executemany("DELETE FROM node WHERE entity = ? AND key = ?", gone)
+        return named
+
+    def _replace(
+        self, entity: str, key: str, node: Node | None, changed: set[int], children: set[int], parents: set[int]
+    ) -> None:
+        """Store a row if it has changed, and add it to `changed`, with the relatives that may have rested on it."""
+        digest = None if node is None else short_digest(repr(node))
+        found = self._run("SELECT id, digest FROM node WHERE entity = ? AND key = ?", (entity, key)).fetchone()
+        id, earlier = found or (None, None)
+        if digest == earlier:
+            return
+        node = node or Node((), "", [], [])
+        id = self._run("INSERT OR REPLACE INTO node VALUES (?, ?, ?, ?)", (id, entity, key, digest)).lastrowid
+        assert id is not None
+        changed.add(id)
+        had: set[str] = set()
+        if found:
+            parents.update(self._step("needed", id))
+            had.update(name for (name,) in self._run("SELECT name FROM address WHERE parent = ?", (id,)))
+            self._run("DELETE FROM address WHERE parent = ?", (id,))
+            self._run("DELETE FROM reference WHERE child = ?", (id,))
+            self._run(f"DELETE FROM label WHERE node = ? AND kind < {IS_OWN}", (id,))
+        self._add(id, MATCHES, node.matches)
+        self._add(id, IS_LOCAL, filter(None, [node.creator]))
+        self._db.executemany("INSERT OR IGNORE INTO reference VALUES (?, ?, ?)", [(id, *e) for e in node.references])
+        self._db.executemany("INSERT OR IGNORE INTO address VALUES (?, ?)", [(id, name) for name in node.addresses])
+        for name in had.symmetric_difference(node.addresses):
+            following = self._run("SELECT child FROM reference WHERE name = ? AND follows = 1", (name,))
+            children.update(child for (child,) in following)
+
+    def _owners(self, id: int) -> Sites:
+        is_orphan = self._run("SELECT 1 FROM followed WHERE start = ? LIMIT 1", (id,)).fetchone() is None
+        return (self._labels(id, MATCHES) - {EVERY_SITE}) | (self._labels(id, IS_LOCAL) if is_orphan else set())
+
+    def _needers(self, id: int) -> Sites:
+        return self._labels(id, IS_OWN) | self._labels(id, MATCHES)
+
+    def _spread(
+        self,
+        kind: int,
+        doubted: set[int],
+        changed: set[int],
+        causes: Callable[[int], Sites],
+        onward: str,
+        backward: str,
+    ) -> dict[int, Sites]:
+        """Clear the labels that may have rested on the doubted rows, and set those again that have a cause.
+
+        A row has a label for one of its `causes`, or from a row that leads `onward` to it.  Returns the differences.
+        """
+        cleared: dict[int, Sites] = defaultdict(set)
+        stack = [(id, self._labels(id, kind)) for id in doubted]
+        while stack:
+            id, sites = stack.pop()
+            if sites and (lost := (sites & self._labels(id, kind)) - causes(id)):
+                rows = [(id, kind, site) for site in lost]
+                self._db.executemany("DELETE FROM label WHERE node = ? AND kind = ? AND site = ?", rows)
+                cleared[id] |= lost
+                stack += [(each, lost) for each in self._step(onward, id)]
+
+        source = f"FROM {backward} CROSS JOIN label ON node = end AND kind = {kind} WHERE start = ?"
+        for id in doubted | cleared.keys():
+            if kind == IS_OWN or id in changed:
+                inherited = {site for (site,) in self._run(f"SELECT DISTINCT site {source}", (id,))}
+            else:  # a parent can have a million children, and the first one that still needs it is enough
+                query = f"SELECT 1 {source} AND site = ? LIMIT 1"
+                inherited = {site for site in cleared.get(id, ()) if self._run(query, (id, site)).fetchone()}
+            stack.append((id, causes(id) | inherited))
+        for id in changed:  # its new parents lack the labels that it has kept
+            stack += [(each, self._labels(id, kind)) for each in self._step(onward, id)]
+
+        added: dict[int, Sites] = defaultdict(set)
+        while stack:
+            id, sites = stack.pop()
+            if sites and (gained := sites - self._labels(id, kind)):
+                self._add(id, kind, gained)
+                added[id] |= gained
+                stack += [(each, gained) for each in self._step(onward, id)]
+        return {id: sites for id in cleared.keys() | added.keys() if (sites := cleared[id] ^ added[id])}
+
+    def _labels(self, id: int, kind: int) -> Sites:
+        return {site for (site,) in self._run("SELECT site FROM label WHERE node = ? AND kind = ?", (id, kind))}
+
+    def _add(self, id: int, kind: int, sites: Iterable[str]) -> None:
+        self._db.executemany("INSERT INTO label VALUES (?, ?, ?)", [(id, kind, site) for site in sites])
+
+    def _step(self, view: str, id: int) -> list[int]:
+        return [end for (end,) in self._run(f"SELECT end FROM {view} WHERE start = ?", (id,))]

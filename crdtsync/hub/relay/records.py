@@ -1,0 +1,240 @@
+"""Gives a site its records, the office's links to them, and a change log of only those.
+
+A record that leaves the subset stays in the site's bucket until the site has removed its row:
+
+1. The site gets the version with which it has left, and a `Leaving`.  It gets a later version only if it needs that to
+   see that its own last edits are merged.  So a site that is away does not get what the new owner enters meanwhile.
+2. The site removes the row from its database, and releases the record; see `releases.py`.
+3. The record, its links and its values in the log leave the site's bucket.  The office keeps the site's link, which has
+   that site's share of each counter, and gives it back if the record returns.
+
+A deleted record has no values, and stays.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from crdtsync.hub.kit import codec
+from crdtsync.hub.records.duplicates import forward_key
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import read_merged, read_published
+from crdtsync.hub.records.unmerged import is_merged
+from crdtsync.hub.recovery import held_rows
+from crdtsync.hub.relay.audiences import Audiences
+from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
+from crdtsync.hub.relay.graph import Name
+from crdtsync.hub.relay.links import Links, is_live, link_in
+from crdtsync.hub.rules.subsets.rows import is_edited
+from crdtsync.hub.store import sites, state
+from crdtsync.hub.store.logs import cursors
+from crdtsync.hub.store.logs.boundaries import Stamp
+from crdtsync.hub.store.logs.change_log import Change, ChangeLog
+from crdtsync.hub.store.pieces import ids_in
+from crdtsync.hub.store.sites import Leaving
+from crdtsync.hub.store.state import LinkInfo, State
+
+Logged = list[tuple[int, Change]]  # changes of one record, with their places in the order of all changes
+
+
+class EntityLinks(NamedTuple):
+    """The links of one entity, by the prefix of their rows."""
+
+    of_office: list[str]
+    by_site: dict[str, dict[str, LinkInfo]]  # by system
+
+
+class _Found(NamedTuple):
+    """The rows about one record."""
+
+    key: str
+    record: bytes | None  # in the hub's bucket.  The others are in the site's
+    copy: bytes | None
+    links: dict[str, bytes | None]  # the site's own, by their prefix
+    leaving: Leaving | None
+
+
+@dataclass
+class Outcome:
+    """What the site has got of one entity."""
+
+    writes: Writes = field(default_factory=dict)
+    changes: Logged = field(default_factory=list)
+    followed: dict[str, bool] = field(default_factory=dict)  # by key: it is no member, and its changes matter
+    companions: list[Row] = field(default_factory=list)  # the other rows about records that have come or gone
+    forgotten: list[str] = field(default_factory=list)  # the keys whose values have to leave the log
+    large_values: set[str] = field(default_factory=set)  # of those
+
+
+class Records:
+    def __init__(self, hub: State, system: str, copy: SiteCopy, links: Links, audiences: Audiences) -> None:
+        self._hub, self._system, self._copy, self._links, self._audiences = hub, system, copy, links, audiences
+        self.log = ChangeLog(copy.store)
+        self.layouts: Mapping[str, EntityLinks] = {}
+        self.needed: set[Name] = set()  # to be given although they are no members
+        self.by_edit = True  # records leave because they are edited, and not because the condition has changed
+
+    def own_links(self, entity: str) -> dict[str, LinkInfo]:
+        return self.layouts[entity].by_site.get(self._system, {}) if entity in self.layouts else {}
+
+    def give(self, entity: str, due: Mapping[str, Logged], stamp: Stamp) -> Outcome:
+        """Bring the site's copies of some records in line with the hub's."""
+        outcome, gets = Outcome(), self._audiences.gets(self._system, entity)
+        members = {key for key in due if gets and self._audiences.has(self._system, entity, key)}
+        self._take_waiting_links(entity, [key for key in due if key in members])
+        for found in self._read(entity, list(due)):
+            is_needed = (entity, found.key) in self.needed
+            self.needed.discard((entity, found.key))
+            if found.record is None:
+                self._lacks(entity, found, outcome)
+            elif found.key in members:
+                self._put(entity, found, due[found.key], None, outcome)
+                outcome.followed[found.key] = False
+            elif not is_live(found.record):
+                self._is_deleted(entity, found, due[found.key], outcome, is_needed=is_needed)
+            elif gets:
+                self._is_outside(entity, found, due[found.key], outcome, is_needed=is_needed)
+        if outcome.changes:
+            changes = [change for _, change in sorted(outcome.changes, key=lambda each: each[0])]
+            rows = self.log.rows_to_append(entity, changes, stamp)
+            outcome.writes |= {Row(False, key): packed for key, packed in rows.items()}
+        self._copy.write(outcome.writes)
+        if outcome.forgotten:
+            self.log.erase_all(entity, set(outcome.forgotten))
+            self._copy.remove_large_values(outcome.large_values)
+        return outcome
+
+    def sweep(self, before: float, bytes_max: int) -> None:
+        """Remove the expired pages of the site's change log, and the empty segments that its flows have read."""
+        self.log.remove(list(self.log.expired(before, bytes_max)))
+        readers = cursors.load_all(self._copy.store).values()
+        for entity, segment, end in self.log.segments():
+            if not any(cursor.entity == entity and cursor.unread(segment, end) for cursor in readers):
+                self.log.drop_if_empty(entity, segment, end)
+
+    def _take_waiting_links(self, entity: str, keys: list[str]) -> None:
+        """Those that were refused while their records were outside the subset."""
+        for prefix in self.own_links(entity):
+            self._links.take(entity, prefix, self._links.refused_among(prefix, keys), are_members=True)
+
+    def _read(self, entity: str, keys: list[str]) -> Iterator[_Found]:
+        site, prefix = self._copy.store, state.merged_prefix(entity)
+        links = {each: site.rows.packed(each, keys) for each in self.own_links(entity)}
+        rows = self._hub.rows.packed(prefix, keys), site.rows.packed(prefix, keys), sites.leaving(site, entity, keys)
+        for place, (key, record, copy, leaving) in enumerate(zip(keys, *rows, strict=True)):
+            yield _Found(key, record, copy, {each: some[place] for each, some in links.items()}, leaving)
+
+    # -- the cases
+
+    def _lacks(self, entity: str, found: _Found, outcome: Outcome) -> None:
+        """The site's new row has yet to be merged, or the office was restored."""
+        outcome.followed[found.key] = has_link = any(found.links.values())
+        if found.copy is not None and not has_link:
+            self._drop(entity, found, outcome)
+
+    def _is_deleted(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
+        if is_needed or found.copy is not None or any(found.links.values()):
+            self._put(entity, found, logged, None, outcome)
+        outcome.followed[found.key] = self._awaits_merge(entity, found, found.record)
+
+    def _is_outside(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
+        has_row = any(link_in(row).may_exist for row in self._taken_links(found))
+        is_unmerged = self._awaits_merge(entity, found, found.copy)
+        outcome.followed[found.key] = is_needed or has_row or is_unmerged or is_live(found.copy)
+        if not outcome.followed[found.key]:
+            return
+        if (leaving := found.leaving) is None or is_needed or is_unmerged:
+            by_edit = self.by_edit and (is_live(found.copy) or is_edited(found.record))
+            leaving = leaving or Leaving(self._hub.clock.unique_id(), by_edit)
+            self._put(entity, found, logged, leaving, outcome)
+        elif not has_row and self._copy.store.rows.get(f"{sites.RELEASED}{entity}/{found.key}") == leaving.id:
+            self._drop(entity, found, outcome)
+            outcome.followed[found.key] = False
+
+    def _taken_links(self, found: _Found) -> list[bytes]:
+        return [row for prefix, row in found.links.items() if row and not self._links.is_refused(prefix, found.key)]
+
+    def _awaits_merge(self, entity: str, found: _Found, row: bytes | None) -> bool:
+        """Return whether this form of the record leaves the site waiting for a merge or an answer."""
+        if not (taken := self._taken_links(found)):
+            return False
+        merged, names = read_merged(row), self.own_links(entity)
+        links = [(names[prefix].name, link_in(own)) for prefix, own in found.links.items() if own in taken]
+        is_disputed = any(mark.kind for mark in merged.conflicts.values())
+        return any(
+            not is_merged(merged, name, link) or (link.may_exist and (is_disputed or link.found is not None))
+            for name, link in links
+        )
+
+    # -- writing
+
+    def _put(self, entity: str, found: _Found, logged: Logged, leaving: Leaving | None, outcome: Outcome) -> None:
+        key, writes = found.key, outcome.writes
+        record, before = read_published(found.record), read_published(found.copy)
+        for prefix in self._other_links(entity, found, record):
+            if (link := (row := Row(False, prefix + key)).read(self._hub)) != row.read(self._copy.store):
+                writes[row] = link
+        for prefix, own in found.links.items():
+            row = Row(False, prefix + key)
+            if (own is None or record.erased) and (link := row.read(self._hub)) != own:
+                writes[row] = link
+        if leaving != found.leaving:
+            writes[Row(False, f"{sites.LEAVING}{entity}/{key}")] = codec.pack(leaving) if leaving else None
+        if found.record != found.copy:
+            writes[Row(False, state.merged_prefix(entity) + key)] = found.record
+        if record.version != before.version or leaving != found.leaving:
+            outcome.changes += self._changes(entity, found, record, before, logged)
+        if found.copy is None and read_merged(found.record).conflicts:
+            outcome.companions += _companions(entity, key, found.record)
+        if record.erased and not before.erased:
+            outcome.forgotten.append(key)
+
+    def _other_links(self, entity: str, found: _Found, record: Published) -> Iterable[str]:
+        """The gate has to know which database has deleted a record, also if that is another site's."""
+        if entity not in self.layouts:
+            return ()
+        prefixes = self.layouts[entity].of_office
+        if not (record.exists or record.values):
+            deleters = {each.system for each in read_merged(found.record).winners.values()} - {self._system}
+            prefixes = [*prefixes, *(e for name in deleters for e in self.layouts[entity].by_site.get(name, ()))]
+        return prefixes
+
+    def _changes(self, entity: str, found: _Found, record: Published, before: Published, logged: Logged) -> Logged:
+        """The site gets the hub's own entries only for a record that it has had all along.  Others show its past."""
+        logged = [(place, change) for place, change in logged if change.version > before.version]
+        if logged and found.leaving is None:
+            first = logged[0][1]
+            former = Row(False, state.merged_prefix(entity) + first.other_key)
+            if is_live(former.read(self._copy.store) if first.kind == "rename" else found.copy):
+                return logged
+        place, last = logged[-1] if logged else (0, None)
+        names = [
+            name for name in {**before.values, **record.values} if before.values.get(name) != record.values.get(name)
+        ]
+        old, new = ({name: each.values.get(name) for name in names} for each in (before, record))
+        change = Change(found.key, record.version, "update", record.time, "", "", record.correlation, old, new)
+        if record.exists != before.exists:
+            change.kind = "create" if record.exists else "erase" if record.erased else "delete"
+            change.old, change.new = ({}, record.values) if record.exists else (before.values, {})
+        if last is not None:
+            change.system, change.transaction = last.system, last.transaction
+        return [(place, change)] if record.exists or before.exists else []
+
+    def _drop(self, entity: str, found: _Found, outcome: Outcome) -> None:
+        prefixes = [state.merged_prefix(entity), f"{sites.LEAVING}{entity}/", *found.links]
+        prefixes += self.layouts[entity].of_office if entity in self.layouts else ()
+        rows: Sequence[Row] = [Row(False, prefix + found.key) for prefix in prefixes]
+        for row in rows:
+            if (packed := row.read(self._copy.store)) is not None:
+                outcome.writes[row] = None
+                outcome.large_values.update(ids_in(packed))
+        outcome.companions += _companions(entity, found.key, found.copy)
+        outcome.forgotten.append(found.key)
+
+
+def _companions(entity: str, key: str, record: bytes | None) -> list[Row]:
+    conflicts = (state.OPEN_CONFLICTS + mark.id for mark in read_merged(record).conflicts.values())
+    keys = [*conflicts, held_rows.ROWS + held_rows.id_of(entity, key), forward_key(entity, key)]
+    return [Row(False, each) for each in keys]

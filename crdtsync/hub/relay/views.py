@@ -1,0 +1,53 @@
+"""Leaves out of a row what concerns only other sites.  That also keeps most of their changes off a site's link."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from functools import lru_cache
+from typing import Any
+
+from crdtsync.hub.kit import codec
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+Value = dict[str, Any]
+# A task's texts can quote keys and values.
+TEXTS = ("warnings", "notes", "held_rows", "blocked")
+ERROR = "See `crdtsync hub status` at the office."
+BEAT_SHARE = 0.5  # of the time for which the office's hub rests, after which a site gets a heartbeat without news
+
+_unpacked = lru_cache(16)(state.unpack_row)  # each site gets a view of the same row
+
+
+def description(store: State, packed: bytes, systems: Collection[str]) -> bytes:
+    whole: Value = _unpacked(packed)
+    own = {
+        "systems": {name: each for name, each in whole["systems"].items() if name in systems},
+        "flows": [flow for flow in whole["flows"] if flow["system"] in systems],
+    }
+    return store.pack_large(whole | own)
+
+
+def backfill(packed: bytes, present: bytes | None) -> bytes:
+    """Return another system's backfill without its last key.  Whether it has read any row is all that counts."""
+    row: Value = _unpacked(packed)
+    is_unchanged = present and all(state.unpack_row(present).get(name) == row[name] for name in ("id", "state"))
+    if present and is_unchanged and bool(state.unpack_row(present)["done"]) == bool(row["done"]):
+        return present
+    return codec.pack(row | {"position": None})
+
+
+def heartbeat(packed: bytes, present: bytes | None) -> bytes:
+    """Return a heartbeat of the office.  That of a busy office changes every second, and a site needs only its news."""
+    beat: Value = _unpacked(packed)
+    if present is not None and not has_news(beat, state.unpack_row(present)):
+        return present
+    workers = {
+        name: {key: value for key, value in worker.items() if key not in TEXTS} | {"error": worker["error"] and ERROR}
+        for name, worker in beat["workers"].items()
+    }
+    return codec.pack(beat | {"workers": workers, "absent": {}, "serves": []})
+
+
+def has_news(beat: Value, before: Value) -> bool:
+    return beat.get("news") != before.get("news") or not 0 <= beat["time"] - before["time"] < BEAT_SHARE * beat["rests"]

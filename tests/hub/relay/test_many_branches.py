@@ -1,0 +1,39 @@
+"""What a branch costs does not depend on how many there are, and none waits for another."""
+
+import pytest
+
+from crdtsync.hub.store import sites
+from tests.hub.clock import clock
+from tests.hub.relay.company import OPENING, name_of
+
+pytestmark = pytest.mark.long
+
+
+def records_of(company, number):
+    """Return the rows of a site's bucket at the office that hold records, or say that one has changed."""
+    copy = sites.copy_of(company.store, name_of(number))
+    prefixes = "~hub/e/", "~hub/changes/", "~hub/segments/", "~hub/open-spans/"
+    return [(item.key, item.value) for prefix in prefixes for item in copy.bucket.items(prefix)]
+
+
+def test_a_checkout_reaches_no_other_branch_and_absent_branches_hold_nobody_up(company):
+    company = company(6)
+    clock.sleep(5)
+    before = records_of(company, 2)
+    company.sell(1, "first")
+    company.has(0, "SELECT code FROM sale", [("first",)])
+    clock.sleep(2)
+    assert records_of(company, 2) == before
+
+    away, near = (5, 6), (1, 2, 3, 4)
+    company.cut_off(*away)
+    company.erp.run("UPDATE price SET cents = 310")
+    for number in company.numbers:
+        company.sell(number, f"at {number}")
+    for number in near:
+        company.has(number, "SELECT cents FROM price", [(310,)], seconds=5)
+    company.has(0, "SELECT count(*) FROM sale", [(1 + len(near),)], seconds=5)
+    company.cluster.heal()
+    company.has(0, "SELECT quantity FROM stock ORDER BY code", [(OPENING - 2,), *[(OPENING - 1,)] * 5])
+    for number in away:
+        company.has(number, "SELECT cents FROM price", [(310,)])

@@ -1,0 +1,167 @@
+"""A branch's node has only the rows of its own database, and can change no others."""
+
+import pytest
+
+from crdtsync.hub.operations import actions, views
+from crdtsync.hub.relay.copy import Row
+from crdtsync.hub.store import sites, state
+from crdtsync.hub.store.logs import purges, queues
+from crdtsync.hub.store.logs.change_log import ChangeLog
+from tests.hub.clock import clock
+from tests.hub.helpers import until
+
+CUSTOMERS, SALES = "SELECT code, points FROM customer ORDER BY code", "SELECT code FROM sale ORDER BY code"
+long = pytest.mark.long
+
+
+def all_rows(company, number):
+    """Return the names and values in all buckets of a branch's node, with its change log unpacked."""
+    store = company.hubs[number].pipeline.state
+    items = [item for name in store.node.buckets() for item in store.node.bucket(name).items()]
+    changes = [change for entity in ("customer", "sale") for change in ChangeLog(store).changes(entity)]
+    return repr([items, changes])
+
+
+def move(company, customer, to):
+    company.erp.run(f"UPDATE customer SET branch_id = {to} WHERE code = '{customer}'")
+
+
+@pytest.mark.parametrize("is_two_way", [True, pytest.param(False, marks=long)])
+def test_a_row_is_at_its_own_branch_only_and_leaves_with_its_history(company, is_two_way):
+    company = company(is_two_way=is_two_way)
+    company.erp.run("INSERT INTO sale VALUES ('x', 'c1', 'private note')", "UPDATE price SET cents = 310")
+    company.has(1, SALES, [("x",)])
+    company.has(2, "SELECT cents FROM price", [(310,)])
+    assert "secret-1@" in all_rows(company, 1) and "private note" in all_rows(company, 1)
+    assert not any(text in all_rows(company, 2) for text in ("secret-1@", "private note", "/c1'"))
+
+    move(company, "c1", 2)
+    company.has(2, SALES, [("x",)])
+    company.has(1, CUSTOMERS, [])
+    until(lambda: not any(text in all_rows(company, 1) for text in ("secret-1@", "private note", "/c1'")), 30, every=1)
+    move(company, "c1", 1)
+    company.has(1, SALES, [("x",)])
+    company.has(2, CUSTOMERS, [("c2", 0)])
+    assert company.erp.rows(SALES) == [("x",)] and company.warnings() == []
+
+
+def test_a_branch_that_is_away_keeps_its_sales_and_gets_nothing_that_the_new_owner_enters(company):
+    company, seen = company(), []
+    company.cut_off(1)
+    company.sell(1, "offline")
+    move(company, "c1", 2)
+    company.has(2, CUSTOMERS, [("c1", 0), ("c2", 0)])
+    company.tills[2].run("INSERT INTO sale VALUES ('later', 'c1', 'private note')")
+    company.has(0, SALES, [("later",)])
+    company.cluster.heal()
+    until(lambda: seen.append(all_rows(company, 1)) or company.tills[1].rows(CUSTOMERS) == [], 60, every=0.1)
+    company.has(2, SALES, [("later",), ("offline",)])
+    assert not any("private note" in each for each in seen)
+
+    until(lambda: "secret-1@" not in all_rows(company, 1), 30, every=1)
+    move(company, "c1", 1)
+    company.has(1, CUSTOMERS, [("c1", 1)])
+    company.sell(1, "back")
+    company.has(0, CUSTOMERS, [("c1", 2), ("c2", 0)])
+
+
+@long
+def test_a_change_of_a_row_that_the_branch_never_held_is_refused_and_named(company):
+    company = company()
+    company.tills[1].run("INSERT INTO customer VALUES ('c2', 1, 'forged', 5)")
+    until(company.warnings, 30, every=1)
+    (warning,) = company.warnings()
+    assert "refused a change that branch1 has made to customer:c2" in warning
+    assert "secret-2@" not in all_rows(company, 1)
+
+    company.tills[1].run("INSERT INTO customer VALUES ('c3', 1, 'forged', 5)", "DELETE FROM customer WHERE code = 'c2'")
+    until(lambda: not company.warnings(), 30, every=1)
+    move(company, "c2", 1)
+    company.has(1, "SELECT code, email FROM customer", [("c1", "secret-1@"), ("c3", "forged"), ("c2", "secret-2@")])
+    assert company.erp.rows(CUSTOMERS) == [("c1", 0), ("c2", 0), ("c3", 5)]
+
+
+@long
+def test_what_a_branch_writes_into_its_store_gives_it_no_further_rights(company):
+    company = company()
+    store, merged = company.hubs[1].pipeline.state, state.merged_prefix("customer")
+    link = company.hubs[1].pipeline.routes["branch1.customer.customer"].link_prefix
+    company.hubs[1].stop()
+    copies = {prefix + "c2": store.rows.packed(prefix, ["c1"])[0] for prefix in (merged, link)}
+    store.rows.put_packed(copies)
+    store.rows.put(sites.SITES + "branch1", store.rows.get(sites.SITES + "branch1") | {"where": ""})
+    store.rows.put(state.PAUSED + "erp.sale.sale", True)
+    store.rows.put(state.DEAD_LETTERS + "garbled", 7)
+    queues.put(store, queues.MERGE, {"erase": "c2", "entity": "customer"})
+    clock.sleep(5)
+    assert "secret-2@" not in all_rows(company, 1)
+    assert sites.load(store, "branch1") == sites.load(company.store, "branch1")
+    assert not company.store.is_paused("erp.sale.sale") and Row(False, link + "c2").read(company.store) is None
+    assert company.erp.rows(CUSTOMERS) == [("c1", 0), ("c2", 0)]
+    assert any("refused" in each and "branch1" in each for each in company.warnings())
+
+
+@long
+def test_a_new_key_reaches_only_the_branch_that_has_the_row(company):
+    company = company()
+    company.sell(1, "x")
+    company.has(0, SALES, [("x",)])
+    company.erp.run("PRAGMA foreign_keys = ON", "UPDATE customer SET code = 'private key' WHERE code = 'c1'")
+    company.has(1, "SELECT customer FROM sale", [("private key",)])
+    company.tills[2].run("UPDATE customer SET code = 'other' WHERE code = 'c2'")
+    company.has(0, CUSTOMERS, [("other", 0), ("private key", 1)])
+    assert "private key" not in all_rows(company, 2) and "other" not in repr(company.tills[1].rows(CUSTOMERS))
+
+
+@long
+def test_a_branch_that_is_away_keeps_its_sale_through_two_changes_of_key(company):
+    company = company()
+    company.cut_off(1)
+    company.sell(1, "x")
+    company.erp.run(*(f"UPDATE customer SET code = '{new}' WHERE code = '{old}'" for old, new in (("c1", "d"), "de")))
+    clock.sleep(2)
+    company.cluster.heal()
+    company.has(0, CUSTOMERS, [("c2", 0), ("e", 1)])
+    company.has(1, CUSTOMERS, [("e", 1)])
+
+
+@long
+def test_rows_move_while_the_offices_hub_is_stopped(company):
+    company = company()
+    company.office.stop()
+    company.sell(1, "x")
+    move(company, "c1", 2)
+    clock.sleep(2)
+    company.start_office()
+    company.has(2, CUSTOMERS, [("c1", 1), ("c2", 0)])
+    company.has(1, CUSTOMERS, [])
+    until(lambda: "secret-1@" not in all_rows(company, 1), 30, every=1)
+
+
+@long
+def test_a_narrower_condition_asks_before_it_removes_many_rows(company):
+    company = company()
+    company.erp.run(*(f"INSERT INTO customer VALUES ('m{n}', 1, 'many', 0)" for n in range(200)))
+    company.has(1, "SELECT count(*) FROM customer", [(201,)])
+    company.give_condition(1, "branch_id = 2")
+    until(lambda: views.questions(company.store), 60, every=1)
+    assert company.tills[1].rows("SELECT count(*) FROM customer WHERE email = 'many'") == [(200,)]
+    for question in views.questions(company.store):
+        actions.resolve(company.store, question["id"], side="hub", by="dana", reason="They have moved.")
+    company.has(1, CUSTOMERS, [("c2", 0)])
+    until(lambda: "many" not in all_rows(company, 1), 60, every=1)
+
+
+@long
+def test_an_erasure_reaches_the_branch_and_a_large_value_goes_with_its_row(company):
+    company, large = company(), "0123456789" * 150_000
+    company.tills[1].run(f"INSERT INTO sale VALUES ('x', 'c1', '{large}')")
+    move(company, "c1", 2)
+    company.has(2, "SELECT note FROM sale", [(large,)])
+    until(lambda: not list(company.hubs[1].pipeline.state.bucket.keys(state.PIECES)), 30, every=1)
+    company.erp.run("DELETE FROM sale")
+    company.has(2, SALES, [])
+    actions.forget(company.store, "customer", "c1")
+    company.has(2, CUSTOMERS, [("c2", 0)])
+    until(lambda: purges.outcome(company.store)[0] == "erased", 60, every=1)
+    assert "secret-1@" not in all_rows(company, 2)
