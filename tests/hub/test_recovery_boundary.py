@@ -32,15 +32,15 @@ SILENT = {"None", "Steps[None]", "Reason | None"}
 # These return the recovery's own work, which the caller carries out or shows.
 RESULTS = {
     # a stand-in for an ordinary part, or a step that the recovery runs itself
-    "reader.for_page", "reader.take", "reader.postponed_deletions", "reused_ids.with_searches",
+    "reader.for_page", "reader.take", "reused_ids.with_searches",
     "rounds.of", "rounds.unusual", "rounds.watch", "rounds.is_early", "rounds.awaits_writes",
     "log_order.await_log_before_scan", "held_levels.compare_held_levels", "blocked_moves.take_over",
     "rounds.is_urgent", "rounds.pass_for", "gaps.screen", "held_question.step",
     # its verdict on the rows, links or dropped column that it is handed
-    "rows.doubtful_updates", "rows.unechoed_updates", "reverted.is_lost_row", "reverted.screen", "undated.asks",
+    "rows.doubtful_updates", "rows.unechoed_updates", "loaded_rows.is_lost_row", "undated.asks",
     "undated.without_compared_marks", "reused_ids.pair_newcomers", "questions.about_missing",
-    "reused_ids.pair_unlogged_newcomers", "lost_time.time_of_document", "older_dumps.may_explain_drop",
-    "lost_time.undated_since", "reverted.awaits_answer",
+    "lost_time.time_of_document", "older_dumps.may_explain_drop",
+    "lost_time.undated_since",
     # a finished entry for operators
     "reports.state_of", "reports.phase_of", "reports.about_hub", "older_dumps.risks_of_copying",
 }  # fmt: skip

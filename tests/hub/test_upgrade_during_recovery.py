@@ -113,7 +113,7 @@ def test_after_the_restore_of_a_database(sites, tmp_path, side, colour):
     sites.branch.run(f"VACUUM INTO '{tmp_path / 'backup'}'")
     work_and_stop(sites)
     (tmp_path / "backup").replace(sites.branch.path)
-    (question,) = sites.upgrade_with_questions("restore")
+    (question,) = sites.upgrade_with_questions("restore", afterwards=("held",))
     sites.answer(question, side)
     sites.recover_to(VISITS, desk=colour, lamp=colour)
 

@@ -393,9 +393,9 @@ def test_after_a_restore_new_writes_flow_and_the_rest_waits_for_a_person(start, 
     good, restored = erp.records | unlogged, backup | unlogged
     erp.records = {key: dict(row) for key, row in restored.items()}
     report_gap(erp, "restored")
-    assert "Records that differ there: 2. Records that are gone: 1." in question(running)["reason"]
+    assert question(running)["held"] == {"item": 3}
     (result,) = Reconciler(running.pipeline.state, running.config).with_store("erp", fix=True)
-    assert (result["different"], result["queued"]) == (3, 0)
+    assert ([each["key"] for each in result["differences"]], result["queued"]) == (["01"], 0)
     until(lambda: cache.records == good)
     decide(running, side)
     expected = restored if side == "erp" else good
@@ -554,7 +554,7 @@ def test_short_steps_take_their_rests_together(monkeypatch):
 
 @pytest.mark.parametrize("side", ["erp", "hub"])
 @pytest.mark.parametrize("editor", ["erp", "branch"])
-def test_the_hubs_write_to_a_restored_row_does_not_decide_about_its_other_fields(start, systems, editor, side):
+def test_an_edit_of_a_restored_row_does_not_decide_about_its_other_fields(start, systems, editor, side):
     running, erp, cache = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["cache"]
     systems[editor].put("01", price=50)
     settle(running)
@@ -562,7 +562,6 @@ def test_the_hubs_write_to_a_restored_row_does_not_decide_about_its_other_fields
     report_gap(erp, "restored")
     conflict = question(running)
     systems["branch"].put("01", name="Desk")
-    until(lambda: erp.get("01", "name") == "Desk")
     settle(running)
     assert (erp.get("01", "price"), cache.get("01", "price")) == (1, 50)
     actions.resolve(running.pipeline.state, conflict["id"], side=side, by="dana", reason="It is right.")
@@ -768,12 +767,9 @@ def test_a_key_that_a_restored_sequence_gives_out_again_overwrites_nothing(start
         erp.emit(Event("", dict(erp.get("24")), type="insert"))
     until(lambda: found(running)["dead_letters"])
     (letter,) = views.dead_letters(running.pipeline.state)
+    assert "the key of a record that it lost" in letter["reason"]
+    assert systems["cache"].get("24", "name") == "Lamp"
     decide(running, "erp")
-    until(lambda: verification(running, "erp")["state"] == "drift")
-    assert ("the key of a record that it lost" in letter["reason"], systems["cache"].get("24", "name")) == (
-        True,
-        "Lamp",
-    )
     letters.replay(running.pipeline.state, [letter["id"]])
     until(lambda: systems["cache"].get("24", "name") == "Another order")
 

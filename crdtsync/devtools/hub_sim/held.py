@@ -21,6 +21,7 @@ class HeldRow(NamedTuple):
     values: dict[str, Any]  # by which the operator recognises it
     previews: dict[str, dict[str, Any] | None]  # by side, the fields that are in dispute, or None if it deletes the row
     new_keys: tuple[str, ...] = ()  # that systems have given it since
+    restored: tuple[str, ...] = ()  # the systems in which it has gone back in time, unless the hub has too
 
     @property
     def record(self) -> str:
@@ -33,12 +34,18 @@ def held_rows(state: State, question: Mapping[str, Any]) -> Iterator[HeldRow]:
             if row["kind"] == HELD and row["key"]:
                 previews = {side["system"]: _preview(side) for side in row["sides"]}
                 values, new_keys = known_values(state, entity, row["key"]), _new_keys(state, entity, row["key"])
-                yield HeldRow(row["id"], entity, row["key"], values, previews, new_keys)
+                yield HeldRow(row["id"], entity, row["key"], values, previews, new_keys, _restored(state, row))
 
 
 def _new_keys(state: State, entity: str, key: str) -> tuple[str, ...]:
     requests = (open_request(Work(state), flow.links, key) for flow in describe(state).flows_about(entity))
     return tuple(each.to for each in requests if each is not None)
+
+
+def _restored(state: State, row: Mapping[str, Any]) -> tuple[str, ...]:
+    work, flows = Work(state), describe(state).flows_about(row["entity"])
+    found = {flow.system: work.link(work.record(row["entity"], row["key"]), flow.links).found for flow in flows}
+    return tuple(system for system, each in found.items() if each and each.knows_base)
 
 
 def _preview(side: Mapping[str, Any]) -> dict[str, Any] | None:

@@ -169,9 +169,10 @@ def _operate(world: World, scenario: Scenario) -> Steps[None]:
 def _answers(scenario: Scenario, conflict: Mapping[str, Any], state: State) -> list[tuple[str, dict[str, Any]]]:
     if conflict["kind"] != HELD:
         return [] if (answer := scenario.answer(conflict)) is None else [(conflict["id"], answer)]
-    if not scenario.world.node_faults:
-        raise Violation("question: the hub holds rows, although no node has failed")
     if status(state)["state"] == "healthy":
         raise Violation("status: it is healthy, although rows are held")
-    sides = {row.id: scenario.side_for(row, state) for row in held.held_rows(state, conflict)}
+    rows = list(held.held_rows(state, conflict))
+    if not (scenario.world.node_faults or all(row.restored for row in rows)):
+        raise Violation("question: the hub holds rows, although no node has failed and no database has gone back")
+    sides = {row.id: scenario.side_for(row, state) for row in rows}
     return [(id, {"side": side}) for id, side in held.answers(conflict, sides)]

@@ -13,9 +13,9 @@ from itertools import chain
 from operator import itemgetter
 
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations.description import Description, describe
+from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.partitions import everywhere
-from crdtsync.hub.operations.previews import with_results, with_reverted_total
+from crdtsync.hub.operations.previews import with_results
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.records.flow_conflicts import RESULTS_MAX, is_about_flow
 from crdtsync.hub.recovery.counter_totals import SUM
@@ -75,20 +75,12 @@ def with_masked_results(row: Row, entities: Mapping[str, Entity]) -> Row:
     return row | {"sides": sides}
 
 
-def _previewed(store: State, hub: Description, part: Row, restores: list[Row]) -> Row:
-    """Return a part with the results that it has if the questions about restored tables get the same answer."""
-    for restore in restores:
-        if part["policy"] == "sum" and part["entity"] == restore["entity"]:
-            part = with_reverted_total(store, hub, part, restore)
-    return with_results(store, hub, part)
-
-
 def previewed_parts(store: State, id: str) -> list[Row]:
     """Return `open_parts` as they are shown.  Only the first ones have results."""
     if not (parts := open_parts(store, id)):
         return []
-    hub, restores = describe(store), [part for part in parts if part["kind"] == "restore"]
-    first = [with_masked_results(_previewed(store, hub, part, restores), hub.entities) for part in parts[:RESULTS_MAX]]
+    hub = describe(store)
+    first = [with_masked_results(with_results(store, hub, part), hub.entities) for part in parts[:RESULTS_MAX]]
     return [*first, *(part | {"sides": [*map(_counted, part["sides"])]} for part in parts[RESULTS_MAX:])]
 
 

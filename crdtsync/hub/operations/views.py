@@ -38,7 +38,7 @@ from crdtsync.hub.store.state import State
 # What only a conflict about a whole flow has.  One that an earlier release has opened lacks all but the first two.
 OF_FLOW_CONFLICTS = {"flow": "", "cause": "", "why": "", "effects": [], "always": "", "is_always": False}
 # Of a stored conflict.
-INTERNAL_KEYS = ("notified", "synced", "shares", "setbacks", "judged_until", "unapplied", *held_rows.NOTES)
+INTERNAL_KEYS = ("notified", "synced", "shares", "setbacks", "judged_until", "unapplied", "offers", *held_rows.NOTES)
 OUT_OF_REACH = (BucketNotHeld, CallFailed, DeadlineExceeded, Unreachable, NotFound)  # the last: it has never run
 
 

@@ -3,7 +3,6 @@
 | kind         | cause                                              | the system's side    | the hub's side        |
 |--------------|----------------------------------------------------|----------------------|-----------------------|
 | `deletions`  | records have disappeared from a system             | delete them          | keep them             |
-| `restore`    | a system has gone back to an earlier state         | follow it            | keep the later state  |
 | `held`       | the hub cannot prove which side has rows right     | take its rows        | keep the records      |
 | `gap`        | changes were lost, and the flow cannot be verified | none                 | take note of the loss |
 | `existing`   | a target has rows of its own under records' keys   | leave them alone     | overwrite them        |
@@ -105,15 +104,14 @@ def _brief(value: Any) -> Any:
     return masked(value) if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "..."
 
 
-def show_results(store: State, id: str, results: Sequence[tuple[Row, Row]], more: int, synced: Row) -> None:
-    """Make an open conflict a part of an incident, with the `result` of each of its two sides for some fields.
+def show_results(store: State, id: str, results: Sequence[Sequence[Row]], more: int) -> None:
+    """Make an open conflict a part of an incident, with the `result` of each of its sides for some fields.
 
-    `synced` has `Link.synced` by record, as of the comparison, for the deleted records whose rows are back.
     Hold the pipeline's lock, or this could open a conflict again that has just been answered.
     """
     if (row := store.rows.get(state.OPEN_CONFLICTS + id)) is not None:
         sides = [side | {"results": [pair[n] for pair in results], "more": more} for n, side in enumerate(row["sides"])]
-        if (shown := row | {"sides": sides, "incident": True, "synced": synced}) != row:
+        if (shown := row | {"sides": sides, "incident": True}) != row:
             store.rows.put(state.OPEN_CONFLICTS + id, shown)
 
 

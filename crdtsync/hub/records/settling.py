@@ -184,7 +184,7 @@ def without_doubts(link: Link, merged: Merged, counters: Container[str]) -> Link
             marks[name] = mark
         elif has_lost:
             del edits[name]
-    return replace(link, edits=edits, marks=marks, restated={})
+    return replace(link, edits=edits, marks=marks)
 
 
 def _has_ordinary_edits(link: Link, merged: Merged) -> bool:

@@ -6,21 +6,24 @@ is stored, and closes only after the last step, so a kill merely repeats the rec
 The rest of the hub reports gaps, waits for a reason that it is given, hands a record over, or shows a finished entry.
 It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` lists the five files that do.
 
-Two-way tables between databases go by one rule after a restore of the hub or a takeover.  Start with `rule.py`.
+A table has no *trusted base* if it has gone back in time, or if it is two-way and the hub has lost its state.  Its
+rows go by one rule.  Start with `rule.py`.
 
-| module          | job                                                                                     |
-|-----------------|-----------------------------------------------------------------------------------------|
-| `rule`          | says what counts as proof of a row, and what each answer gives                          |
-| `observer`      | says which tables go by the rule, and notes their rows in the links as no edits         |
-| `comparing`     | reads all rows of such a table                                                          |
-| `held_rows`     | stores which records wait, and keeps the merge and the writes away from them            |
-| `verdicts`      | gives one record to the rule, and holds or releases it                                  |
-| `relatives`     | says what an answer does to a row through others: a joined key, a deleted parent        |
-| `belonging`     | says which subsets a held row belongs to                                                |
-| `references`    | lists the foreign keys that those two follow                                            |
-| `held_question` | does that for all, asks one question, and carries out its answer                        |
+| module            | job                                                                                   |
+|-------------------|---------------------------------------------------------------------------------------|
+| `rule`            | says what counts as proof of a row, and what each answer gives                        |
+| `observer`        | says which tables go by the rule, and notes their rows in the links as no edits       |
+| `restored_tables` | does that for a table that has gone back, and lets its logged edits through           |
+| `comparing`       | reads all rows of such a table                                                        |
+| `held_rows`       | stores which records wait, and keeps the merge and the writes away from them          |
+| `verdicts`        | gives one record to the rule, and holds or releases it                                |
+| `earlier_values`  | knows which values look like a restore's, for the preview of `merge`                  |
+| `relatives`       | says what an answer does to a row through others: a joined key, a deleted parent      |
+| `belonging`       | says which subsets a held row belongs to                                              |
+| `references`      | lists the foreign keys that those two follow                                          |
+| `held_question`   | does that for all, asks one question, and carries out its answer                      |
 
-The other gaps go through five steps.
+Any other table has kept its base, so each difference is its own edit, at an unknown time.  It goes through five steps.
 
 1. **Notice, and stop writing.**  A row may be the only trace of an edit, so the table gets no write until it is read.
 
@@ -38,7 +41,6 @@ The other gaps go through five steps.
    |------------------------|-------------------------------------------------------------------------------|
    | `reader`, `finder`     | stand in for the ordinary reader and finder of `stages/edits/`                |
    | `log_order`            | has a log read before a scan, if only that can tell which record a row is     |
-   | `old_deletions`        | postpones the deletions that a restored hub reads again                       |
    | `held_spans`           | keeps the copies waiting until a TRUNCATE or a cascade is compared            |
    | `read_ahead`           | tells which records may show a later state than the log has reached           |
    | `rounds`               | starts the comparison of a table, and closes the gap afterwards               |
@@ -53,16 +55,13 @@ The other gaps go through five steps.
    | module                 | job                                                                           |
    |------------------------|-------------------------------------------------------------------------------|
    | `proofs`               | says what proves that a row is a known record                                 |
-   | `milestones`           | finds the marks which show that a backup has the whole first copy             |
    | `reused_ids`           | gives a new row under a lost id a record of its own                           |
-   | `changed_keys`         | finds the application's changes of keys in a lost log                         |
-   | `forgotten_moves`      | finds the hub's own changes of keys, which a restored hub has forgotten       |
-   | `blocking_rows`        | finds the rows that are back under the new key of another record              |
+   | `changed_keys`         | finds the new rows that may be missing ones under another key                 |
    | `blocked_moves`        | finds the forgotten rows that block a change of key in a one-way copy         |
    | `forgotten_rows`       | finds the rows that came and went since the hub's backup                      |
    | `remainders`           | finds what a dropped column has left of deleted rows in a table without a key |
 
-4. **Decide.**  A side that alone has moved on wins, and one that has gone back in time has not moved on.
+4. **Decide.**  A side that alone has moved on wins.
 
    | module                 | job                                                                           |
    |------------------------|-------------------------------------------------------------------------------|
@@ -73,19 +72,17 @@ The other gaps go through five steps.
    | `unanswered_increments`| doubts a counter whose changes may have cancelled out                         |
    | `doubted_counts`       | doubts stock levels in the same way                                           |
    | `held_levels`          | has those compared once all their sources are read again                      |
-   | `reverted`             | keeps the old values of a restored database out of the records                |
-   | `earlier_values`       | tells those values from the edits since the restore that no log has           |
+   | `loaded_rows`          | keeps the rows of a load out of the records until it is judged                |
    | `loads`                | says whether the load of an emptied or replaced table is over                 |
-   | `rollbacks`            | says whether that load was an older dump                                      |
+   | `rollbacks`            | says whether that load was an older dump, which leaves no trusted base        |
    | `older_dumps`          | says whether a dump, and no migration, may have changed a schema              |
-   | `repeated_documents`   | finds the lines whose order is created again without a question               |
    | `refills`              | tells a table without a key that has new values from one that has lost rows   |
 
 5. **Ask** about the rest.  `operations/incidents.py` presents all conflicts of one incident as one question.
 
    | module                 | job                                                                           |
    |------------------------|-------------------------------------------------------------------------------|
-   | `questions`            | asks about a table's missing and reverted rows                                |
+   | `questions`            | asks about a table's missing rows                                             |
    | `reports`              | says in the status, and to `reconcile`, what is being recovered               |
    | `doubled_rows`         | reports the rows that a table without a key may have twice                    |
 """

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cached_property
 
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Write
-from crdtsync.hub.operations.comparison import Vanished
+from crdtsync.hub.kit.spelling import key_text
+from crdtsync.hub.operations.comparison import Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.places import Places
@@ -13,7 +16,10 @@ from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.link_notes import LinkNotes
-from crdtsync.hub.safety.verification.passes import Abandoned, Pass
+from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
+from crdtsync.hub.recovery.unmerged_edits import await_merges
+from crdtsync.hub.rules.ids.enforced import EnforcedKeys
+from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.store.links import gaps
 from crdtsync.hub.tasks.steps import Steps
@@ -22,11 +28,17 @@ from crdtsync.hub.tasks.steps import Steps
 class Comparing(Pass):
     """The log is observed from before the listing until after it, so the links end with the table's state."""
 
+    def __init__(self, job: Job, gap: OpenGap) -> None:
+        super().__init__(job)
+        self._gap = gap
+
     def run(self) -> Steps[None]:
         pipeline, comparison = self._job.pipeline, self._comparison
         for row in flow_conflicts.open_conflicts_of(pipeline.state, self._flow.name, "deletions", "restore"):
             flow_conflicts.lapse(pipeline.state, row["id"], "The table is compared again.")
         yield from self._timing.catch_up(self._clock.time())
+        if not self._gap.at_takeover:
+            yield from await_merges(self._job)
         pipeline.follow_renames()
         self._finish_moves()
         comparison.started = self._clock.time()
@@ -44,14 +56,15 @@ class Comparing(Pass):
             self.repairs.take(events)
             yield from self._rest(asked_system=True)
         yield from self._timing.catch_up(self._clock.time())
-        if self._drop_moves(lambda key, _: key in unfound or self._has_changed(key)) or unfound:
+        if self._drop_moves(lambda key, _: key in unfound or self._may_be_other_row(key)) or unfound:
             raise Abandoned  # the next pass lists those rows under their own keys
 
     def _missing(self) -> Steps[dict[str, Vanished]]:
         """Return the records that the table should have, or is thought to have, and has not listed."""
         store, missing = self._job.pipeline.state, dict[str, Vanished]()
         for mismatches in self._comparison.absent():
-            missing |= {each.key: Vanished(each.link.version, each.link.ref) for each in mismatches}
+            doubtful = [each for each in mismatches if each.link.exists or not self._has_unsent_parent(each)]
+            missing |= {each.key: Vanished(each.link.version, each.link.ref) for each in doubtful}
             yield from self._rest(asked_system=False)
         for keys in self._comparison.absent_before_deletion():
             links = (link for _, link in self._side.states(store, keys))
@@ -59,16 +72,38 @@ class Comparing(Pass):
             yield from self._rest(asked_system=False)
         return missing
 
+    def _has_unsent_parent(self, row: Mismatch) -> bool:
+        """Return whether a missing row is simply due with its parent, which has come since that table was compared."""
+        work = Work(self._job.pipeline.state)
+        for field, route in self._compared_parents:
+            if (key := row.merged.values.get(field)) is not None:
+                link = work.link(parent := work.record(route.flow.entity, key_text(key)), route.link_prefix)
+                if parent.merged.exists and not (link.exists or link.found):
+                    return True
+        return False
+
+    @cached_property
+    def _compared_parents(self) -> list[tuple[str, Route]]:
+        """Return each field with a foreign key, and the route that reads its parent here, unless that has a gap."""
+        pipeline = self._job.pipeline
+        parents = EnforcedKeys.as_last_seen(pipeline.config, pipeline.state, self._flow.system).by_entity()
+        return [
+            (field, pipeline.routes[flow.name])
+            for field, parent in parents[self._flow.entity].items()
+            for flow in pipeline.config.flows_about(parent)
+            if flow.inbound and flow.system == self._flow.system and open_gap(pipeline.state, flow.name) is None
+        ]
+
     def _finish_moves(self) -> None:
         """A row that was to follow its record to a new key, and has left the old one, is looked for under the new."""
         LinkNotes(self._job.pipeline, self._side).finish_moves(self._clock.time(), self._lacks_row)
         self._drop_moves(lambda key, old_key: self._lacks_row(old_key))
 
-    def _has_changed(self, key: str) -> bool:
-        """Then the row under the old key may be another record's, as after a swap, and must not be moved."""
+    def _may_be_other_row(self, key: str) -> bool:
+        """A changed row under the old key may be another record's after a forgotten swap, and must not be moved."""
         work, route = Work(self._job.pipeline.state), self._side.route
         link = work.link(work.record(self._flow.entity, key), route.link_prefix)
-        return link.found is not None and bool(link.found.base)
+        return self._gap.at_takeover and link.found is not None and bool(link.found.base)
 
     def _drop_moves(self, is_doubtful: Callable[[str, str], bool]) -> bool:
         """Expect some records under their own keys instead of their old ones.  Return whether there were any."""
@@ -93,7 +128,7 @@ class Comparing(Pass):
         for record in work.records(self._flow.entity, [key, places.get(key).location or key]):
             link = work.link(record, route.link_prefix)
             held_rows.end_finding(record, route, link)
-            gaps.doubt_row(link, work.clock.unique_id())
+            gaps.doubt_row(link, work.clock.unique_id(), knows_base=not self._gap.at_takeover)
             record.dirty[route.link_prefix] = route.rules
             record.touch(())
         if places.get(key).doomed:  # the row that was in the way may have been replaced already

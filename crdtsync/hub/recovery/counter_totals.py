@@ -1,10 +1,7 @@
 """Works out the totals that a counter may have after a gap.  They are the sides of the question in `undated.py`.
 
-- After a restore of a database, the found change is its *setback*.  The hub's side leaves all setbacks out, and a
-  system's side counts only its own.
-- After any other gap, a found change may contain deliveries.  A system's side is its row, and `sum` counts everything.
-
-Every side includes the changes that the logs have shown since.
+A found change may contain deliveries.  A system's side is its row, and `sum` counts everything.  Every side includes
+the changes that the logs have shown since.
 """
 
 from __future__ import annotations
@@ -13,7 +10,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store.links.edit import is_dated, moved, total
 from crdtsync.hub.store.links.link import Link, Written
@@ -22,10 +18,6 @@ from crdtsync.hub.store.links.marks import Basis, Mark
 UNCOUNTED = (
     "This counter has moved in a gap, and the hub cannot tell which changes each system has got from the others. "
     "Choose a system that had them all, or give the true total. A side `sum` is right if each has only its own."
-)
-REVERTED = (
-    "A restore has set this counter back. Choose the hub's side to keep the changes that the restore has undone, "
-    "choose the restored system to drop them, or give the true total."
 )
 SUM = "sum"
 
@@ -59,31 +51,17 @@ class DoubtedCounter:
         self._sum = total([one.value for one in candidates])
         self._shares = {link: each.edits[name].value if name in each.edits else 0 for link, each in links.items()}
         self._asked_shares = asked.get("shares", {link: self._shares[link] for link in self._systems})
-        # A second restore replaces a link's mark, so the question remembers each setback by link and time.
-        self._setbacks = {(link, time): amount for link, time, amount in asked.get("setbacks", ())}
-        self._setbacks |= {(link, mark.time): mark.setback for link, mark in marks.items() if mark.setback is not None}
-        self._is_only_reverted = all(mark.setback is not None for mark in marks.values())
-        self.reason = REVERTED if self._is_only_reverted else UNCOUNTED
-        self.notes = {"shares": self._asked_shares, "setbacks": [[*key, each] for key, each in self._setbacks.items()]}
+        self.notes = {"shares": self._asked_shares}
 
     def sides(self) -> list[Candidate]:
         """Return the possible totals, or nothing if there is only one."""
-        if self._is_only_reverted:
-            return self._sides_after_restore()
         sides = self._sides_of_rows()
         differs = any(side.value != self._sum for side in sides if side.link in self._marks)
-        is_in_doubt = differs or self._setbacks or any(map(self._lacks_changes, self._marks))
+        is_in_doubt = differs or any(map(self._lacks_changes, self._marks))
         return [*sides, self._side(SUM, "", self._sum)] if is_in_doubt else []
 
     def _side(self, system: str, link: str, value: Any) -> Candidate:
         return self._candidates[-1]._replace(system=system, link=link, value=value)
-
-    def _sides_after_restore(self) -> list[Candidate]:
-        kept, sides = moved(self._sum, total(list(self._setbacks.values())), 0), []
-        for link, system in self._systems.items():
-            own = [amount for (restored, _), amount in self._setbacks.items() if restored == link]
-            sides.append(self._side(system, link, total([kept, *own])))
-        return [*sides, self._side(STORE if "hub" in self._systems.values() else "hub", "", kept)]
 
     def _sides_of_rows(self) -> list[Candidate]:
         """Nothing is delivered while the question is open, so all changes since it was asked are new to the others."""

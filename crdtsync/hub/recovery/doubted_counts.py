@@ -98,7 +98,7 @@ class DoubtedCounts:
         route = self._routes[link]
         gap = open_gap(work.state, route.flow.name)
         is_unlogged = record.links[route.link_prefix].correlation == verifications.CORRELATION
-        if gap and "restored" in gap.kinds and is_unlogged:
+        if (found := record.links[route.link_prefix].found) and found.has_gone_back:
             return COUNT_OR_BACKUP
         if not route.two_way or (gap and not gap.at_takeover):
             return COUNT

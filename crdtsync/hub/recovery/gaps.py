@@ -173,7 +173,7 @@ class Gaps:
         if gap is None or gap.kinds == ["held"]:
             return False
         report = verifications.load_report(self._store, route.flow.name, route.fingerprint)
-        if report is None or is_observed(self._config, route, gap):
+        if report is None or is_observed(route, gap):
             return True
         if report.error and self._clock.time() > gap.since + FAILING_SECONDS_MAX:
             return False
@@ -230,13 +230,13 @@ class Gaps:
         return events
 
     def _without_old_log(self, events: list[Event]) -> list[Event]:
-        """Leave out what a table without a trusted base has logged before its gap.  Only its rows count."""
+        """Leave out what a two-way table has logged before the hub noticed its own loss.  Only its rows count."""
         if next(iter(self._store.bucket.keys(state.GAPS)), None) is None:
             return events
         read, passed = set[str](), set[str]()
         for route in self._routes:
             gap = open_gap(self._store, route.flow.name)
-            is_old = gap is not None and self._read_until < gap.since and is_observed(self._config, route, gap)
+            is_old = gap is not None and gap.at_takeover and self._read_until < gap.since and is_observed(route, gap)
             (passed if is_old else read).add(route.flow.resource)
         return [event for event in events if event.resource not in passed - read] if passed else events
 

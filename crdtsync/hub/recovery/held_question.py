@@ -7,23 +7,28 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
+
+import msgspec
 
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.recovery import held_rows, rule
+from crdtsync.hub.recovery.earlier_values import EarlierValues
 from crdtsync.hub.recovery.held_rows import ANSWERING, FOUND, KIND, QUESTION, ROWS, UNDECIDED
 from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.observer import is_observed
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery.open_gaps import COMPARED, OpenGap, compared_gap, open_gap
 from crdtsync.hub.recovery.references import references_of
 from crdtsync.hub.recovery.relatives import Relatives
 from crdtsync.hub.recovery.verdicts import Verdict
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.merge.rename_requests import RenameRequests
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.logs.site_renames import REQUESTS
 
 log = logging.getLogger("crdtsync.hub")
@@ -31,13 +36,17 @@ log = logging.getLogger("crdtsync.hub")
 RECORDS_AT_ONCE = 250  # under the pipeline's lock
 DEPTH_MAX = 20  # of the rows whose previews follow from their parents'
 CAUSE = (
-    "The hub was restored, or a node has taken over without the last state. It cannot prove which database has these "
-    "rows right, so each keeps its own, and all other rows are synced. Held rows: {counts}. To list them and to answer "
-    "exceptions first, run `crdtsync hub conflicts list --entity ENTITY`."
+    "{reasons} The hub cannot prove which side has these rows right, so each keeps its own, and all other rows are "
+    "synced. Held rows: {counts}. To list them and to answer exceptions first, run "
+    "`crdtsync hub conflicts list --entity ENTITY`."
 )
+REASONS_MAX = 3
 ANSWERS = {
-    rule.HUB: "Give all databases the rows that the hub remembers, which may be as old as its backup.",
-    rule.MERGE: "Take each database's differences from those rows as its own edits, and add up those of counters.",
+    rule.HUB: "Keep the rows as the hub remembers them, and write them to the two-way databases.",
+    rule.MERGE: (
+        "Take each database's differences from those rows as its own edits, and add up those of counters. "
+        "Leave out those that a database's restore seems to have made."
+    ),
 }
 
 
@@ -105,13 +114,15 @@ class HeldQuestion:
         with self._pipeline.lock:
             for entity in self._entities():
                 if not (held_rows.has_any(store, FOUND, entity) or held_rows.has_any(store, ROWS, entity)):
+                    self._rows.put(held_rows.RELEASED + entity, store.clock.time())
+                    self._rows.delete_all([COMPARED + flow.name for flow in config.flows_about(entity)])
                     self._rows.delete(UNDECIDED + entity)
                     self._are_renames_due = True
 
     def _is_being_compared(self, flow: Flow) -> bool:
         pipeline = self._pipeline
         is_unread = self._rows.get(OUTDATED + flow.name) is not None
-        return is_unread or is_observed(pipeline.config, pipeline.routes[flow.name], open_gap(self._store, flow.name))
+        return is_unread or (flow.inbound and is_observed(pipeline.routes[flow.name], open_gap(self._store, flow.name)))
 
     def _is_compared(self, entity: str) -> bool:
         return not any(map(self._is_being_compared, self._pipeline.config.flows_about(entity)))
@@ -139,15 +150,15 @@ class HeldQuestion:
         if not (held_rows.has_any(self._store, FOUND, entity) and self._is_compared(entity)):
             return
         references = [each.field for each in references_of(self._pipeline, entity)]
-        has_decided = False
+        earlier, has_decided = EarlierValues(self._store, entity), False
         for some in chunks(self._rows.items(prefix), RECORDS_AT_ONCE):
             has_worked = False
             with self._pipeline.work() as work:
                 if not (self._pipeline.merging and self._is_compared(entity)):
                     return
                 for (id, _), record in zip(some, work.records(entity, [key for _, key in some]), strict=True):
-                    if (verdict := Verdict(self._pipeline, work, record, references)).is_ready:
-                        self._is_counted &= not verdict.decide()
+                    if (verdict := Verdict(self._pipeline, work, record)).is_ready:
+                        self._is_counted &= not verdict.decide(references, earlier)
                         work.late[prefix + id], has_worked = None, True
             if has_worked:
                 has_decided = True
@@ -157,10 +168,12 @@ class HeldQuestion:
     def _ask(self) -> Iterator[None]:
         """Bring the question up to date.  Further rows give it a new id, so that no answer covers unseen ones."""
         counts, deleted, results, latest = Counter[str](), Counter[str](), Counter[str](), 0.0
+        links: set[tuple[str, str]] = set()  # that have findings, each with its entity
         self._is_counted = True
         for some in chunks(held_rows.conflicts(self._store), RECORDS_AT_ONCE):
             for row in some:
                 counts[row["entity"]] += 1
+                links.update((row["entity"], link) for link in row["findings"])
                 latest = max(latest, row["time"])
                 for side in row["sides"]:
                     deleted[side["system"]] += side["value"] == "deleted"
@@ -176,21 +189,36 @@ class HeldQuestion:
                 flow_conflicts.lapse(self._store, id, "A new conflict replaces it." if counts else "No row is held.")
                 self._rows.delete(QUESTION)
             if counts:
-                row = self._question(counts, deleted, results)
+                row = self._question(counts, deleted, results, self._gaps_of(links))
                 row |= {name: asked[name] for name in ("id", "time", "deadline")} if asked and is_valid else {}
                 self._rows.put(state.OPEN_CONFLICTS + row["id"], row)
                 self._rows.put(QUESTION, row["id"])
                 if not is_valid:
                     log.warning("%s Decide with: crdtsync hub conflicts show %s", row["cause"], row["id"])
 
-    def _question(self, counts: Counter[str], deleted: Counter[str], results: Counter[str]) -> held_rows.Row:
-        flow = next(each for each in self._pipeline.config.flows if each.inbound and each.entity in counts)
+    def _gaps_of(self, links: Container[tuple[str, str]]) -> dict[str, OpenGap]:
+        flows = (flow for flow in self._pipeline.config.flows if flow.inbound and (flow.entity, flow.link) in links)
+        return {flow.name: gap for flow in flows if (gap := compared_gap(self._store, flow.name))}
+
+    def _question(
+        self, counts: Counter[str], deleted: Counter[str], results: Counter[str], gaps: dict[str, OpenGap]
+    ) -> held_rows.Row:
+        """The system with the first gap is the first side.  If it has only loaded tables, `always` can allow that."""
+        flows = [each for each in self._pipeline.config.flows if each.inbound and each.entity in counts]
+        flow = next((each for each in flows if each.name in gaps), flows[0])
         answers = {
             name: f"{ANSWERS.get(name, f'Give all databases the rows of {name}.')} Rows that this deletes: {number:,}."
-            for name, number in sorted(deleted.items(), key=lambda each: each[0] in ANSWERS)
+            for name, number in sorted(deleted.items(), key=lambda each: (each[0] != flow.system, each[0] in ANSWERS))
         }
-        cause = CAUSE.format(counts=", ".join(f"{number:,} of {entity}" for entity, number in sorted(counts.items())))
+        reasons = " ".join(list(dict.fromkeys(gap.reason for gap in gaps.values()))[:REASONS_MAX])
+        held = ", ".join(f"{number:,} of {entity}" for entity, number in sorted(counts.items()))
+        cause = CAUSE.format(reasons=reasons, counts=held).lstrip()
         row = flow_conflicts.new_row(self._store, flow, KIND, cause, answers)
+        loads = (each.name for each in flows if each.system == flow.system and each.name in gaps)
+        offers = {name: offer for name in loads if (offer := gaps[name].offer) and "restored" not in gaps[name].kinds}
+        if offers.keys() == gaps.keys():
+            row["always"] = " ".join(dict.fromkeys(offer.sentence(flow.system) for offer in offers.values()))
+            row["offers"] = msgspec.to_builtins(offers)
         for side in row["sides"]:
             side["more"] = results[side["system"]]  # see `operations/previews.py`
         return row | {"incident": True, "held": dict(counts)}
@@ -203,6 +231,9 @@ class HeldQuestion:
         if self._rows.get(ANSWERING) is None:  # afterwards, a released parent would no longer matter to its children
             yield from self._decide_all()
             self._rows.put(ANSWERING, id)
+        for name, offer in asked["offers"].items() if choice and asked["is_always"] else ():
+            if (route := self._pipeline.routes.get(name)) is not None:
+                allowances.allow(self._store, route.flow, route.fingerprint, msgspec.convert(offer, Allowance), asked)
         for entity in self._entities() if choice else ():
             covered = (row["key"] for row in held_rows.conflicts(self._store, entity) if row["time"] <= asked["time"])
             for keys in chunks(covered, RECORDS_AT_ONCE):

@@ -10,12 +10,15 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.equality import equal
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.merged import HELD, Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import assumptions, gaps
-from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.edit import Snapshot
+from crdtsync.hub.store.links.link import Finding, Link
 from crdtsync.hub.store.state import State
 
 KIND: Final = HELD  # of the question about all held rows, and of the conflict of each
@@ -23,11 +26,14 @@ ID_PREFIX = f"{KIND}-"  # of the latter
 UNDECIDED = state.ROOT + "undecided/"  # + entity, while it has a row of the next two kinds
 FOUND = state.ROOT + "found/"  # + the id of a row: its record's key
 ROWS = state.ROOT + "held/"  # + the same: its conflict.  They are too many for the queue of conflicts
+RELEASED = state.ROOT + "released/"  # + entity: when it last ceased to have such rows
 QUESTION = state.ROOT + "held-question"  # its id
 ANSWERING = state.ROOT + "held-answer"  # while an answer is carried out, so that related rows are written together
 CORRELATION = "answer"  # of the writes that carry it out.  The gate saves the rows that they replace
 # The internal keys of a row's conflict.
-NOTES = ("findings", "taken", "references", "missing_like", "new_like", "changes", "related", "new_key", "within")
+NOTES = (
+    "findings", "taken", "references", "missing_like", "new_like", "changes", "related", "new_key", "within", "undone",
+)  # fmt: skip
 
 Row = dict[str, Any]
 
@@ -70,7 +76,11 @@ def is_listed(work: Work, entity: str, key: str) -> bool:
 
 def is_undecided(merged: Merged, name: str, link: Link) -> bool:
     """Return whether the row of the link with this name must not be written."""
-    return merged.is_held or (link.found is not None and merged.inputs.get(_input(name)) != link.found.id)
+    return merged.is_held or open_finding(merged, name, link) is not None
+
+
+def open_finding(merged: Merged, name: str, link: Link) -> Finding | None:
+    return link.found if link.found is not None and merged.inputs.get(_input(name)) != link.found.id else None
 
 
 def note_decision(merged: Merged, name: str, link: Link) -> None:
@@ -96,11 +106,30 @@ def end_finding(record: Record, route: Route, link: Link) -> None:
         record.dirty[route.link_prefix] = route.rules
 
 
-def list_if_undecided(record: Record, routes: Iterable[Route]) -> None:
-    """Have a record that is being merged decided, or its previews renewed.  The routes' links have to be loaded."""
-    if any(is_undecided(record.merged, route.flow.link, record.links[route.link_prefix]) for route in routes):
+def replaces_lost_row(record: Record, link: Link, row: Snapshot) -> bool:
+    """Return whether a row has the key of a record that a restore has taken from its table, and other values."""
+    if not (link.found and link.found.has_gone_back and link.has_missed_row and record.merged.exists):
+        return False
+    return not all(equal(value, link.found.base.get(name, value)) for name, value in row.items())
+
+
+def reused_key(route: Route) -> Invalid:
+    return Invalid(
+        f"{route.flow.system} was restored, and has given a new row the key of a record that it lost. "
+        "Give the row another key there, or replay this event to overwrite the record."
+    )
+
+
+def list_if_undecided(record: Record, routes: Iterable[Route]) -> bool:
+    """Have a record that is being merged decided, or its previews renewed.  Return whether it needs that.
+
+    The routes' links have to be loaded.
+    """
+    is_due = any(is_undecided(record.merged, route.flow.link, record.links[route.link_prefix]) for route in routes)
+    if is_due:
         record.rows[FOUND + id_of(record.entity, record.key)] = record.key
         record.rows[UNDECIDED + record.entity] = True
+    return is_due
 
 
 def _input(name: str) -> str:

@@ -52,6 +52,10 @@ class Load:
         return bool(self.rollback) and not answers
 
     @property
+    def is_allowed(self) -> bool:
+        return bool(self._allowed)
+
+    @property
     def may_stay_empty(self) -> bool:
         return self._emptied in self._allowed
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from crdtsync.hub.connector import Gap
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.logs.verifications import load_report
 from crdtsync.hub.store.state import State
 
@@ -19,6 +20,8 @@ from crdtsync.hub.store.state import State
 GapKind = Literal["lost", "failover", "emptied", "cascaded", "restored", "held"]
 HIDING_EDITS = frozenset(("lost", "failover", "restored"))  # the kinds after which any value may differ
 WITHIN_TRANSACTIONS = frozenset(("emptied", "cascaded"))  # the kinds that stand for a part of a logged transaction
+COMPARED = state.ROOT + "compared-gaps/"  # + flow: the last gap after which its rows have gone to `rule.py`
+WENT_BACK = "The table has gone back to an earlier state, as when an older dump is loaded."
 
 
 class OpenGap(Struct):
@@ -28,7 +31,7 @@ class OpenGap(Struct):
     kinds: list[GapKind]
     reason: str
     since: float
-    at_takeover: bool = False  # it may hide writes of another node, of which this one has no record
+    at_takeover: bool = False  # it may hide writes of the hub, such as another node's, of which no record is left
     is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
     state_time: float = 0  # if the hub was restored: when its state was last current
     transaction: str = ""  # that has emptied and refilled the table, and so has deleted the rows that it lacks
@@ -38,10 +41,16 @@ class OpenGap(Struct):
     has_logged_rows: bool = False  # the log has shown loaded rows that differ from their records
     is_only_of_table: bool = False  # as after a migration: the system has kept its log, and the hub its state
     lost_at: float = 0  # when the hub last heard that the log has lost changes
-    was_dropped: bool = False  # the table has been created again, so its rows need not come from any backup
     lacks_mark: bool = False  # the system has come back without any mark, so its backup may precede the first start
     whole_until: float = 0  # the log had shown every change from before this time, if that is known
     watched_until: float = 0  # when the hub last saw the log whole, or else started.  0 if rows were changed in place
+    is_older_dump: bool = False  # `rollbacks.py` suspects that the load has been one
+    offer: Allowance | None = None  # then what an answer with `always` allows
+    former_keys: dict[str, str] = {}  # by the key of a new row that waits for an answer, that of a missing one like it
+
+    @property
+    def has_gone_back(self) -> bool:
+        return "restored" in self.kinds or self.is_older_dump
 
     @property
     def may_have_gone_back(self) -> bool:
@@ -87,7 +96,6 @@ def note_gap(
     is_replaced: bool = False,
     is_log_whole: bool = False,
     is_only_of_table: bool = False,
-    was_dropped: bool = False,
     lacks_mark: bool = False,
     state_time: float = 0,
     whole_until: float = 0,
@@ -102,8 +110,8 @@ def note_gap(
     is_load = is_replaced or kind == "emptied"
     gap.is_reload, gap.is_replaced = earlier.is_reload or is_load, earlier.is_replaced or is_replaced
     gap.loaded_at = store.clock.time() if is_load else earlier.loaded_at
-    gap.has_logged_rows, gap.was_dropped = earlier.has_logged_rows, earlier.was_dropped or was_dropped
-    gap.lacks_mark = earlier.lacks_mark or lacks_mark
+    gap.has_logged_rows, gap.lacks_mark = earlier.has_logged_rows, earlier.lacks_mark or lacks_mark
+    gap.is_older_dump, gap.offer, gap.former_keys = earlier.is_older_dump, earlier.offer, earlier.former_keys
     gap.is_log_whole = earlier.is_log_whole and (is_log_whole or kind not in HIDING_EDITS)
     gap.is_only_of_table = is_only_of_table and (earlier.is_only_of_table or not earlier.kinds)
     gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()
@@ -118,7 +126,28 @@ def drop_gap(store: State, flow: str) -> None:
 
 
 def drop_other_gaps(store: State, flows: Container[str]) -> None:
-    store.rows.delete_all([state.GAPS + name for name, _ in store.rows.items(state.GAPS) if name not in flows])
+    for prefix in (state.GAPS, COMPARED):
+        store.rows.delete_all([prefix + name for name, _ in store.rows.items(prefix) if name not in flows])
+
+
+def compared_gap(store: State, flow: str) -> OpenGap | None:
+    """Return the closed gap that has caused the findings in a flow's links."""
+    row = store.rows.get(COMPARED + flow)
+    return None if row is None else msgspec.convert(row, OpenGap)
+
+
+def note_comparison(store: State, flow: str, gap: OpenGap) -> None:
+    store.rows.put(COMPARED + flow, msgspec.to_builtins(gap))
+    if gap.has_gone_back:
+        store.rows.put(state.WENT_BACK + flow, store.rows.get(state.WENT_BACK + flow, 0) or gap.since)
+
+
+def note_older_dump(store: State, flow: str, offer: Allowance) -> None:
+    """Hold the pipeline's lock."""
+    if (gap := open_gap(store, flow)) is not None:
+        reason = f"{gap.reason} {WENT_BACK} If it is still being loaded, wait for the end before you answer."
+        gap = replace(gap, id=store.clock.unique_id(), reason=reason, is_older_dump=True, offer=offer)
+        store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 
 def copy_gap(store: State, former: str, flow: str) -> None:
@@ -146,6 +175,12 @@ def note_logged_rows(store: State, flow: str) -> None:
     """The log shows rows that are loaded into the flow's table.  Hold the pipeline's lock."""
     if (gap := open_gap(store, flow)) is not None:
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, has_logged_rows=True)))
+
+
+def note_former_keys(store: State, flow: str, former_keys: dict[str, str]) -> None:
+    """They replace the earlier ones.  Hold the pipeline's lock."""
+    if (gap := open_gap(store, flow)) is not None:
+        store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, former_keys=former_keys)))
 
 
 def is_compared(store: State, flow: str, fingerprint: str, gap: OpenGap) -> bool:

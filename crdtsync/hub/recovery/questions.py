@@ -1,4 +1,4 @@
-"""Asks a person about a source's missing or reverted records, in one conflict for each flow.
+"""Asks a person about a source's missing records, in one conflict for each flow.
 
 The gate's policy decides which missing records may be deleted without that.  So does an answer that a person has given
 for always, if it is about the same kind of event.
@@ -7,21 +7,21 @@ for always, if it is about the same kind of event.
 from __future__ import annotations
 
 import logging
-from typing import Any, Literal
+from collections import Counter
+from typing import Literal
 
 from msgspec.structs import replace
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.kit.gate_policy import Cause, Harm, Verdict, judge
-from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.recovery import refills
 from crdtsync.hub.recovery.loads import Load
-from crdtsync.hub.recovery.open_gaps import OpenGap
-from crdtsync.hub.rules.migrations.models import load_model
-from crdtsync.hub.rules.privacy.screen import Withheld
+from crdtsync.hub.recovery.open_gaps import WENT_BACK, OpenGap
+from crdtsync.hub.recovery.rule import MERGE
+from crdtsync.hub.recovery.undated_keys import KEY
 from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.gate import allowances, cascades
@@ -29,7 +29,6 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.logs.verifications import Question, Rollback
-from crdtsync.hub.store.pii import MASK
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -45,8 +44,7 @@ MAY_HAVE_NEW_KEY = (
     "The new row {new} has the values of {old}, so it may be that row under another key. Following would then lose "
     "the changes and child rows that other systems have given {old}. Keeping leaves both rows."
 )
-BLOCKING_ROW = "(another row under its key)"  # in place of a field
-WENT_BACK = "The table has gone back to an earlier state, as when an older dump is loaded."
+JOINING = "Give each missing record the key of the only new row that has its values, and delete the other records."
 
 
 class Questions:
@@ -63,33 +61,33 @@ class Questions:
         self._gap, self._earlier = gap, earlier
         self.verified_at = report.finished or 0  # the end of the pass before
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
-        self.is_restore = self._was_restored = "restored" in self._kinds  # the first also after an older dump
         self.is_failover = "failover" in self._kinds
         has_lost_writes = gap is not None and "lost" in gap.kinds and gap.has_unknown_writes
-        self.has_lost_changes = not self.is_restore and (self.is_failover or has_lost_writes)
+        self.has_lost_changes = self.is_failover or has_lost_writes
         self.is_cascade = self._kinds == ["cascaded"]  # the database has deleted the rows, as it was told to
         self._cause = self._cause_of(gap)
         self.answer: Answer = ""
+        self.joins_rows = False  # the answer is `merge`, which otherwise follows
         if earlier is not None and earlier.gap == self._gap_id:
             winner = flow_conflicts.winner_of(store, earlier.conflict)
-            self.answer = "" if not winner else "follow" if winner == self._flow.system else "keep"
+            self.joins_rows = winner == MERGE
+            self.answer = "" if not winner else "follow" if winner in (self._flow.system, MERGE) else "keep"
         self._remember_answer()
         self._allowed = allowances.allowed(store, self._flow, side.route.fingerprint)
         self._load = None
         if gap is not None and (gap.loaded_at or gap.is_reload):
-            is_usual = not (self._was_restored or self.is_failover or self._has_changed)
+            is_usual = not (self.is_failover or self._has_changed)
             self._load = Load(self._flow, gap, report, self._allowed if is_usual else {}, store.clock.time())
         self._offer: Allowance | None = None
         self._waits_until = 0.0  # without a conflict, for the rest of a reload
-        self._reverted = Effect(STORE, self._flow.entity, "change")
         self._vanished = Effect(STORE, self._flow.entity, "delete")
-        self._results: list[tuple[flow_conflicts.Row, flow_conflicts.Row]] = []  # of following, and of keeping
+        self._results: list[list[flow_conflicts.Row]] = []  # of following, keeping and joining
         self._unlisted_results = 0
-        self._synced: dict[str, float] = {}  # see `flow_conflicts.show_results`
         self._outside = 0  # of the vanished ones, those that have only left the flow's filter
         self._cascades: list[Effect] = []
         self._uncounted: list[str] = []  # the keys whose cascades matter only to a new conflict
-        self._possible_keys: dict[str, str] = {}  # see `KeyChanges.possible`
+        self._similar: dict[str, list[str]] = {}  # by the key of a missing record, those of new rows like it
+        self._new_keys: dict[str, str] = {}  # the same, where no third row is like either
         self._verdict, self._digest = Verdict(), ""  # see `Question.missing`
 
     def _remember_answer(self) -> None:
@@ -116,62 +114,40 @@ class Questions:
             return "changed file"
         return "reload" if gap is not None and gap.is_reload else "repair"
 
-    def hold_reverted(self, reverted: list[Mismatch]) -> None:
-        """A computed column gets no result beside the columns that it follows, since only its database knows that."""
-        model = load_model(self._store, self._flow.system, self._flow.resource)
-        computed = {self._flow.first_name(each.name) for each in model.table.columns if each.computed} if model else ()
-        for row in reverted:
-            self._reverted.add(row.key)
-            if isinstance(row.merged, Withheld):
-                row = self._compared_with_record(row)
-            elif not row.merged.exists and len(self._results) < flow_conflicts.RESULTS_MAX:
-                self._synced[f"{self._flow.entity}:{row.key}"] = row.link.synced
-            for each in [each for each in row.differences if each.field not in computed] or row.differences:
-                values = (each.found, each.expected) if each.field else (True, row.merged.exists)
-                self._add_result(row.key, each.field, *((MASK, MASK) if each.personal else values))
-
-    def _compared_with_record(self, row: Mismatch) -> Mismatch:
-        """Return what an answer can change of a row that had left the subset.  Its record and its counters stay."""
-        assert row.event is not None
-        merged, policies = replace(row.merged, exists=True), self._side.route.rules.policies
-        found = self._side.differences(row.key, row.event, merged, row.link)
-        differences = [each for each in found if policies.get(each.field) != "sum"]
-        return row._replace(merged=merged, differences=differences or row.differences)
-
-    def hold_blocking(self, keys: list[str]) -> None:
-        """Take the keys of renamed records under which a restore has brought another row back."""
-        for key in keys:
-            self._reverted.add(key)
-            self._add_result(key, BLOCKING_ROW, "present", "absent")
-
-    def _add_result(self, key: str, name: str, theirs: Any, ours: Any) -> None:
+    def _add_result(self, key: str) -> None:
         if len(self._results) >= flow_conflicts.RESULTS_MAX:
             self._unlisted_results += 1
             return
-        record, system = f"{self._flow.entity}:{key}", self._flow.system
-        now = {system: theirs, "hub": ours}
-        kept = flow_conflicts.result(record, name, now if self._side.writer else {"hub": ours}, ours)
-        self._results.append((flow_conflicts.result(record, name, now, theirs), kept))
+        record, now = f"{self._flow.entity}:{key}", {self._flow.system: False, "hub": True}
+        kept = flow_conflicts.result(record, EXISTS, now if self._side.writer else {"hub": True}, True)
+        joined = deleted = flow_conflicts.result(record, EXISTS, now, False)
+        if key in self._new_keys:
+            joined = flow_conflicts.result(record, KEY, {"hub": key}, self._new_keys[key])
+        self._results.append([deleted, kept, joined])
 
     def show_results(self, question: Question) -> None:
-        """Let the question after a restore or a lost log show what each answer does.  Hold the pipeline's lock."""
-        if question.conflict and (self.is_restore or self.has_lost_changes):
-            flow_conflicts.show_results(
-                self._store, question.conflict, self._results, self._unlisted_results, self._synced
-            )
+        """Let the question after a lost log show what each answer does.  Hold the pipeline's lock."""
+        if question.conflict and (self.has_lost_changes or self._new_keys):
+            flow_conflicts.show_results(self._store, question.conflict, self._results, self._unlisted_results)
 
-    def about_load(self, rollback: Rollback, has_changed_rows: bool, missing: list[str] | None, listed: int) -> None:
-        """Take what the rows of an emptied or replaced table show.  If they have gone back, they wait for a person."""
+    def about_load(self, rollback: Rollback, missing: list[str] | None, listed: int) -> Allowance | None:
+        """Take what the rows of an emptied or replaced table show.
+
+        If they seem to have gone back, and no answer allows that, return what a person can allow for later loads.
+        """
         assert self._load is not None
         self._load.note(rollback, None if missing is None else len(missing))
         self._offer = self._load.offer(len(missing or ()), listed)
-        self.is_restore |= has_changed_rows and self._load.needs_answer_for_rollback
+        return self._offer if self._load.needs_answer_for_rollback else None
 
-    def about_possible_key_changes(self, possible: dict[str, str]) -> None:
-        """Take the missing records that a new row looks like.  Only other writers have anything to lose with those."""
-        is_decided = self._load is not None or self._cause in self._allowed
-        if self.has_lost_changes and self._side.route.two_way and not is_decided:
-            self._possible_keys = possible
+    def about_similar_rows(self, similar: dict[str, list[str]]) -> dict[str, str]:
+        """Take the missing records that new rows look like.  Return those that may be joined, by the rows' keys."""
+        if self._cause in self._allowed or (self._load and self._load.is_allowed):
+            return {}
+        counts = Counter(key for keys in similar.values() for key in keys)
+        self._similar = similar
+        self._new_keys = {old: keys[0] for old, keys in similar.items() if len(keys) == counts[keys[0]] == 1}
+        return {new: old for old, new in self._new_keys.items()} if self.joins_rows or not self.answer else {}
 
     def about_missing(self, vanished: list[str], outside: list[str], listed: int, doubt: str) -> Answer:
         """Decide what to do about the records that a system no longer has, or whose rows have left the flow's filter.
@@ -182,10 +158,10 @@ class Questions:
         flow, earlier, keys = self._flow, self._earlier, [*vanished, *outside]
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
-        if not (flow.deletes or self.is_restore) or (self.is_cascade and not doubt and earlier is None):
+        if not flow.deletes or (self.is_cascade and not doubt and earlier is None):
             return "follow"
         is_refill = refills.are_replaced(flow, self._gap, len(keys), self._change_log.entries(flow.entity))
-        if is_refill and not (doubt or self.is_restore or (self._load and self._load.rollback == "exact")):
+        if is_refill and not (doubt or (self._load and self._load.rollback == "exact")):
             return "follow"
         self._offer = self._load.offer(len(keys), listed) if self._load else _offer_for(self._cause)
         allowance = self._load.allowance_for(self._offer) if self._load and self._offer else None
@@ -203,14 +179,14 @@ class Questions:
             self._digest = state.digest(sorted(keys)) if verdict.action == "delay" else ""
             if verdict.action == "pass" or (verdict.action == "delay" and self._has_waited()):
                 return "follow"
-            due = self._load.asks_at if self._load and not self._was_restored else 0
+            due = self._load.asks_at if self._load else 0
         self._waits_until = due if due > now else 0
         self._verdict, self._outside = verdict, self._outside + len(outside)
         self._cascades += reached
         self._uncounted += keys if doubt else []
         for key in keys:
             self._vanished.add(key)
-            self._add_result(key, EXISTS, False, True)
+            self._add_result(key)
         return ""
 
     def _judge(self, harm: Harm) -> Verdict:
@@ -225,15 +201,13 @@ class Questions:
 
     def _doubt(self, allowance: Allowance | None, missing: list[str]) -> str:
         """Return what speaks against the deletions, whatever the policy.  `allowance` is an answer about such loads."""
-        if self.is_restore:
-            return "The system was restored." if self._was_restored else WENT_BACK
         if allowance is not None:
             too_many = f"They are more than the {allowance.rows_max or 0:,} that a remembered answer covers."
             return "" if allowance.covers(len(missing)) else too_many
         if "held" in self._kinds:
             return MAY_BE_A_MISTAKE
-        if old := next((key for key in missing if key in self._possible_keys), None):
-            return MAY_HAVE_NEW_KEY.format(old=old, new=self._possible_keys[old])
+        if old := next((key for key in missing if key in self._similar), None):
+            return MAY_HAVE_NEW_KEY.format(old=old, new=self._similar[old][0])
         if self._has_changed:
             return "The flow has changed since its last verification."
         if self._earlier is not None and self._cause != "reload":
@@ -250,7 +224,7 @@ class Questions:
 
     def ask(self) -> Question | None:
         """At the end of the pass, bring the flow's conflict up to date.  Returns what waits for a person now."""
-        held, earlier = self._reverted.rows + self._vanished.rows, self._earlier
+        held, earlier = self._vanished.rows, self._earlier
         is_waiting = self._waits_until > 0
         if held and earlier is not None and not is_waiting and self._still_covers(earlier, held):
             return self._with_load(replace(earlier, gap=self._gap_id))
@@ -266,7 +240,7 @@ class Questions:
         if is_waiting:
             return self._with_load(Question("", held, self._gap_id, self._cause, self._waits_until))
         passes_at = self._store.clock.time() + self._flow.reload_wait if self._verdict.action == "delay" else 0
-        offer = None if self._was_restored or self._cause == "changed file" else self._offer
+        offer = None if self._cause == "changed file" else self._offer
         conflict = self._open(passes_at, offer.sentence(self._flow.system) if offer else "")
         return self._with_load(
             Question(conflict, held, self._gap_id, self._cause, passes_at, self._digest, offer=offer)
@@ -282,16 +256,18 @@ class Questions:
         if row is None:  # an answer that came during this pass is for the next one
             is_answered = bool(flow_conflicts.winner_of(self._store, earlier.conflict))
             return is_answered and not self.answer and earlier.gap == self._gap_id
+        if bool(self._new_keys) != any(side["system"] == MERGE for side in row["sides"]):
+            return False
         if earlier.offer and self._offer and not earlier.offer.is_like(self._offer):
             return False
         if self._load is not None and 2 * held < earlier.records and self._was_asked_early_in_load(row):
             return False
         if self._digest or earlier.missing:  # with other records, the wait begins again
             return self._digest == earlier.missing
-        return held <= earlier.records + self._flow.deletes_max and (row["kind"] == "restore") == self.is_restore
+        return held <= earlier.records + self._flow.deletes_max
 
     def _was_asked_early_in_load(self, conflict: flow_conflicts.Row) -> bool:
-        """Return whether most of its missing rows have come since.  Edits that settle reverted rows do not count."""
+        """Return whether most of its missing rows have come since."""
         deletions = (each for each in conflict.get("effects", ()) if each["action"] == "delete")
         return any(each["system"] == STORE and 2 * self._vanished.rows < each["rows"] for each in deletions)
 
@@ -301,22 +277,11 @@ class Questions:
             self._cascades += self._count_cascades(self._uncounted) if self._uncounted else []
         except Unavailable:
             why += " Foreign keys may delete further rows in a system that cannot be reached now."
-        effects = [each for each in (self._reverted, self._vanished, *self._cascades) if each.rows]
-        examples = ", ".join([*self._reverted.examples, *self._vanished.examples][:EXAMPLES_MAX])
+        effects = [each for each in (self._vanished, *self._cascades) if each.rows]
+        examples = ", ".join(self._vanished.examples[:EXAMPLES_MAX])
         cause = f"{self._gap.reason} " if self._gap else ""
         listing = f" {LISTING.format(flow=flow.name)}" if self._unlisted_results else ""
         rest = f"write them to {system}" if self._side.writer else f"leave {system}, which is only read, as it is"
-        if self.is_restore:
-            why = why or ("" if self._was_restored else WENT_BACK)
-            found = (
-                f"Records that differ there: {self._reverted.rows:,}. Records that are gone: {self._vanished.rows:,}."
-            )
-            follow = f"Follow {system}: revert and delete these records everywhere."
-            keep = f"Keep the records as the hub has them, and {rest}."
-            reason = f"{cause}{found} Among their keys: {examples}.{listing}"
-            return flow_conflicts.open_conflict(
-                self._store, flow, "restore", reason, follow=follow, keep=keep, always=always, why=why, effects=effects
-            )
         if passes_at:
             why += f" Unanswered, they go at {instant(passes_at)} (`reload_wait`), unless more rows come back."
         return flow_conflicts.open_conflict(
@@ -329,6 +294,7 @@ class Questions:
             always=always,
             why=why,
             effects=effects,
+            other_sides={MERGE: JOINING} if self._new_keys else None,
         )
 
     def _missing(self) -> str:

@@ -2,94 +2,99 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+import dataclasses
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Event
-from crdtsync.hub.mapping.pages import Finding, Origin, Reading, chunks
+from crdtsync.hub.mapping.pages import Finding, Origin, Reading
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.finder import RecoveringFinder
-from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves, may_hide_moves
+from crdtsync.hub.recovery.held_rows import ANSWERING, UNDECIDED
 from crdtsync.hub.recovery.lost_time import OUTDATED
-from crdtsync.hub.recovery.observer import Observer, is_held_whole, is_observed
-from crdtsync.hub.recovery.old_deletions import POSTPONED, OldDeletions
-from crdtsync.hub.recovery.open_gaps import open_gap
+from crdtsync.hub.recovery.observer import Observer, is_observed
+from crdtsync.hub.recovery.open_gaps import OpenGap, compared_gap, note_former_keys, open_gap
+from crdtsync.hub.recovery.restored_tables import RestoredTable
 from crdtsync.hub.rules.extension import Reader
-from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.edits.records import RecordReader
 from crdtsync.hub.store import state
-from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import SettledReader
 
 
 class RecoveringReader:
-    """Reads the records of one flow while it has a gap, or a restored hub has yet to read it again."""
+    """Reads the records of one flow while it has a gap or held rows, or a restored hub has yet to read it again."""
 
-    def __init__(
-        self, config: HubConfig, reader: RecordReader, routes: Mapping[str, Route], has_read: Callable[[float], bool]
-    ) -> None:
-        """`has_read` says whether the system's log has brought everything from before a time."""
-        self._reader, self._route, self._flow, self._has_read = reader, reader.route, reader.route.flow, has_read
-        self._config = config
-        rivals = [each for each in routes.values() if each.flow.inbound and each.flow.entity == self._flow.entity]
-        self._finder, self._deletions = RecoveringFinder(self._route, rivals, reader.finder), OldDeletions(self._route)
+    def __init__(self, reader: RecordReader, routes: Mapping[str, Route]) -> None:
+        self._reader, self._route, self._flow = reader, reader.route, reader.route.flow
+        self._readers = [one for one in routes.values() if one.flow.inbound and one.flow.entity == self._flow.entity]
+        self._finder = RecoveringFinder(self._route, self._readers, reader.finder)
 
     def take(self, work: Work, reading: Reading) -> Finding:
         arrival, gap = reading.arrival, open_gap(work.state, self._flow.name)
-        if gap and is_observed(self._config, self._route, gap):
-            if _is_plain_update(reading) and not Places(work, self._route).records_at(reading.key or ""):
-                return reading.finding("ignored")  # the hub may have moved the row here, which the comparison finds out
-            arrival.origin = replace(arrival.origin, is_compared=True)
-            return self._reader.take(work, reading, Observer(self._route, has_gone_back=gap.may_have_gone_back))
-        if is_held_whole(work, self._route):
-            return self._reader.take(work, reading, Observer(self._route))
-        noticed_at = work.cached(OUTDATED + self._flow.name)  # the hub's own restore
-        if noticed_at or (gap and gap.at_takeover):
+        if gap and is_observed(self._route, gap):
+            return self._observe(work, reading, gap)
+        if cause := self._cause_of_whole_hold(work):
+            return self._reader.take(work, reading, Observer(self._route, knows_base=not cause.at_takeover))
+        if gap is None and (restore := _unanswered_restore(work, self._route)):
+            finder = RestoredTable(self._route, self._reader.finder, restore, is_compared=True)
+            return self._reader.take(work, reading, finder)
+        if gap and gap.former_keys and self._awaits_joining(work, reading, gap):
+            return reading.finding("ignored")  # the pass after the answer reads the row
+        if work.cached(OUTDATED + self._flow.name) or (gap and gap.at_takeover):
             arrival.origin = replace(arrival.origin, follows_failure=True)
-        if reading.key is not None and self._route.exact and self._route.two_way:
-            if noticed_at and self._postpones(work, reading.key, reading, noticed_at):
-                return reading.finding("unchanged")
-            if gap and self._may_follow_hidden_move(work, reading):
-                return reading.finding("ignored")  # the comparison looks the move up, and then reads the row
-            if gap and may_hide_moves(gap, self._route):
-                self._note_forgotten_move(work, reading.key, reading)
         return self._reader.take(work, reading, self._finder)
 
-    def _postpones(self, work: Work, key: str, reading: Reading, noticed_at: float) -> bool:
-        """Return whether the reading is an old deletion.  Any other one ends the deletion of its row."""
-        arrival = reading.arrival
-        if not arrival.event.deleted:
-            if (deletion := self._deletions.withdraw(work, key, reading)) is not None:
-                self._reader.take(work, deletion, self._finder)
+    def _observe(self, work: Work, reading: Reading, gap: OpenGap) -> Finding:
+        if gap.has_gone_back and self._has_left_filter(work, reading):
+            reading = _as_missing(reading)
+        if not (gap.at_takeover or self._flow.is_keyless):
+            finder = RestoredTable(self._route, self._reader.finder, gap, is_compared=False)
+            return self._reader.take(work, reading, finder)
+        if _is_plain_update(reading) and not Places(work, self._route).records_at(reading.key or ""):
+            return reading.finding("ignored")  # the hub may have moved the row here, which the comparison finds out
+        reading.arrival.origin = replace(reading.arrival.origin, is_compared=True)
+        observer = Observer(self._route, has_gone_back=gap.has_gone_back, knows_base=not gap.at_takeover)
+        return self._reader.take(work, reading, observer)
+
+    def _cause_of_whole_hold(self, work: Work) -> OpenGap | None:
+        """Without a key, a held row that changes would pass for a new one.  So the whole table waits for the answer.
+
+        After the restore of a database, only its own table can have such rows.
+        """
+        if not (self._flow.is_keyless and self._route.two_way and work.cached(UNDECIDED + self._flow.entity)):
+            return None
+        if work.cached(ANSWERING) is not None:
+            return None
+        names = (each.flow.name for each in self._readers)
+        gaps = (open_gap(work.state, name) or compared_gap(work.state, name) for name in names)
+        return next((gap for gap in gaps if gap and gap.at_takeover), None) or compared_gap(work.state, self._flow.name)
+
+    def _awaits_joining(self, work: Work, reading: Reading, gap: OpenGap) -> bool:
+        """Return whether a logged update is about a new row that may be a missing one.  Follow it to another key."""
+        arrival, key, former = reading.arrival, reading.old_key or reading.key, dict(gap.former_keys)
+        if not (reading.key and key in former and arrival.is_logged_edit and arrival.event.type == "update"):
             return False
-        is_old = arrival.origin.kind == "stream" and not self._has_read(noticed_at)
-        if is_old:
-            self._deletions.postpone(work, key, arrival)
-        return is_old
+        if work.link(work.record(self._flow.entity, key), self._route.link_prefix).may_exist:
+            return False
+        if key != reading.key:
+            former[reading.key] = former.pop(key)
+            note_former_keys(work.state, self._flow.name, former)
+        return True
 
-    def _note_forgotten_move(self, work: Work, key: str, reading: Reading) -> None:
-        event, moves = reading.arrival.event, ForgottenMoves(work, self._route)
-        is_new_row = event.type == "insert" and not self._flow.has_local_ids  # a pair outlasts its row
-        if (
-            reading.arrival.origin.kind == "stream"
-            and not is_new_row
-            and moves.is_awaited(former_key := reading.old_key or key)
-        ):
-            moves.take_row(former_key, reading.values or {})
-
-    def _may_follow_hidden_move(self, work: Work, reading: Reading) -> bool:
-        place = Places(work, self._route).get(reading.key or "")
-        return _is_plain_update(reading) and bool(place.awaits and not place.records)
+    def _has_left_filter(self, work: Work, reading: Reading) -> bool:
+        if reading.key is None or reading.values is not None or reading.values_error or reading.arrival.event.deleted:
+            return False
+        link = work.link(work.record(self._flow.entity, reading.key), self._route.link_prefix)
+        return link.exists and link.outside is None
 
     def shortcut(self, work: Work, origin: Origin) -> SettledReader | None:
         """Return the compiled routine only if the gap cannot matter to a settled record."""
-        if is_held_whole(work, self._route):
+        if self._cause_of_whole_hold(work) or _unanswered_restore(work, self._route):
             return None
         if gap := open_gap(work.state, self._flow.name):
             has_rivals = len(work.entity(self._flow.entity).layout.links) > 1
@@ -101,37 +106,34 @@ class RecoveringReader:
 class RecoveringReaders:
     """Chooses the readers for the pages of one system."""
 
-    def __init__(self, config: HubConfig, readers: Mapping[str, Reader], routes: Mapping[str, Route]) -> None:
+    def __init__(self, readers: Mapping[str, Reader], routes: Mapping[str, Route]) -> None:
         """`readers` are the ordinary ones by flow, and `routes` all of the hub."""
         self._readers, self._routes, self._recovering = readers, routes, dict[str, RecoveringReader]()
-        self._config, self._read_until = config, 0.0
-        self._may_have_postponed = True
-        self._keyless = [routes[name] for name in readers if routes[name].flow.is_keyless]
-
-    def postponed_deletions(self, store: State, read_until: float) -> Iterator[tuple[str, dict[str, Event]]]:
-        """Note how far the log is read.  Yield the deletions that count now, by flow and by their keys in the store."""
-        self._read_until = read_until
-        if self._may_have_postponed and next(iter(store.bucket.keys(POSTPONED)), None) is not None:
-            for name in (name for name in self._readers if store.rows.get(OUTDATED + name, 0) <= read_until):
-                yield from ((name, dict(some)) for some in chunks(OldDeletions(self._routes[name]).remaining(store)))
-        else:
-            self._may_have_postponed = False
-
-    def _has_read(self, moment: float) -> bool:
-        return self._read_until >= moment
 
     def for_page(self, work: Work) -> Mapping[str, Reader]:
         """Return the readers by flow.  Without a recovery, they are the ordinary ones."""
         names = [
             key.removeprefix(prefix) for prefix in (state.GAPS, OUTDATED) for key in work.state.bucket.keys(prefix)
         ]
-        names += [route.flow.name for route in self._keyless if is_held_whole(work, route)]
+        if undecided := {key.removeprefix(UNDECIDED) for key in work.state.bucket.keys(UNDECIDED)}:
+            names += [name for name in self._readers if self._routes[name].flow.entity in undecided]
         for name in names:
             if name not in self._recovering and isinstance(reader := self._readers.get(name), RecordReader):
-                self._recovering[name] = RecoveringReader(self._config, reader, self._routes, self._has_read)
+                self._recovering[name] = RecoveringReader(reader, self._routes)
         chosen = {name: self._recovering[name] for name in names if name in self._recovering}
-        self._may_have_postponed |= bool(chosen)
         return {**self._readers, **chosen} if chosen else self._readers
+
+
+def _unanswered_restore(work: Work, route: Route) -> OpenGap | None:
+    gap = compared_gap(work.state, route.flow.name) if work.cached(UNDECIDED + route.flow.entity) else None
+    return gap if gap is not None and gap.has_gone_back else None
+
+
+def _as_missing(reading: Reading) -> Reading:
+    """The restore may have moved a row out of the flow's filter, so the row waits like one that it has removed."""
+    arrival = reading.arrival
+    event, origin = dataclasses.replace(arrival.event, deleted=True), replace(arrival.origin, kind="scan")
+    return replace(reading, arrival=replace(arrival, event=event, origin=origin), filtered=False)
 
 
 def _is_plain_update(reading: Reading) -> bool:

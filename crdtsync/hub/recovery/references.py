@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.recovery.proofs import key_fields
 from crdtsync.hub.rules.ids.enforced import EnforcedKeys
@@ -19,9 +20,10 @@ class Reference(NamedTuple):
 
 
 def references_of(pipeline: Pipeline, entity: str) -> list[Reference]:
-    """Return the foreign keys of one column that the entity's first table has."""
+    """Return the foreign keys of one column that the entity's table has in its first database."""
     config, store = pipeline.config, pipeline.state
-    route = next(pipeline.routes[flow.name] for flow in config.flows_about(entity) if flow.inbound)
+    readers = [flow for flow in config.flows_about(entity) if flow.inbound]
+    route = pipeline.routes[min(readers, key=lambda flow: not is_database(config, flow.system)).name]
     parents = EnforcedKeys.as_last_seen(config, store, route.flow.system).by_entity()[entity]
     model = load_model(store, route.flow.system, route.flow.resource)
     return [

@@ -13,7 +13,6 @@ from contextlib import closing
 
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.records.merged import VERSION_STEP, next_version
-from crdtsync.hub.recovery import old_deletions
 from crdtsync.hub.recovery.held_rows import ANSWERING, QUESTION, UNDECIDED
 from crdtsync.hub.recovery.lost_time import LOST_SINCE, OUTDATED, RESTORED, lost_since
 from crdtsync.hub.recovery.open_gaps import GapKind, note_gap, open_gap
@@ -35,7 +34,8 @@ log = logging.getLogger("crdtsync.hub")
 # RULE: it is above the versions that the last restore has lost, and below those of all changes since that was noticed.
 # A record that is delivered again gets at least this version, or a target that compares them would keep a lost value.
 VERSION_FLOOR = state.ROOT + "version-floor"
-FORMER_NOTES = state.ROOT + "forgotten-"  # 0.7.0 has such rows while it recovers, and a comparison needs none
+# 0.7.0 has such rows while it recovers, and a comparison needs none.
+FORMER_NOTES = (state.ROOT + "forgotten-", state.ROOT + "postponed-deletions/")
 
 
 def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_repair: bool = False) -> Reason | None:
@@ -183,8 +183,7 @@ def drop_leftovers(store: State, flows: Collection[str]) -> None:
     """Remove the rows of all other flows, which the hub no longer reads."""
     for prefix in (OUTDATED, LOST_SINCE):
         store.rows.delete_all([prefix + name for name, _ in store.rows.items(prefix) if name not in flows])
-    old_deletions.drop_leftovers(store, flows)
-    store.rows.delete_all(list(store.bucket.keys(FORMER_NOTES)))
+    store.rows.delete_all([key for prefix in FORMER_NOTES for key in store.bucket.keys(prefix)])
 
 
 def _unverified_copies(pipeline: Pipeline, source: Flow) -> list[Flow]:

@@ -22,11 +22,11 @@ from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.open_gaps import open_gap
-from crdtsync.hub.recovery.proofs import distinct_texts, has_first_copy, is_name, is_old_record
+from crdtsync.hub.recovery.proofs import distinct_texts, is_name, is_old_record
 from crdtsync.hub.rules.ids.pairs import Pair, Pairs
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of, is_dated
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.logs.change_log import ChangeLog
@@ -62,7 +62,7 @@ def _setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
 
 def has_lost_row(link: Link) -> bool:
     """Return whether a system lacks a row that it has entered, as after a restore or a removal from its subset."""
-    return EXISTS in link.edits and link.edits[EXISTS].value and not link.known.get(EXISTS)
+    return link.has_missed_row or (EXISTS in link.edits and link.edits[EXISTS].value and not link.known.get(EXISTS))
 
 
 def require_keys_of_newcomers(store: State, table: IdColumns) -> None:
@@ -237,8 +237,6 @@ def pair_unlogged_newcomers(
     """Return whether a restored table had a newcomer.  `pages` have all its rows."""
     flow, highest_kept, rows = pairs.flow, 0, []
     prefix, fields = state.link_prefix(flow.entity, flow.link), _fields(config, store, flow)
-    readers = [each for each in config.flows if each.inbound and each.entity == flow.entity]
-    keeps_first_rows = any(has_first_copy(store, each, readers) for each in readers if each.link == flow.link)
     for page in pages:
         work, listed = Work(store), list(page)
         distinct = distinct_texts([row.data for _, row in listed], SUPPORTING_ROWS_MIN)
@@ -249,8 +247,8 @@ def pair_unlogged_newcomers(
                 continue
             # A record outlives a row that has left the subset.  Only the change log has a deleted record's values.
             states = [link.known.copy()] if exists else [record.merged.values] if record.merged.exists else []
-            is_kept = keeps_first_rows and not is_dated(link.created_at)
-            if exists and (is_kept or all(likeness(config, flow, _in_clear(fields, states), row.data).values())):
+            is_paired = key != pairs.spelling.key(id)  # the pair is in the same backup as its row
+            if is_paired or (exists and all(likeness(config, flow, _in_clear(fields, states), row.data).values())):
                 highest_kept = max(highest_kept, id)
             else:
                 rows.append(_Row(id, int(link.version) + 1, key, row.data, states, distinct))

@@ -181,6 +181,6 @@ class LoadedTable:
 
 
 def _was_shown_by_update(mismatch: Mismatch, gap: OpenGap) -> bool:
-    """Return whether `recovery/reverted.py` has left a differing field out of an update."""
+    """Return whether `loaded_rows.py` has left a differing field out of an update."""
     link = mismatch.link
     return link.synced >= gap.loaded_at and any(each.field in link.versions for each in mismatch.differences)

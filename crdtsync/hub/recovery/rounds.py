@@ -12,7 +12,7 @@ from crdtsync.hub.recovery.comparing import Comparing
 from crdtsync.hub.recovery.gaps import Gaps
 from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.observer import is_observed
-from crdtsync.hub.recovery.open_gaps import OpenGap, drop_gap, open_gap
+from crdtsync.hub.recovery.open_gaps import OpenGap, drop_gap, note_comparison, open_gap
 from crdtsync.hub.recovery.source import SourceRecovery
 from crdtsync.hub.recovery.target import TargetRecovery
 from crdtsync.hub.rules.presence import is_away
@@ -50,7 +50,7 @@ class RecoveryRound(Round):
 
     @property
     def _is_observed(self) -> bool:
-        return self.schedule.flow.inbound and is_observed(self.pipeline.config, self.schedule.side.route, self.gap)
+        return self.schedule.flow.inbound and is_observed(self.schedule.side.route, self.gap)
 
     def _may_be_settled(self) -> bool:
         """Return whether a pass may close the question.  Only that can tell, since a preview lists just some rows."""
@@ -59,7 +59,7 @@ class RecoveryRound(Round):
     def _has_nothing_at_stake(self) -> bool:
         store, question = self.pipeline.state, self.schedule.report.question
         row = store.rows.get(state.OPEN_CONFLICTS + question.conflict) if question else None
-        return row is not None and has_nothing_at_stake(store, self.schedule.side.route, row)
+        return row is not None and has_nothing_at_stake(store, row)
 
     def _may_be_reloaded(self) -> bool:
         """Return whether rows have come since a question about an emptied table.  The looks get rarer as that ages."""
@@ -104,12 +104,13 @@ class RecoveryRound(Round):
 
     def pass_for(self, job: Job) -> Pass:
         if self._is_observed:
-            return Comparing(job)
+            return Comparing(job, self.gap)
         self._began_without_stakes = self._has_nothing_at_stake()
         return SourceRecovery(job, self.gap) if job.side.flow.inbound else TargetRecovery(job, self.gap)
 
     def needs_confirmation(self, done: Pass) -> bool:
-        return super().needs_confirmation(done) or self.gap.loaded_at > 0  # rows may have been loaded during the pass
+        may_miss_rows = self.gap.loaded_at > 0 or bool(self.gap.former_keys)  # that have changed during the pass
+        return super().needs_confirmation(done) or may_miss_rows
 
     def is_confirmation(self) -> bool:
         return False
@@ -143,6 +144,8 @@ class RecoveryRound(Round):
         with pipeline.lock:
             if open_gap(pipeline.state, flow.name) == self.gap:
                 pass_on_cascade(pipeline.config, pipeline.state, pipeline.routes.values(), flow)
+                if self._is_observed:
+                    note_comparison(pipeline.state, flow.name, self.gap)
                 drop_gap(pipeline.state, flow.name)
                 self.gaps.stop_watching(flow)
         self.gaps.release_brake(flow, was_asked=was_asked)

@@ -1,27 +1,24 @@
 """Reads a database's rows where its log cannot tell who has changed them, or when.
 
-That is so after a lost log, a restore of the database or of the hub, a failover, and a time in which the hub file has
-left the table out.  A field is *hidden* from then until its row has shown it once.  After that, the log is believed.
+That is so after a lost log, a failover, and a time in which the hub file has left the table out.  A field is *hidden*
+from then until its row has shown it once.  After that, the log is believed.
 
 - A delivery that was answered is in the row, even if its echo is lost.  So a return to the earlier value is an edit.
 - A hidden value that agrees with the record is no edit.
 - Any other hidden difference is an edit with the mark FOUND.  `undated.py` compares it with the other sides.
-- For a restored hub, an update is a side in each hidden field, since it may have taken a forgotten delivery back.
 - An echo shows the whole row, so its hidden differences are left for the next update or for verification.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.mapping.pages import Arrival
-from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves
 from crdtsync.hub.recovery.open_gaps import OpenGap, is_compared, open_gap
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.store.links import assumptions, corrections, gaps, observation, pending_writes
@@ -29,7 +26,6 @@ from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     EXISTS,
     NEVER,
-    REPLACING,
     TICK,
     UNKNOWN,
     Snapshot,
@@ -53,7 +49,7 @@ def unechoed_updates(store: State, route: Route, link: Link, version: Version) -
 
 
 def doubtful_updates(store: State, route: Route, link: Link, version: Version) -> Snapshot:
-    """Return the answered values without an echo that a failover or a restore may have taken from a row."""
+    """Return the answered values without an echo that a failover may have taken from a row."""
     gap = open_gap(store, route.flow.name) if link.pending_versions else None
     return _answered_before(store, route, link, version, gap) if gap and gap.may_lack_deliveries else {}
 
@@ -93,9 +89,7 @@ class Recovery:
         link = self._link = work.link(record, route.link_prefix)
         self._is_compared = is_compared(work.state, route.flow.name, route.fingerprint, gap)
         self._is_answer = self._is_compared and arrival.origin.kind == "scan"  # a person has chosen this row
-        is_in_question = "restored" in gap.kinds or (gap.loaded_at > 0 and (self._is_compared or gap.has_logged_rows))
-        self._may_be_reverted = is_in_question and arrival.origin.kind != "scan"  # verification asks about those
-        is_unread = not (gap.is_log_whole or self._is_compared) or self._may_be_reverted
+        is_unread = not (gap.is_log_whole or self._is_compared)
         self._is_unseen = is_unread and link.synced <= max(gap.since, gap.lost_at)
         self._is_unseen |= gap.at_takeover and arrival.origin.kind == "scan"
         echoed = [each.seen for each in link.written.values()] if self._is_unseen else []
@@ -103,12 +97,11 @@ class Recovery:
         self._shown_at = max(map(time_of, link.edits.values()), default=NEVER) if self._is_unseen else NEVER
         self._unshown = set(link.versions)  # the fields that the row's last own edit may not have shown then
         self._is_new_row = not link.known.get(EXISTS)
-        self._may_be_copy = gap.at_takeover
+        self._may_be_copy = False
         self._unechoed = unechoed_updates(work.state, route, link, arrival.version)
         self._hidden: set[str] = set()
         self._doubted: set[str] = set()  # the fields whose first values may be from the hub
         self._unexplained: Snapshot = {}  # the counters that may hold unknown deliveries, as the gap has left them
-        self._setbacks: Snapshot = {}  # by how much a restore may have changed them
 
     def prepare(self, snapshot: Snapshot) -> Snapshot:
         """Give the link all that is no edit.  Returns the part of the snapshot that it is to observe."""
@@ -134,18 +127,13 @@ class Recovery:
             for name in (snapshot.keys() - certain.keys()) & link.written.keys():
                 if self._policy(name) == "sum":  # the gap explains the total in the answer
                     pending_writes.deny_rounding(link, name)
-                    if self._may_be_reverted:
-                        gaps.note_reverted(link, link.reverted | {name: snapshot[name]}, link.reverted_digests)
             return certain
-        self._follow_answer(names)
-        unchanged = [name for name in sorted(self._hidden - {EXISTS}) if equal(snapshot[name], link.present(name))]
-        before = snapshot | self._take_compared_counters(names) | counters_before(self._route, self._event)
+        before = snapshot | counters_before(self._route, self._event)
         for name in (name for name in names if name != EXISTS):
             if self._policy(name) == "sum":
                 self._prepare_counter(name, before[name], snapshot[name])
             elif self._gap.has_unknown_writes or name in self._hidden:
                 self._prepare_value(name, snapshot[name])
-        self._note_restated(unchanged)
         return snapshot
 
     def _take_unechoed_deletion(self) -> None:
@@ -157,37 +145,6 @@ class Recovery:
             observation.observe(link, self._route.rules, {EXISTS: False}, link.version, arrival.time, own=True)
             self._record.dirty[self._route.link_prefix] = self._route.rules
             self._is_new_row = self._may_be_copy = True
-
-    def _note_restated(self, hidden: Iterable[str]) -> None:
-        """Note the hidden fields that an update may have set back, after a delivery of which no trace is left."""
-        gap, is_update = self._gap, self._event.type == "update" and self._arrival.origin.kind != "scan"
-        if not (is_update and gap.state_time) or gap.is_log_whole or self._is_compared:
-            return
-        if names := [name for name in hidden if self._policy(name) in REPLACING and self._is_written(name)]:
-            gaps.note_restated(self._link, names, min(self._arrival.time, max(gap.since, gap.lost_at)))
-            self._record.dirty[self._route.link_prefix] = self._route.rules
-            self._record.touch(names)
-
-    def _follow_answer(self, names: list[str]) -> None:
-        """Settle the reverted counters about which a person has decided, if this event comes before verification."""
-        link, store, flow = self._link, self._work.state, self._route.flow
-        if not (link.reverted and self._is_compared and self._may_be_reverted):
-            return
-        report = verifications.load_report(store, flow.name, self._route.fingerprint)
-        winner = report and report.question and flow_conflicts.winner_of(store, report.question.conflict)
-        for name in link.reverted.keys() & link.known.keys() & set(names) if winner else ():
-            self._take({name: link.present(name)})
-            if winner != flow.system:
-                self._take({name: link.reverted[name]})
-            self._hidden.discard(name)
-
-    def _take_compared_counters(self, names: list[str]) -> Snapshot:
-        """Return what the counters of a restored row have had since verification read it."""
-        link, gap = self._link, self._gap
-        is_complete = self._is_compared and "restored" in gap.kinds and gap.lost_at > 0
-        equal = {name: link.present(name) if self._is_delivered(name) else value for name, value in link.known.items()}
-        reverted = gaps.take_reverted(link, names)
-        return (equal if is_complete else {}) | reverted if self._may_be_reverted else {}
 
     def _policy(self, name: str) -> str:
         return self._route.rules.policies.get(name, "lww")
@@ -231,10 +188,9 @@ class Recovery:
         is_counter = self._policy(name) == "sum"
         if name == EXISTS or name not in link.known or value == link.present(name):
             return True
-        may_be_cancelled = name in self._unechoed or (self._may_be_reverted and self._is_delivered(name))
-        if equal(value, link.known[name]) and not (is_counter and may_be_cancelled):
+        if equal(value, link.known[name]) and not (is_counter and name in self._unechoed):
             return True
-        if (name in self._hidden and (gap.at_takeover or is_counter)) or (is_counter and self._may_be_reverted):
+        if name in self._hidden and is_counter:
             return False
         is_delivered = link.is_written_after(name, self._arrival.version)
         if name in link.written and (is_delivered or equal(value, self._record.merged.values.get(name, UNKNOWN))):
@@ -262,8 +218,7 @@ class Recovery:
             return
         if self._is_delivered(name) and (value == link.pending[name] or not self._gap.may_lack_deliveries):
             self._take({name: link.pending[name]})
-        # If the hub has lost its state, the record's value may be in doubt itself, so the row remains a side.
-        is_side = self._policy(name) == "ledger" or (self._gap.at_takeover and self._policy(name) == "lww")
+        is_side = self._policy(name) == "ledger"
         agrees = equal(value, merged.values.get(name, UNKNOWN)) and time_of(link.edits.get(name)) <= merged.time_of(
             name
         )
@@ -287,19 +242,15 @@ class Recovery:
         if self._writer is None or name not in self._hidden or not self._is_written(name):
             return
         if name not in link.known:
-            is_joining = self._route.flow.name in self._arrival.origin.filling or not gap.state_time
-            is_shared = self._route.flow.fields[name].start == "shared"
-            if not (self._is_new_row and self._may_be_copy) or (is_shared and is_joining):
+            if not (self._is_new_row and self._may_be_copy) or self._route.flow.fields[name].start == "shared":
                 return  # it is an opening
             if value == self._record.merged.values.get(name):
                 self._take({name: value})
         is_unanswered = StoredNumbers(self._work.state, self._route.flow.system).lacks_results(self._writer.flow.name)
         is_unanswered &= not gap.is_only_of_table  # then the log has kept its echo
-        is_in_doubt = self._may_be_copy or may_be_lost or is_unanswered or self._may_be_reverted
+        is_in_doubt = self._may_be_copy or may_be_lost or is_unanswered
         if is_in_doubt and value != link.known.get(name):
             self._unexplained[name] = value
-            if self._may_be_reverted:
-                self._setbacks[name] = moved(0, link.known.get(name), value)
             if new == link.known.get(name):  # the event would cancel the hidden change, and leave no edit to mark
                 edit = next_edit("sum", link.edits.get(name), new, value, self._arrival.time, NEVER)
                 corrections.take_edit(link, name, edit)
@@ -313,8 +264,6 @@ class Recovery:
     def mark(self, edited: Sequence[str]) -> None:
         """Mark those of the edits that the link has just found which were hidden."""
         link = self._link
-        if not self._event.own:
-            self._note_restated(name for name in edited if name in self._hidden and name != EXISTS)
         if EXISTS in edited and self._may_be_copy and self._is_new_row and not link.edits[EXISTS].value:
             gaps.doubt_deleted_row(link)
         for name in () if self._is_answer else self._hidden.intersection(edited, link.edits):
@@ -325,7 +274,7 @@ class Recovery:
                 self._mark_creation()
             elif name in self._unexplained:
                 share = moved(edit.value, link.known[name], self._unexplained[name])
-                corrections.mark(link, name, Basis.FOUND, share=share, setback=self._setbacks.get(name))
+                corrections.mark(link, name, Basis.FOUND, share=share)
             elif self._policy(name) == "ledger":
                 time = None if edit.value is None else max(edit.time, self._arrival.time)
                 corrections.mark(link, name, Basis.FOUND, time)
@@ -342,7 +291,6 @@ class Recovery:
 
         It did if the log was still whole after it, if a later edit had arrived by then, or if an edit of the row or a
         comparison has shown the value since.
-        The same holds for an edit whose delivery a restored hub has forgotten.
         """
         edit, merged = self._link.edits[name], self._record.merged
         if edit.after >= merged.time_of(name) or not equal(edit.old, merged.values.get(name)):
@@ -380,8 +328,7 @@ class Recovery:
         if edit.old is False and self._event.type == "update":
             corrections.date_edit(link, EXISTS, min(edit.time, edit.after + TICK))
         elif since := gap.state_time or self._last_read_at():
-            has_left = ForgottenMoves(self._work, self._route).has_left(self._record.key)
-            is_key_free = has_left or self._deletion_read_at() < gap.watched_until
+            is_key_free = self._deletion_read_at() < gap.watched_until
             after = max(edit.after, self._record.merged.deleted_at if is_key_free else NEVER)
             earliest = after + TICK if after > NEVER else NEVER
             corrections.date_edit(link, EXISTS, max(min(edit.time, since), earliest))

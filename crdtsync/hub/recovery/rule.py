@@ -1,12 +1,14 @@
 """Decides a row of which the hub cannot know who has changed it, or when.  It uses no clock, likeness or history.
 
-The hub acts alone only on proof, and `decide` is all that counts as proof:
+That is so for a table that has gone back in time, and for a two-way table after the hub has lost its state.  What a log
+has shown since the gap needs no decision; see `restored_tables.py`.  The hub acts alone only on proof, and `decide` is
+all that counts as proof:
 
 - All sides have the same row, or all lack it.
 - Their counters equal the record's, and have not moved.  Two sales from 100 leave 99 on both sides, and in the record
   if the hub has read one of them, and yet the total is 98.
 - The record has no value that has reached no side.  It may be later than theirs.
-- A side that is alone has neither lost the row nor gone back in time.
+- They change the record only if none has gone back in time, and a side that is alone does not delete it.
 
 Any other row is held until a person chooses a side, and `answer` says what each choice gives.
 """
@@ -27,10 +29,13 @@ class Side(NamedTuple):
     """Says what one database has of a record.  Equal values have the same form in all sides and in the record."""
 
     system: str
-    row: Snapshot  # with EXISTS, and only the fields in which it has a say
+    row: Snapshot  # with EXISTS, and only the fields that it has changed or is given
     base: Snapshot  # what the hub last knew it to have, in the fields that have changed since.  It may have had others
     has_gone_back: bool = False
     is_outside: bool = False  # the row may be outside its subset, and so be absent without anybody having deleted it
+    knows_base: bool = False  # it has had no others.  That is not so once the hub has lost its state
+    is_followed: bool = False  # the record has all its edits with their times, as with a shop
+    undone: Container[str] = ()  # the differences from the base that look like a restore's.  Only `merge` uses them
 
     def had(self, name: str) -> Any:
         return self.base.get(name, self.row.get(name))
@@ -59,7 +64,7 @@ def decide(record: Snapshot, sides: Sequence[Side], counters: Container[str]) ->
             continue
         if record[EXISTS] and not any(equal(side.had(name), record.get(name)) for side in voices):
             return None
-        if len(voices) == 1 and (voices[0].has_gone_back or not row[EXISTS]):
+        if any(side.has_gone_back for side in voices) or (len(voices) == 1 and not row[EXISTS]):
             return None
     return row if row[EXISTS] else ABSENT
 
@@ -70,10 +75,13 @@ def answer(
     """Return the row that a person's choice gives, with the `later` changes in their order.
 
     A system that has no say about the row, as it is outside its subset, leaves it to the merge.
+    If the hub knows the bases, the record keeps the edits that it had yet to give to the chosen system.
     """
     chosen = [side for side in sides if side.system == choice]
     if choice == HUB:
         row = dict(record)
+    elif chosen and all(side.knows_base for side in sides):
+        row = _merged(record, [chosen[0]._replace(undone=(), is_outside=False)], counters)
     elif chosen and (chosen[0].row[EXISTS] or chosen[0].had(EXISTS) or not chosen[0].is_outside):
         row = _merged(record, sides, counters) | record | chosen[0].row
     else:
@@ -88,13 +96,25 @@ def changed(row: Snapshot, changes: Iterable[Change]) -> Snapshot:
 
 
 def _merged(record: Snapshot, sides: Sequence[Side], counters: Container[str]) -> Snapshot:
-    """Take each difference from a base for that side's own edit.  A deletion wins, and otherwise the first side."""
+    """Take each difference from a base for that side's own edit, unless a restore seems to have made it.
+
+    A deletion wins, then an edit whose time is known, and otherwise the first side.
+    """
+    sides = [side for side in sides if EXISTS not in side.undone]
     row, present = dict(record), [side for side in sides if side.row[EXISTS]]
     for side in reversed(present):
         for name, value in side.row.items():
+            is_rivalled = any(each.is_followed and name in each.row for each in present if each is not side)
+            if name in side.undone or (is_rivalled and name not in counters and _has_changed(record, side, name)):
+                continue
             if name in counters and record[EXISTS] and name in record:
                 row[name] = moved(row[name], side.had(name), value) if side.had(EXISTS) else row[name]
             elif name not in record or (name in side.base and not equal(value, record[name])):
                 row[name] = value
     is_deleted = any(side.had(EXISTS) and not (side.row[EXISTS] or side.is_outside) for side in sides)
     return row | ABSENT if is_deleted else row
+
+
+def _has_changed(record: Snapshot, side: Side, name: str) -> bool:
+    """Return whether the record has got another value than the side is known to have had."""
+    return name in record and not equal(record[name], side.had(name))

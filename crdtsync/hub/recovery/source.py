@@ -13,24 +13,18 @@ from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import unanswered_increments
-from crdtsync.hub.recovery.blocking_rows import find_blocking_rows, remove_blocking_rows
-from crdtsync.hub.recovery.changed_keys import find_key_changes
+from crdtsync.hub.recovery.changed_keys import find_similar_rows
 from crdtsync.hub.recovery.computed_columns import ComputedColumns
 from crdtsync.hub.recovery.doubled_rows import report_doubles
-from crdtsync.hub.recovery.earlier_values import EarlierValues
-from crdtsync.hub.recovery.forgotten_moves import ForgottenMoves, may_hide_moves
 from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
 from crdtsync.hub.recovery.link_notes import LinkNotes
-from crdtsync.hub.recovery.lost_time import OUTDATED
-from crdtsync.hub.recovery.open_gaps import WITHIN_TRANSACTIONS, OpenGap
-from crdtsync.hub.recovery.proofs import has_first_copy
+from crdtsync.hub.recovery.open_gaps import WITHIN_TRANSACTIONS, OpenGap, note_former_keys, note_gap, note_older_dump
 from crdtsync.hub.recovery.questions import Questions
 from crdtsync.hub.recovery.remainders import Remainders
-from crdtsync.hub.recovery.repeated_documents import lines_of_repeated_documents
 from crdtsync.hub.recovery.rollbacks import LoadedTable
 from crdtsync.hub.recovery.unmerged_edits import await_merges
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
-from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE, Repairs
+from crdtsync.hub.safety.verification.repairs import Repairs
 from crdtsync.hub.safety.verification.source_pass import SourcePass, Suspects
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
@@ -38,9 +32,11 @@ from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
 
 HELD_ROWS_MAX = 5000  # that wait for the end of the listing, which shows an older dump or a change of key
+UNKNOWN_MOVE = "A log is lost, so the hub cannot tell whether it has exchanged the keys of some rows there."
 NEWCOMER = (
-    "The table was loaded from an older dump, and has given this new row the key of a record that the dump lacks. "
-    "A person has kept that record, which replaces the row. Insert the row again under another key."
+    "The table was loaded from an older dump, and seems to have given this new row the key of a record that the dump "
+    "lacks. An answer that keeps the record replaces the row. Then insert the row again under another key, and drop "
+    "this letter in any case."
 )
 
 
@@ -71,16 +67,11 @@ class SourceRecovery(SourcePass):
         self._gap, self._notes, self._takes_unknown_rows = gap, LinkNotes(job.pipeline, job.side), True
         self.repairs = _Repairs(job, gap)
         self._computed_columns = ComputedColumns(job.pipeline, self._flow, gap)
-        readers = [each for each in job.pipeline.config.flows if each.inbound and each.entity == self._flow.entity]
-        self._earlier = EarlierValues(job.pipeline.state, route, readers, gap)
         self._may_hide_key_changes = route.exact and gap.lost_at > 0 and not self._flow.is_keyless
-        if "restored" in gap.kinds:  # an older backup can have a key that the hub has never seen
-            self._may_hide_key_changes &= has_first_copy(job.pipeline.state, self._flow, readers)
         self._unknown: list[Mismatch] = []  # the missed rows that may be missing ones under another key
         self._taken: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # the last keys of rows that the pass has taken
         self._gone: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # and of those that it has missed
         self._is_load_unjudged = gap.loaded_at > 0
-        self._newcomers: set[str] = set()  # see `rollbacks.Finding`
         self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
         self._unanswered_at = _time_of_hidden_delivery(job, gap)
         self._maybe_sent: set[str] = set()  # the keys that this delivery may have had
@@ -107,7 +98,6 @@ class SourceRecovery(SourcePass):
         if self._has_met_rename:
             raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
         yield from self._judge_absent()
-        yield from self._judge_blocking_rows()
         yield from self._note_needless_deletions()
         self._review_unanswered_increments()
         if self._flow.is_keyless and self._side.route.two_way:
@@ -120,54 +110,20 @@ class SourceRecovery(SourcePass):
 
     def _finish_moves(self) -> Steps[None]:
         """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
-        gap, route, store = self._gap, self._side.route, self._job.pipeline.state
-        may_be_forgotten = may_hide_moves(gap, route)
-        if may_be_forgotten:  # the other logs show which records were renamed before the hub noticed its loss
-            noticed_at = max(gap.since, gap.lost_at, store.rows.get(OUTDATED + self._flow.name, 0))
-            yield from self._timing.catch_up(noticed_at, with_rivals=True)
-        if Places(Work(store), route).any:
+        if Places(Work(self._job.pipeline.state), self._side.route).any:
             yield from self._timing.catch_up(now := self._clock.time())
             self._notes.finish_moves(now, self._lacks_row)
-            if may_be_forgotten:
-                yield from self._find_forgotten_moves()
-
-    def _find_forgotten_moves(self) -> Steps[None]:
-        route, pipeline, rows = self._side.route, self._job.pipeline, {}
-        keys = set(Places(Work(pipeline.state), route).all_keys())
-        for page in self._job.connector.scan(self._flow, None) if keys else ():
-            for event in page.events:
-                with suppress(Invalid):
-                    if (key := self._side.key(event)) in keys:
-                        rows[key] = self._side.values(event) or {}
-            yield from self._rest(asked_system=True)
-        for some in chunks(rows, RECORDS_AT_ONCE):
-            with pipeline.work() as work:
-                moves = ForgottenMoves(work, route)
-                for key in filter(moves.is_awaited, some):
-                    moves.take_row(key, rows[key], rows.get(Places(work, route).get(key).location))
-
-    def _judge_blocking_rows(self) -> Steps[None]:
-        """Following the restore keeps such a row, and the change of key that it blocks then stays a dead letter."""
-        pipeline, route = self._job.pipeline, self._side.route
-        if not (self._questions.is_restore and route.two_way and self._job.connector.can("look_up")):
-            return
-        if may_hide_moves(self._gap, route) or not (keys := find_blocking_rows(pipeline, route, self._lacks_row)):
-            return
-        yield from self._timing.catch_up(self._clock.time())  # the application may have inserted them just now
-        if self._questions.answer == "keep":
-            remove_blocking_rows(pipeline, route, keys)
-        elif not self._questions.answer:
-            self._questions.hold_blocking(keys)
-            self.tally.different += len(keys)
+            is_log_lost = self._gap.lost_at and self._side.route.two_way and not self._gap.is_only_of_table
+            if is_log_lost and self._notes.has_unknown_move(self._lacks_row):
+                with self._job.pipeline.lock:
+                    note_gap(self._job.pipeline.state, self._flow.name, "lost", UNKNOWN_MOVE, at_takeover=True)
+                raise Abandoned
 
     # -- the rows that the table has
 
     def _judge(self, suspects: Suspects) -> Steps[None]:
         if self._unanswered_at:
             self._maybe_sent.update(each.key for each in suspects.mismatches)
-        if "restored" in self._gap.kinds and self._side.route.exact:
-            yield from self._timing.catch_up(suspects.answered)  # the restored log may still have some of the echoes
-            self._notes.take_lost_echoes(suspects.mismatches, max(self._gap.since, self._gap.lost_at))
         if self._flow.is_keyless and self._side.route.two_way and not self._gap.may_have_gone_back:
             yield from self._prepare_remainders(suspects)
         yield from super()._judge(suspects)
@@ -216,25 +172,37 @@ class SourceRecovery(SourcePass):
         if self._gap.loaded_at:
             self._judge_load((yield from self._missing_keys()))
         if self._unknown:
-            yield from self._take_changed_keys()
+            yield from self._judge_similar_rows()
         self._take_deferred()
-        if self._questions.is_restore and self._left_filter:  # the restore has moved them out, like any other value
-            reverted, self._left_filter = self._left_filter, []
-            self._take(reverted)
 
-    def _take_changed_keys(self) -> Steps[None]:
-        missing = yield from self._missing_keys(with_deleted=True)
+    def _judge_similar_rows(self) -> Steps[None]:
+        """A new row that is the only one like a missing record waits for the answer about that."""
+        missing, questions = set((yield from self._missing_keys(with_deleted=True))), self._questions
         held, self._unknown = self._unknown, []
-        unknown = [each for each in self._compare_again(held) if _is_unknown(each)] if missing else []
-        events, possible = find_key_changes(self._job.pipeline.state, self._side, unknown, missing)
-        self._questions.about_possible_key_changes(possible)
+        new = {each.key: each for each in self._compare_again(held) if _is_unknown(each)} if missing else {}
+        similar = find_similar_rows(self._job.pipeline.state, self._side, list(new.values()), sorted(missing))
+        similar |= {old: [key] for key, old in self._gap.former_keys.items() if key in new and old in missing}
+        former = questions.about_similar_rows(similar)
+        if questions.joins_rows:
+            former = {key: old for key, old in former.items() if self._gap.former_keys.get(key) == old}
+            self._change_keys({old: new[key].event for key, old in former.items()})
+        elif former.items() - self._gap.former_keys.items():
+            with self._job.pipeline.lock:
+                note_former_keys(self._job.pipeline.state, self._flow.name, former)
+            raise Abandoned  # the next pass asks, while the log leaves those rows alone
+        self._missed += [each for each in held if each.key not in former]
+
+    def _change_keys(self, rows: dict[str, Event | None]) -> None:
+        """`rows` are by their former keys."""
+        store = self._job.pipeline.state
+        events = [
+            dataclasses.replace(row, previous=self._side.key_data(store, old), type="update")
+            for old, row in rows.items()
+            if row is not None
+        ]
         self.repairs.take(events)
         self._notes.mark_cascades(events)
         self.tally.add_repaired(len(events))
-        moved = set(map(self._side.key, events))
-        self._missed += [each for each in held if each.key not in moved]
-        if self._questions.is_restore:  # it may have reverted their counters
-            self._missed += self._compare_again([each for each in held if each.key in moved])
 
     def _missing_keys(self, *, with_deleted: bool = False) -> Steps[list[str]]:
         yield from self._timing.catch_up(self._listed_at)  # their deletions may be on the way
@@ -250,68 +218,26 @@ class SourceRecovery(SourcePass):
     def _judge_load(self, missing: list[str] | None) -> None:
         """Call it before any row is taken.  The keys of the `missing` records are known once the listing has ended."""
         table = LoadedTable(self._job.pipeline.state, self._comparison, self._gap, self._missed, missing or ())
-        finding = table.judge(self._job.pipeline.change_log.entries(self._flow.entity))
-        self._is_load_unjudged, self._newcomers = False, finding.newcomers
-        has_changed_rows = any(self._is_reverted(each) for each in self._missed if each.differences)
-        self._questions.about_load(finding.rollback, has_changed_rows, missing, self._comparison.read)
-
-    def _merge(self, missed: list[Mismatch]) -> None:
-        """Take the rows as edits, unless a restore has reverted them."""
-        if not self._questions.is_restore:
-            return super()._merge(missed)
-        agreeing, differing = (
-            [each for each in missed if not each.differences],
-            [each for each in missed if each.differences],
-        )
-        if self._side.writer and "sum" in self._side.route.rules.policies.values():
-            # The record may have followed another database back.  As an edit, that step would count twice.
-            self.repairs.overrule([each for each in agreeing if each.link.known.get(EXISTS)])
-            agreeing = [each for each in agreeing if not each.link.known.get(EXISTS)]
-        super()._merge(agreeing)
-        if self._questions.answer != "follow":
-            return super()._merge(self._without_reverted(differing))
-        returned = self._notes.take_back_removals(differing)
-        super()._merge(differing)
-        return self.repairs.queue(returned)  # those that stay outside the subset have to go again
-
-    def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
-        """Return the rows that are new since a restore.  The others wait for a person, or are overruled as decided."""
-        is_undecided = not self._questions.answer and "restored" in self._gap.kinds
-        known = [each for each in missed if is_undecided and self._is_reverted(each)]
-        has_new_levels = self._notes.doubt_new_levels(known)
-        if self._take_later_edits(known) or has_new_levels:
-            missed = [each for each in self._compare_again(missed) if each.differences and self._is_missed(each)]
-        reverted = [each for each in missed if self._is_reverted(each)]
-        if self._questions.answer == "keep":
-            newcomers = (each.event for each in reverted if each.event and each.key in self._newcomers)
+        rollback, newcomers = table.judge(self._job.pipeline.change_log.entries(self._flow.entity))
+        self._is_load_unjudged = False
+        offer = self._questions.about_load(rollback, missing, self._comparison.read)
+        if offer is not None and any(map(self._may_be_reverted, self._missed)):
+            rows = (each.event for each in self._missed if each.event and each.key in newcomers)
             # Without its ids, the letter outlasts the later changes of the row that replaces it.
-            self.repairs.take([dataclasses.replace(event, error=NEWCOMER, ref=None, aliases=()) for event in newcomers])
-            self.repairs.overrule(reverted)
-        else:
-            self._questions.hold_reverted(reverted)
-            self._notes.note_reverted(reverted)
-            self.tally.different += len(reverted)
-        return [each for each in missed if not self._is_reverted(each)]
+            self.repairs.take([dataclasses.replace(row, error=NEWCOMER, ref=None, aliases=()) for row in rows])
+            with self._job.pipeline.lock:
+                note_older_dump(self._job.pipeline.state, self._flow.name, offer)
+            raise Abandoned
 
-    def _take_later_edits(self, rows: list[Mismatch]) -> bool:
-        """Take the updates since a restore that no log has.  Returns whether there are any."""
-        edited = [each for each in rows if self._side.route.exact and self._has_later_edit(each)]
-        events = [each.event for each in edited if each.event and self._may_take(each)]
-        self.repairs.take([dataclasses.replace(event, type="update") for event in events])
-        self.tally.add_repaired(len(events))
-        return bool(events)
-
-    def _has_later_edit(self, row: Mismatch) -> bool:
-        if row.differences[0].kind == "invalid":
+    def _may_be_reverted(self, mismatch: Mismatch) -> bool:
+        """A dump cannot have reverted a field of which the hub has no earlier value, as one that a migration hid."""
+        link, differences = mismatch.link, mismatch.differences
+        if not (link.known or link.pending or mismatch.merged.is_vacated):
             return False
-        values = self._notes.latest_values(row, row.link)
-        return bool(self._earlier.edited_fields(row.key, row.merged, row.link, values))
-
-    def _is_reverted(self, mismatch: Mismatch) -> bool:
-        """Return whether a restore may have set a row back.  One that has refused a write is no exception."""
-        if not _may_be_reverted(mismatch) or mismatch.key in self.repairs.keys_with_refused_events:
+        if all(each.kind == "differing" and link.has_never_seen(each.field) for each in differences):
             return False
-        return not self._side.obstacle(mismatch.differences[0].kind, mismatch.merged)
+        is_refused = mismatch.key in self.repairs.keys_with_refused_events
+        return not (is_refused or self._side.obstacle(differences[0].kind, mismatch.merged))
 
     def _take_rows(self, rows: list[Mismatch]) -> None:
         """A row that was certainly inserted while the log was lost can clash with another site's, like any new one."""
@@ -329,7 +255,7 @@ class SourceRecovery(SourcePass):
     def _was_inserted_unlogged(self, mismatch: Mismatch) -> bool:
         """Return whether a row is new since the table was last read, and the hub has certainly not written it."""
         gap, route, link = self._gap, self._side.route, mismatch.link
-        if not (gap.lost_at and route.exact and route.two_way and self._flow.backfill) or gap.at_takeover or link.known:
+        if not (gap.lost_at and route.exact and route.two_way and self._flow.backfill) or link.known:
             return False
         return not link.written or self._has_met_insert(mismatch)
 
@@ -349,9 +275,7 @@ class SourceRecovery(SourcePass):
     # -- the records that it lacks
 
     def _had_by_system(self, absent: list[Mismatch]) -> set[str]:
-        doubtful = [each for each in absent if self._may_have_been_created(each)]
-        repeated = lines_of_repeated_documents(self._job, doubtful)
-        unanswered = [each.key for each in doubtful if each.key not in repeated]
+        unanswered = [each.key for each in absent if self._may_have_been_created(each)]
         self._notes.assume_created(unanswered)
         return super()._had_by_system(absent).union(unanswered)
 
@@ -364,12 +288,6 @@ class SourceRecovery(SourcePass):
 
     def _may_have_lost_insert(self, mismatch: Mismatch) -> bool:
         return self._questions.is_failover or not mismatch.link.synced
-
-    def _was_removed(self, mismatch: Mismatch) -> bool:
-        """The hub may also have taken the row out of a subset, and have lost its note of that."""
-        link = mismatch.link
-        may_be_removed = link.is_removed or (self._gap.at_takeover and not link.was_deleted_by_hub)
-        return may_be_removed and not self._questions.is_restore and self._has_subset()
 
     def _judge_vanished(self, vanished: dict[str, Vanished], doubtful: dict[str, Vanished]) -> Steps[None]:
         for deletions in deleted_since_backup(self._job, self._gap.state_time):
@@ -395,7 +313,7 @@ class SourceRecovery(SourcePass):
     def _note_needless_deletions(self) -> Steps[None]:
         """Mark the missing rows of deleted records, since no echo will show their deletion.
 
-        A restore has also freed the ids of the rows that it has lost, so those deletions could hit new rows.
+        A load has also freed the ids of the rows that it has lost, so those deletions could hit new rows.
         """
         route = self._side.route
         if route.two_way and route.exact:
@@ -428,18 +346,3 @@ def _time_of_hidden_delivery(job: Job, gap: OpenGap) -> float:
 
 def _is_unknown(mismatch: Mismatch) -> bool:
     return not (mismatch.merged.exists or mismatch.link.may_exist)
-
-
-def _has_link(mismatch: Mismatch) -> bool:
-    """Return whether the hub knows that the system has had the record."""
-    return bool(mismatch.link.known or mismatch.link.pending)
-
-
-def _may_be_reverted(mismatch: Mismatch) -> bool:
-    """A restore cannot have reverted a field of which the hub has no earlier value, as one that a migration hid."""
-    link = mismatch.link
-    is_new = [
-        each.kind == "differing" and each.expected is None and link.has_never_seen(each.field)
-        for each in mismatch.differences
-    ]
-    return (_has_link(mismatch) or mismatch.merged.is_vacated) and not all(is_new)

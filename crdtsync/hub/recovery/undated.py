@@ -4,7 +4,6 @@
 
 - A side whose value another system has replaced is only behind.
 - An edit that a log shows after that time wins, and so does a found value whose system had all others.
-- A system that has updated the row may have got the winning value before the hub's restore, and set it back.
 - A counter is in doubt if a found change may hold deliveries, and other sides have moved too.
 - Without any gap, a shop's times may leave the order open; see `stages/merge/coarse_times.py`.
 
@@ -21,20 +20,19 @@ from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settling import without_doubts
 from crdtsync.hub.records.work import EntityWork
-from crdtsync.hub.recovery.counter_totals import DoubtedCounter, found_changes
+from crdtsync.hub.recovery.counter_totals import UNCOUNTED, DoubtedCounter, found_changes
 from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.coarse_times import possibly_later
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.contested_deletions import is_about_edits
-from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, policy_of
+from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, REPLACING, is_dated
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, is_dated
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
 
-ROUNDING_SECONDS = 1  # by which a log with whole seconds, such as MariaDB's, can date an edit too late
 UNDATED = (
     "The hub cannot tell which of these values is the later one. It has missed an edit, or was restored, or a shop has "
     "only told when the whole record last changed."
@@ -71,9 +69,9 @@ class UndatedEdits:
         rivals = self._rivals(record, name, field, candidates)
         if not rivals and field.merge == "lww":
             rivals = possibly_later(record, self._routes, name, candidates)
-        if sides := [*rivals, candidates[-1]] if rivals else self._restated(record, name, field, candidates):
-            self._ask(record, name, field, sides, UNDATED)
-        return bool(sides)
+        if rivals:
+            self._ask(record, name, field, [*rivals, candidates[-1]], UNDATED)
+        return bool(rivals)
 
     def asks_about_row(self, record: Record, candidates: list[Candidate]) -> bool:
         """Open or update the question whether a record exists, if it needs one.  Returns whether it does."""
@@ -140,31 +138,6 @@ class UndatedEdits:
                 break  # it has certainly followed all before it
         return rivals[::-1]
 
-    def _restated(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> list[Candidate]:
-        """Return the sides of a question if an update may have taken back a forgotten delivery of the winner.
-
-        An update of another column looks the same, since a log like PostgreSQL's lacks the old values.
-        """
-        if field.merge not in REPLACING or not any(link.restated for link in record.links.values()):
-            return []
-        updates = [
-            Candidate(route.flow.system, link, each.restated[name], each.present(name), None, NEVER)
-            for link, route in self._routes.items()
-            if name in (each := self._link(record, link)).restated and name not in each.pending
-        ]
-        choose = policy_of(field)
-        winner = choose(candidates)
-        since = winner.after
-        if self._basis(record, name, winner) is Basis.REPORTED:
-            since = max(since, winner.time - ROUNDING_SECONDS)
-        rivals = [
-            one
-            for one in updates
-            if one.time > since and one.link != winner.link and choose([*candidates, one]) is one
-            if not self._link(record, one.link).has(name, winner.value)
-        ]
-        return [*rivals, winner] if rivals else []
-
     def _earliest_time(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> float:
         """Return a time that the last edit has certainly followed, or its own if that is known."""
         last, mark = candidates[-1], record.merged.conflicts.get(name)
@@ -198,7 +171,7 @@ class UndatedEdits:
             return False
         counter = DoubtedCounter(name, self._routes, links, marks, candidates, asked)
         if sides := counter.sides():
-            self._ask(record, name, field, sides, counter.reason)
+            self._ask(record, name, field, sides, UNCOUNTED)
             record.merged.conflicts[name].since = candidates[-1].time  # an answer settles all that was found so far
             (self._conflicts.open_row(record, name) or {}).update(counter.notes, judged_until=judged_until)
         elif not record.merged.open_conflict(name):
@@ -208,18 +181,14 @@ class UndatedEdits:
     def _judged_until(self, record: Record, name: str) -> float:
         """Return the time up to which an answer or a comparison has settled the found changes of a counter."""
         judged = record.merged.conflicts.get(name)
-        if judged is None or judged.since is None or judged.kind:
-            return BLANK
-        # While a hub reads again what it has forgotten, another side may still turn out to have moved.
-        starts = [gap.state_time or gap.since for gap in self._gaps() if gap.at_takeover and not judged.id]
-        return min([judged.since, *starts])
+        return BLANK if judged is None or judged.since is None or judged.kind else judged.since
 
     def _ask(self, record: Record, name: str, field: Field, sides: list[Candidate], reason: str) -> None:
         """Every system that has the field is a side, so that one answer can choose it for all records."""
         now: dict[str, Any] = {}
         for link, route in self._routes.items():
             if name in (each := self._link(record, link)).known:
-                value = now[route.flow.system] = each.reverted.get(name, each.present(name))
+                value = now[route.flow.system] = each.present(name)
                 if route.two_way and all(side.system != route.flow.system for side in sides):
                     sides = [Candidate(route.flow.system, link, NEVER, value, None, NEVER), *sides]
         results = [result(record.name, name, now, side.value) for side in sides]

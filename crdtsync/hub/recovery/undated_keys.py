@@ -1,6 +1,6 @@
 """Asks which key a record is to have, if two systems have changed it and a gap hides which change was the later one.
 
-`changed_keys.py` finds a change that was made by its time, but may be older.  Such a change overrules no other, so each
+A change that was found in a table was made by its time, but may be older.  Such a change overrules no other, so each
 rival reaches the node that merges.  That node carries them out as they come, and keeps this question up to date.
 The same holds without any gap for a system that dates only a record's last change, as a shop does.
 

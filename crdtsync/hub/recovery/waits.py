@@ -48,6 +48,8 @@ def reason_to_hold_moves(store: State, readers: Iterable[Route]) -> Reason | Non
 def _holds_up(store: State, step: Step, flow: Flow) -> bool:
     if step == "compute" and open_conflicts_of(store, flow.name, "gap"):
         return True  # the flow cannot be verified, so a person has to take note of the loss
+    if step == "delete parent" and store.rows.get(UNDECIDED + flow.entity):
+        return True  # its cascade would change held rows
     if (gap := open_gap(store, flow.name)) is None:
         return False
     match step:

@@ -14,7 +14,6 @@ from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.actions import deliver_all
 from crdtsync.hub.recovery import restored_hub
-from crdtsync.hub.recovery.milestones import Milestones
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.spec import Flow, HubConfig
@@ -106,14 +105,12 @@ class Watcher:
         self._poll = Poll([self._activity], follows_rows=True, pause_max=LOOK_PAUSE_MAX)
         self._edits = [(flow.name, *CHANGES[0]) for flow in self._flows if flow.inbound]
         self._marked_edits = -1  # their sum at the last mark
-        self._milestones = Milestones(pipeline, system, context.progress.deliveries, has_read_until)
         self.worker = Worker(context, f"identity/{system}", self._run)
 
     def _run(self, worker: Worker) -> Steps[None]:
         updates = self._pipeline.stats.updates
         restored_hub.release(self._pipeline, self._system, self._has_read_until, self._deliver_all)
         if self._guard is not None:
-            self._milestones.advance(self._guard.save_milestone)
             self._watch(self._guard, is_last=False)
         worker.succeeded()
         yield TICK_SECONDS
@@ -129,7 +126,7 @@ class Watcher:
         """Return whether only the next look is left to do.  Beside standbys, any connection can call for a mark."""
         pipeline, guard = self._pipeline, self._guard
         is_troubled = self._has_failed or (guard is not None and bool(guard.doubt or guard.has_waiting_mark))
-        has_work = self._busy or is_troubled or self._milestones.is_under_way
+        has_work = self._busy or is_troubled
         return not has_work and pipeline.stats.updates == updates and pipeline.layouts.standing.alone
 
     def _rest(self, worker: Worker, updates: int) -> Steps[None]:
@@ -152,7 +149,6 @@ class Watcher:
             return
         wants_mark = bool(self._busy) and now >= self._mark_due()
         wants_mark |= guard.has_waiting_mark and now >= self._looked_at + self._retry_after
-        wants_mark |= self._milestones.take_request()
         is_due = now >= self._looked_at + (self._retry_after if is_troubled else self._look_every)
         if is_due and not (is_troubled or wants_mark or self._poll.take()):
             is_due, self._looked_at = False, now

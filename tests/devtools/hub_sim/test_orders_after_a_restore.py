@@ -14,7 +14,7 @@ from tests.lengths import first_few
 
 
 def choose_the_shop(time, hub):
-    """Without its log, the ERP's row may have been edited there, so the hub asks."""
+    """The ERP's row may have been edited there, so the hub asks."""
     store = hub.pipeline.state
     assert time.run_until(lambda: views.incident(store) or any(views.conflict_log(store, status="open")), 20, every=0.1)
     question = views.incident(store) or next(views.conflict_log(store, status="open"))
@@ -29,7 +29,7 @@ def test_a_change_in_the_second_of_the_orders_insert_reaches_the_erp(tmp_path, c
     cluster = SimulatedCluster(time, ["a"])
 
     def start(node):
-        run(node, parse(text, tmp_path / "hub.toml"), scheduler=time)
+        return run(node, parse(text, tmp_path / "hub.toml"), scheduler=time)
 
     def until_skus(*skus):
         assert time.run_until(lambda: tuple(row["sku"] for row in erp.rows("order_lines")) == skus, 20, every=0.01)
@@ -57,10 +57,11 @@ def test_a_change_in_the_second_of_the_orders_insert_reaches_the_erp(tmp_path, c
 
         cluster.kill("a")
         time.may_step = lambda task: True
-        start(cluster.restore("a", backup))
+        hub = start(cluster.restore("a", backup))
         if change == "removal":
             until_skus("A", "B")
         else:
+            choose_the_shop(time, hub)
             assert time.run_until(lambda: erp.rows("orders")[1]["status"] == "cancelled", 20, every=0.1)
         cluster.kill("a")
     cluster.close()
@@ -151,8 +152,7 @@ def test_an_order_that_verification_finds_before_the_poll_beats_the_hubs_forgott
         for held in ({"erp", "woo"} - {first}, set()):
             time.may_step = lambda task, held=held: task.name.rpartition("/")[2] not in held
             time.sleep(4)
-        if trace == "row":
-            choose_the_shop(time, hub)
+        choose_the_shop(time, hub)
         assert time.run_until(lambda: erp.rows("orders")[1]["payment"] == "refunded", 20, every=0.1)
 
 
@@ -183,6 +183,5 @@ def test_a_refund_in_the_second_of_the_backup_beats_the_update_that_the_hub_has_
         shop.come_up()
         time.may_step = lambda task: True
         hub = run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
-        if trace == "row":
-            choose_the_shop(time, hub)
+        choose_the_shop(time, hub)
         assert time.run_until(lambda: erp.rows("orders")[0]["payment"] == "refunded", 20, every=0.1)

@@ -9,7 +9,7 @@ from crdtsync.devtools.hub_sim.systems import Database, Network
 from crdtsync.devtools.hub_sim.systems.shop import Shop
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub import parse, run
-from crdtsync.hub.operations import views
+from crdtsync.hub.operations import actions, views
 from crdtsync.hub.recovery.open_gaps import open_gap
 
 NODES = ["a", "b", "c"]
@@ -49,6 +49,10 @@ def test_an_order_arrives_whole_if_the_node_returns_between_the_comparisons_of_o
         cluster.start("a")
         assert time.run_until(cluster.is_converged, 10, every=0.1)
         time.may_step = lambda task: True
+        assert time.run_until(lambda: views.questions(store), 20, every=0.1)
+        (question,) = views.questions(store)
+        assert question["held"] == {"order": 1, "order_line": 1}
+        actions.resolve(store, question["id"], side="woo", by="anna", reason="Checked", wait=0)
         assert time.run_until(lambda: len(erp.rows("orders")) == 2, 20, every=0.01)
         assert [line["quantity"] for line in erp.rows("order_lines")] == [1, 2]
         assert not list(views.conflict_log(store, status="open"))

@@ -7,7 +7,6 @@ from crdtsync.devtools.hub_sim.systems import Database, Network
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.hub import parse, run
 from crdtsync.hub.operations import actions, views
-from crdtsync.hub.stages.outbound.updates import Updates
 
 FILE = f"""
 [entities.product.fields]
@@ -75,16 +74,13 @@ def site(tmp_path):
         site.cluster.close()
 
 
-@pytest.mark.parametrize("is_overwritten", [False, True])
-def test_a_restored_hub_asks_about_a_count_that_it_has_not_read(site, monkeypatch, is_overwritten):
-    if is_overwritten:  # as by release 0.5, whose updates did not name the values that they replace
-        monkeypatch.setattr(Updates, "guard", lambda self, items: items)
+def test_a_restored_hub_asks_about_a_count_that_it_has_not_read(site):
     site.sell("first")
     backup = site.cluster.backup("a")
     site.sell("second")
     site.count_unseen(800)
     site.sell("third")
-    assert site.level() == (47 if is_overwritten else 800)
+    assert site.level() == 800
     site.restore(backup)
     (conflict,) = site.conflicts()
     assert conflict["sides"][0]["value"] == 800

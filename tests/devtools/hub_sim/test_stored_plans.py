@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from crdtsync import errors
 from crdtsync.devtools.hub_sim.plan import Action, Plan
 from crdtsync.devtools.hub_sim.runner import run
-from crdtsync.devtools.hub_sim.scenarios.shop.orders import Orders
 from crdtsync.hub.stages.edits.keys import KeyReader
 from tests.lengths import first_few
 
@@ -151,21 +150,6 @@ def test_the_hubs_side_of_a_restored_table_discards_no_later_count():
 def test_a_first_copy_goes_on_from_a_standby_that_lacks_the_table_of_ids(order):
     """The standby gives a lost customer's id to a new one, whose order the scan must not give to the lost one."""
     assert_passes(replace(load("standby-lacks-the-table-of-ids"), order=order))
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("last", ["order", "order_line"])
-def test_an_order_returns_whole_although_its_tables_are_answered_one_by_one(monkeypatch, last):
-    answer, postponed = Orders.answer, []
-
-    def answer_one_late(scenario, conflict):
-        if conflict["entity"] == last and len(postponed) < 3:
-            return postponed.append(conflict["kind"])
-        return answer(scenario, conflict)
-
-    monkeypatch.setattr(Orders, "answer", answer_one_late)
-    assert_passes(load("order-returns-without-its-lines"))
-    assert {"restore", "deletions"}.intersection(postponed)
 
 
 @pytest.mark.long

@@ -140,7 +140,7 @@ def test_a_restore_deletes_no_offline_sale_without_a_question(chain, tmp_path):
     shops.cluster.heal()
     clock.sleep(45)
     assert shops.has("office", order)
-    assert [each["kind"] for each in shops.conflicts()] == ["restore"] * len(TABLES)
+    assert [each["held"].keys() for each in shops.conflicts()] == [TABLES.keys()]
 
 
 def test_a_rebuilt_table_has_not_undone_the_changes_that_it_never_got(chain):

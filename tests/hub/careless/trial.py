@@ -174,7 +174,7 @@ class Trial:
                 continue
             table = next((table for table in SOURCES if table.flow == conflict.get("flow")), None)
             assert table, f"No edits were concurrent, but the hub has this conflict: {conflict}"
-            assert conflict["kind"] in ("deletions", "restore"), f"Nothing calls for this question: {conflict}"
+            assert conflict["kind"] == "deletions", f"Nothing calls for this question: {conflict}"
             if self._while_waiting and table in self._model.decisions:
                 step, self._while_waiting = self._while_waiting, None
                 self._make_mistake(step)

@@ -168,9 +168,7 @@ class Operator:
             return [each for each in side.get("results", ()) if not self._is_true(each, truth)]
 
         record, sides = f"{question['entity']}:{question['key']}", self._with_listing(question)
-        best = min(sides, key=lambda side: len(wrong(side)))
-        if (question["kind"], self._run.setting.incident) == ("restore", "restored-database"):
-            best = next(side for side in sides if side["system"] == "hub")  # the backup has no claim to be right
+        best = min(sides, key=lambda side: (len(wrong(side)), side["system"] != "merge"))  # which keeps the record
         self.asked |= {self.pair_of(each["record"]) for side in sides for each in side.get("results", ())}
         if question["policy"] == "sum" and wrong(best) and (row := self._true_row(record, truth)):
             self.promises.append(Promise(record, question["field"], row[question["field"]]))

@@ -83,7 +83,8 @@ def shelf(trial):
 
 
 @pytest.mark.parametrize("sold_meanwhile", [0, 2])
-def test_what_the_documents_explain_needs_no_question(trial, shelf, sold_meanwhile):
+def test_a_level_that_the_documents_explain_needs_no_question(trial, shelf, sold_meanwhile):
+    """Nothing says whether the tables have had the last order, and have deleted it."""
     with restored_hub(trial):
         shelf.move(50)
         shelf.move(-3)
@@ -91,7 +92,8 @@ def test_what_the_documents_explain_needs_no_question(trial, shelf, sold_meanwhi
         shelf.move(-sold_meanwhile)
     level = 147 - sold_meanwhile
     assert shelf.start_and_watch() == {(level, 147), (level, level)}
-    assert trial.site.complaints() == []
+    assert [each["held"] for each in trial.site.questions()] == [{"order": 1, "order_line": 1}] * bool(sold_meanwhile)
+    trial.recover()
 
 
 @pytest.mark.parametrize("answer", [0, 1, "count"])
@@ -142,6 +144,7 @@ def answer_about_receipt(trial, answer):
     (letter,) = views.dead_letters(trial.site.state)
     assert "cannot tell whether that level includes this receipt" in letter["reason"]
     answer(trial.site.state, [letter["id"]])
+    wait(PATIENCE, until=lambda: not trial.site.complaints())
     trial.agree()
     trial.check_rest()
 

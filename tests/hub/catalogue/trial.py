@@ -140,7 +140,7 @@ class Trial:
 
     def _operate(self):
         for question in self.site.questions():
-            choice = {"side": "hub"} if question["flow"] else self._true_answer(question)
+            choice = {"side": self._side_for(question)} if question["flow"] else self._true_answer(question)
             self.note(
                 f"operator: {choice} for {question['kind']} {question['flow'] or question['key']} {question['field']}"
             )
@@ -153,6 +153,10 @@ class Trial:
                 self._answer_about_receipt(letter)
             elif "that level includes this receipt" in letter["reason"]:
                 self._answer_about_receipt(letter, is_booked=letter["payload"]["id"] not in self._unbooked)
+
+    def _side_for(self, question):
+        """Both systems' changes count, but no row that a restore has reverted, and no deletion that nobody made."""
+        return "merge" if any(side["system"] == "merge" for side in question["sides"]) else "hub"
 
     def _answer_about_receipt(self, letter, *, is_booked=False):
         sku, quantity = letter["payload"]["sku"], letter["payload"]["quantity"]

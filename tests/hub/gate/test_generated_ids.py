@@ -94,7 +94,7 @@ class Firm:
         def is_right():
             time.sleep(0.3)  # a look is costly
             for question in self.conflicts() if answer else ():
-                assert question["kind"] in ("deletions", "restore", "removals"), question
+                assert question["kind"] in ("deletions", "held", "removals"), question
                 with suppress(Rejected):  # the hub has replaced it meanwhile
                     self.answer(question, answer(question))
             return not self.wrong()
@@ -201,14 +201,14 @@ def test_a_truncated_table_is_loaded_slowly(firm):
 
 
 def test_an_older_dump_gives_the_ids_of_lost_rows_to_new_ones(firm):
-    """If such a row counts as a lost record that differs, the question is of the kind `restore`."""
+    """If such a row counts as a lost record that differs, the question is of the kind `held`."""
     dump = mariadb_client("mariadb-dump", firm.shop, "--single-transaction", "invoice")
     for number in range(3):
         firm.trade(f"lost {number}")
     firm.settle()
     mariadb_client("mariadb", firm.shop, given=dump)
     firm.bill("shop", "c1", "new")
-    firm.questions("deletions", "restore")
+    firm.questions("deletions", "held")
     firm.settle(answer=lambda question: "hub")
 
 

@@ -238,8 +238,8 @@ def test_an_older_dump_waits_for_a_person(shop, request, kind, how, two_way, sid
     later = shop.branch.run(ITEMS)
     load()
     older = shop.office.run(ITEMS)
-    until(lambda: effects(shop.question()) == [("item", "change", 2), ("item", "delete", 1)], 90)
-    assert (shop.question()["kind"], shop.branch.run(ITEMS)) == ("restore", later)
+    until(lambda: shop.question().get("held") == {"item": 3}, 90)
+    assert (shop.question()["kind"], shop.branch.run(ITEMS)) == ("held", later)
     shop.answer(side)
     shop.await_equal()
     assert sorted(row[1:] for row in shop.branch.run(ITEMS)) == sorted(row[1:] for row in (later if side else older))
@@ -248,10 +248,23 @@ def test_an_older_dump_waits_for_a_person(shop, request, kind, how, two_way, sid
 @pytest.mark.parametrize("two_way", [False, True])
 def test_a_dump_that_is_replayed_over_the_tables_brings_no_deleted_row_back_elsewhere(shop, two_way):
     shop = shop().begin(20, two_way=two_way, serial=True)
-    assert is_untouched_until_asked(shop, dump_and_work(shop, "over"))["kind"] == "restore"
+    assert is_untouched_until_asked(shop, dump_and_work(shop, "over"))["kind"] == "held"
     shop.answer("hub" if two_way else "")
     shop.await_equal()
     assert len(shop.branch.run(ITEMS)) == (20 if two_way else 21)
+
+
+def test_an_answer_for_always_lets_later_loads_set_rows_back(shop):
+    shop = shop().begin(20, two_way=True, serial=True)
+    load = dump_and_work(shop, "table")
+    assert "even by an older dump" in is_untouched_until_asked(shop, load)["always"]
+    shop.answer(always=True)
+    shop.await_equal()
+    shop.office.run("UPDATE item SET name = 'Desk', price = 99 WHERE id = 1")
+    shop.await_equal()
+    shop.night(load)
+    shop.await_equal()
+    assert len(shop.questions()) == 1
 
 
 def test_an_older_dump_that_only_lacks_a_few_rows_waits_without_end(shop):
@@ -268,8 +281,8 @@ def test_new_writes_flow_beside_an_older_dump_and_outlast_the_answer(shop):
     dump_and_work(shop, "table")()
     shop.office.run("INSERT INTO item VALUES (21, 'Newcomer', 7)")
     shop.question()
-    shop.office.run("UPDATE item SET price = 50 WHERE id = 1")
-    has(shop.branch, "SELECT name, price FROM item WHERE id IN (1, 2, 21) ORDER BY id", [("Desk", 50), ("Mat", 3)])
+    shop.office.run("UPDATE item SET price = 50 WHERE id IN (1, 3)")
+    has(shop.branch, "SELECT price FROM item WHERE id IN (1, 3) ORDER BY id", [(99,), (50,)])
     shop.start()
     Reconciler(shop.store, shop.running.config).with_store(shop.question()["sides"][0]["system"], fix=True)
     shop.answer("hub")
@@ -308,7 +321,7 @@ def test_an_older_dump_is_found_if_the_hub_was_stopped_since_it_was_taken(shop):
     shop.office.run("UPDATE item SET price = 99 WHERE id = 1")
     load()
     shop.start()
-    assert shop.question()["kind"] == "restore"
+    assert shop.question()["kind"] == "held"
     has(shop.branch, "SELECT price FROM item WHERE id = 1", [(99,)])
 
 

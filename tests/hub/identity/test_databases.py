@@ -206,10 +206,10 @@ def test_an_older_dump_in_a_running_source_is_a_restore(site, hub):
     until_names([copy], "Ada", "Ben")
     until(lambda: known.load(running.pipeline.state, "erp").left > before, 90)  # in SQLite, at a quiet moment
     site.load(erp, dump)
-    until(lambda: [row["kind"] for row in conflicts(running)] == ["restore"])
+    until(lambda: [row["kind"] for row in conflicts(running)] == ["held"])
     # MariaDB loads no dump in one transaction.  A hub that looks while its mark is missing asks until it is back.
     passing = ["identity"] if site.kind == "mariadb" else []
-    assert all_conflicts(running) in (["restore"], [*passing, "restore"])
+    assert all_conflicts(running) in (["held"], [*passing, "held"])
     assert "Ben" in copy.names()
 
 

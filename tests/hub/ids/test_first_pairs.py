@@ -42,7 +42,7 @@ def test_the_rows_of_a_backup_from_before_the_hub_are_their_records_again(hub, o
     running = hub(text)
     answer(running, name, "identity")
     answer(running, name, "pairing")
-    answer(running, "hub", "restore")
+    answer(running, "hub", "held")
     until_names(both, "Ada L", *NAMES[2:], "Gil")
     until_all(both, Database.orders, [("Ada L", "tea")])
     assert letters(running) == rows(running, state.OPEN_CONFLICTS) == []

@@ -2,14 +2,13 @@
 
 import pytest
 
-from crdtsync.hub.operations import actions
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.idleness import settle
 from tests.hub.ids.databases import ENTITIES, Database, hub_file, letters, until_all, until_names
 from tests.hub.ids.test_failures import TABLES, copy
-from tests.hub.ids.test_first_pairs import questions
+from tests.hub.ids.test_first_pairs import answer, questions
 
 pytestmark = pytest.mark.long
 
@@ -35,9 +34,8 @@ def lose_rows(hub, office, kept, **settings):
 
 
 def answer_both_tables(running, side):
-    until(lambda: len(questions(running, "restore")) == len(TABLES))
-    for conflict in questions(running, "restore"):
-        actions.resolve(running.pipeline.state, conflict["id"], by="me", reason="It was restored.", side=side)
+    until(lambda: [each["held"].keys() for each in questions(running, "held")] == [{*TABLES}])
+    answer(running, side, "held")
 
 
 @pytest.mark.parametrize("other", ["till", pytest.param("branch", marks=pytest.mark.threads)], indirect=True)

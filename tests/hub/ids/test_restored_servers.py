@@ -63,7 +63,7 @@ def test_a_server_goes_back_to_before_its_table_of_ids(hub, office, kind):
         if kind is MariaDBServer:  # which only the hub's mark identifies
             answer(running, "branch", "identity")
         answer(running, "branch", "pairing")
-        answer(running, "hub", "restore")
+        answer(running, "hub", "held")
         until_names(both, "Ada L", "Ben", "Cleo", "Dev")
         assert letters(running) == []
         running.stop()
@@ -87,7 +87,7 @@ def test_an_edited_row_with_its_unique_value_is_no_new_record(hub, office):
         branch("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
         branch("UPDATE customers SET name = 'Ada L'")
         ids, running = office.ids(), hub(hub_file(*both))
-        answer(running, "branch", "restore")
+        answer(running, "branch", "held")
         until_names(both, "Ada L")
         assert office.ids() == {"Ada L": ids["Ada"]}
         running.stop()

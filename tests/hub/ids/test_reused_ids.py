@@ -60,7 +60,7 @@ def test_a_new_line_after_a_dump_is_kept_although_it_shares_most_values_with_the
     branch("TRUNCATE lines RESTART IDENTITY")
     branch("INSERT INTO lines (product, quantity) VALUES ('tea', 1)")  # the dump has values that were all edited since
     enter(branch, "rice")
-    answer(running, "hub", "restore")
+    answer(running, "hub", "held")
     new = [("rice", 1, 5, "kg")] if ids == "local" else []  # a shared key has room for one, so a letter has the other
     until_all(both, lambda db: db(LINES), [("jam", 1, 5, "kg"), *new, ("tea", 2, 5, "kg")])
     assert ["rice" in str(letter) for letter in views.dead_letters(running.pipeline.state)] == ([] if new else [True])
@@ -82,7 +82,7 @@ def test_a_new_line_that_no_log_shows_is_kept_although_it_shares_most_values_wit
         server.restore()
         branch("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
         enter(branch, "rice")
-        answer(running := hub(text), "hub", "restore")
+        answer(running := hub(text), "hub", "held")
         until_products(both, "jam", "rice", "tea")
         running.stop()
 
@@ -127,5 +127,5 @@ def test_a_new_row_differs_from_a_lost_one_in_its_personal_values(hub, office, t
     for (trigger,) in till("SELECT name FROM sqlite_master WHERE type = 'trigger'"):
         till(f'DROP TRIGGER "{trigger}"')
     till(add("Dev"))
-    answer(hub(text), "hub", "restore")
+    answer(hub(text), "hub", "held")
     until_names(both, "Ada", "Ben", "Dev")

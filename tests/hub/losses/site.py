@@ -108,6 +108,12 @@ class Site:
     def answer(self, side):
         actions.resolve(self.store, self.question()["id"], side=side, by="test", reason="Checked.")
 
+    def answer_row(self, name, side):
+        """Answer about one held row, such as "items:1"."""
+        entity, _, key = name.partition(":")
+        (row,) = views.conflict_log(self.store, status="open", entity=entity, key=key)
+        actions.resolve(self.store, row["id"], side=side, by="test", reason="Checked.")
+
     def letters(self):
         return list(views.dead_letters(self.store))
 

@@ -78,7 +78,7 @@ def test_a_new_row_in_a_standby_that_lacks_the_end_of_the_backfill_overwrites_no
 
 
 @pytest.mark.parametrize("name", ["erp", "branch"])
-def test_a_backup_from_after_a_slow_first_copy_proves_that_a_changed_row_is_the_record(site, pair, name):
+def test_a_backup_from_after_a_slow_first_copy_has_no_row_doubled_that_was_changed_since(site, pair, name):
     execute(pair[0], f"INSERT INTO items VALUES {LAMP}")
     site.launch(FLOWS, entities=entities())
     site.time.may_step = lambda task: not (task.name == "scan/erp" and site.record("1"))
@@ -87,4 +87,6 @@ def test_a_backup_from_after_a_slow_first_copy_proves_that_a_changed_row_is_the_
     site.wait(15)
     database = site.network[name]
     restore(site, database, database.back_up(), "UPDATE items SET name = 'Rug', price = 5 WHERE id = 9")
-    assert all(RUG in rows(each) for each in pair) and not site.conflicts()
+    site.answer("merge")
+    site.until(lambda: rows(pair[0]) == rows(pair[1]) and not site.status())
+    assert RUG in rows(database) and len(rows(database)) == 9

@@ -86,9 +86,9 @@ def test_a_missed_edit_does_not_win_against_one_that_may_be_later(site, pair, si
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("side", "price"), [("erp", 10), ("hub", 12)])
+@pytest.mark.parametrize(("side", "price"), [("erp", 10), ("merge", 12)])
 @pytest.mark.parametrize("when", ["before the question", "after it"])
-def test_a_write_to_a_reverted_row_brings_only_what_it_has_changed(site, pair, when, side, price):
+def test_a_write_to_a_reverted_row_waits_for_the_answer_and_outlasts_it(site, pair, when, side, price):
     erp, branch = pair
     backup = erp.back_up()
     execute(erp, "UPDATE items SET price = 12")
@@ -100,7 +100,7 @@ def test_a_write_to_a_reverted_row_brings_only_what_it_has_changed(site, pair, w
         site.until(lambda: erp.lineage.slots and any("restored" in each or "gap" in each for each in site.status()))
     execute(erp, "UPDATE items SET name = 'Light'")
     site.wait(5)
-    assert rows(branch) == [("1", "Light", 12)]
+    assert rows(branch) == [("1", "Lamp", 12)]
     site.answer(side)
     site.until(lambda: rows(erp) == rows(branch) == [("1", "Light", price)])
 

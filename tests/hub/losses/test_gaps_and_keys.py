@@ -2,10 +2,9 @@
 
 import pytest
 
+from crdtsync.hub import Unavailable
 from crdtsync.hub.operations import actions
-from crdtsync.hub.store.links import corrections, gaps
-from crdtsync.hub.store.links.edit import INITIAL, Edit
-from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.recovery.open_gaps import note_gap
 from tests.hub.cases.dimensions import Setting
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import check
@@ -33,8 +32,10 @@ def write_in_lost_log(site, database, statement):
     site.wait(3)
 
 
-@pytest.mark.parametrize(("side", "kept"), [("hub", [("1", "Lamp", 11)]), ("erp", [])])
-def test_a_missing_row_that_a_new_one_looks_like_waits_for_an_answer(site, pair, side, kept):
+@pytest.mark.parametrize(
+    ("side", "kept", "price"), [("hub", [("1", "Lamp", 11)], 10), ("erp", [], 10), ("merge", [], 11)]
+)
+def test_a_missing_row_that_a_new_one_looks_like_waits_for_an_answer(site, pair, side, kept, price):
     erp, branch = pair
     site.stop()
     execute(branch, "UPDATE items SET price = 11 WHERE id = '1'")
@@ -42,7 +43,57 @@ def test_a_missing_row_that_a_new_one_looks_like_waits_for_an_answer(site, pair,
     assert "The new row 3 has the values of 1" in site.question()["why"]
     assert rows(branch)[0] == ("1", "Lamp", 11)
     site.answer(side)
-    site.until(lambda: rows(erp) == rows(branch) == [*kept, ("2", "Desk", 20), ("3", "Lamp", 10)])
+    site.until(lambda: rows(erp) == rows(branch) == [*kept, ("2", "Desk", 20), ("3", "Lamp", price)])
+
+
+@pytest.mark.parametrize("key", "34")
+def test_an_update_of_the_new_row_does_not_keep_the_answer_from_joining_the_two(site, pair, key):
+    erp, branch = pair
+    site.stop()
+    execute(branch, "UPDATE items SET price = 11 WHERE id = '1'")
+    write_in_lost_log(site, erp, "UPDATE items SET id = '3' WHERE id = '1'")
+    (shown,) = (side["results"] for side in site.question()["sides"] if side["system"] == "merge")
+    assert [(each["record"], each["field"], each["value"]) for each in shown] == [("items:1", "(key)", "3")]
+    execute(erp, f"UPDATE items SET id = '{key}', name = 'Torch' WHERE id = '3'")
+    site.wait(3)
+    assert rows(branch) == [("1", "Lamp", 11), ("2", "Desk", 20)]
+    site.answer("merge")
+    site.until(lambda: rows(erp) == rows(branch) == [("2", "Desk", 20), (key, "Torch", 11)] and not site.status())
+
+
+def test_keys_that_the_hub_may_have_exchanged_in_a_lost_log_mix_no_rows(site, pair):
+    erp, branch = pair
+    swapped = [("1", "Desk", 20), ("2", "Lamp", 10)]
+
+    def lose_answer_and_log(call):
+        if call.server is branch and call.commits and rows(branch) == swapped:
+            site.network.after_call = lambda call: None
+            branch.lose_log()
+            raise Unavailable("The connection was lost.")
+
+    site.network.after_call = lose_answer_and_log
+    with erp.transaction() as transaction:
+        for old, new in "19", "21", "92":
+            transaction.execute(f"UPDATE items SET id = '{new}' WHERE id = '{old}'")
+    site.wait(15)
+    assert rows(erp) == rows(branch) == swapped
+    if site.conflicts():
+        site.answer("hub")
+    site.wait(15)
+    assert (rows(erp), rows(branch), site.status()) == (swapped, swapped, [])
+
+
+def test_an_old_dump_does_not_bring_an_old_key_back(site):
+    """The hub has never seen the key 1, so nothing tells the dump from a change of key."""
+    schema = "CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT UNIQUE, price INTEGER)"
+    erp, branch = site.database("erp", schema), site.database("branch", schema)
+    execute(erp, "INSERT INTO items VALUES " + ", ".join(f"('{key}', 'Lamp {key}', 10)" for key in "2abcdefghijk"))
+    site.start(FLOWS)
+    execute(erp, "UPDATE items SET id = '1' WHERE id = '2'")
+    erp.lineage.log.pop()  # a table that takes another's place has no log
+    note_gap(site.store, "erp.items.items", "lost", "", is_replaced=True, is_only_of_table=True)
+    assert site.question()["kind"] == "deletions"
+    assert rows(branch)[0] == ("2", "Lamp 2", 10)
 
 
 def test_a_new_row_with_other_values_raises_no_question(site, pair):
@@ -65,12 +116,3 @@ def test_a_restored_hub_does_not_take_a_cascade_for_an_update_that_sets_a_refere
     setting, trace = Setting.parse("shared-plain,set-null,unseen-12,restored-hub-one-log,between"), []
     check(run_on_sqlite(setting, [pair for pair in pairs_of(setting) if str(pair) == operations], trace.append))
     assert not [line for line in trace if "'entity': 'parts'" in line]
-
-
-@pytest.mark.parametrize("earlier", [{}, {"item": 5.0}])
-def test_a_cascade_leaves_the_doubt_about_an_earlier_update_as_it_was(earlier):
-    link = Link(edits={"item": Edit(7.0, "2", "1", INITIAL), "label": Edit(7.0, "b", "a", INITIAL)})
-    gaps.note_restated(link, ["item", "label"], 7.0)
-    corrections.mark_cascade(link, "item")
-    gaps.keep_restated_across_cascades(link, ["item", "label"], earlier)
-    assert link.restated == {"label": 7.0} | earlier

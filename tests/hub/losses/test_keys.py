@@ -52,7 +52,7 @@ def test_an_id_that_is_reused_before_the_hub_is_back_is_a_new_record(site, offic
     execute(database, "INSERT INTO orders (person, item) SELECT id, 'tea' FROM people WHERE name = 'Dev'")
     site.start(local_flows("office", "till"), entities=LOCAL_IDS)
     site.wait(10)
-    assert "Records that differ there: 1. Records that are gone: 1." in site.question()["reason"]
+    assert site.question()["held"] == {"people": 2}
     site.answer("hub" if keeps else restored)
     expected = ["Ada", "Beatrice", "Cleo", "Dev"] if keeps else ["Ada", "Bea", "Dev"]
     site.until(lambda: all((names(each), orders(each)) == (expected, [("Dev", "tea")]) for each in offices))

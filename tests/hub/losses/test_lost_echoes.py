@@ -235,18 +235,18 @@ def test_a_page_that_arrives_late_does_not_vouch_for_the_time_that_it_took(site,
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("written", "unread", "names"),
+    ("written", "unread", "name"),
     [
-        ("name = 'Torch'", "price = 11", ("Torch", "Torch")),
-        ("name = 'Torch', price = 11", None, ("Torch", "Torch")),
-        ("name = 'Torch', price = 12", "price = 11", ("Torch", "Torch")),
-        ("name = 'Torch', price = 11", "price = 11", ("Torch", "Torch")),
-        ("price = 12", "price = 11", ("Lamp", "Light")),
-        ("price = 11", "price = 11", ("Lamp", "Light")),
-        ("price = 11", None, ("Lamp", "Light")),
+        ("name = 'Torch'", "price = 11", "Torch"),
+        ("name = 'Torch', price = 11", None, "Torch"),
+        ("name = 'Torch', price = 12", "price = 11", "Torch"),
+        ("name = 'Torch', price = 11", "price = 11", "Torch"),
+        ("price = 12", "price = 11", "Light"),
+        ("price = 11", "price = 11", "Light"),
+        ("price = 11", None, "Light"),
     ],
 )
-def test_a_reverted_value_does_not_spread_while_a_write_of_its_row_is_under_way(site, pair, written, unread, names):
+def test_a_reverted_value_does_not_spread_while_a_write_of_its_row_is_under_way(site, pair, written, unread, name):
     erp, branch = pair
     backup = erp.back_up()
     execute(erp, "UPDATE items SET name = 'Light'")
@@ -261,7 +261,9 @@ def test_a_reverted_value_does_not_spread_while_a_write_of_its_row_is_under_way(
     if unread:
         execute(erp, f"UPDATE items SET {unread} WHERE id = '1'")
     site.wait(20)
-    assert [rows(each) for each in pair] == [[("1", name, 11), ("2", "Desk", 90)] for name in names]
+    assert [rows(each)[0][1] for each in pair] == ["Lamp", name]
+    site.answer("hub")
+    site.until(lambda: [rows(each) for each in pair] == [[("1", name, 11), ("2", "Desk", 90)]] * 2)
 
 
 @pytest.mark.long

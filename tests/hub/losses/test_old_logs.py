@@ -93,11 +93,11 @@ def test_a_restored_hub_keeps_what_the_databases_agree_on(site, history, kept, l
         assert [len(each.journal) for each in pair] == written
 
 
-@pytest.mark.parametrize(("others", "left"), [("Desk {}", 47), ("Desk", 50)])
-def test_only_a_unique_text_makes_a_new_row_in_a_lost_log_a_missing_one(site, others, left):
+@pytest.mark.parametrize(("side", "left"), [("merge", 47), ("erp", 50)])
+def test_only_an_answer_makes_a_new_row_in_a_lost_log_a_missing_one(site, side, left):
     """The branch's sale follows a change of key, but must not be taken from a new row that is only alike."""
     erp, branch = site.database("erp", SCHEMA), site.database("branch", SCHEMA)
-    desks = "".join(f", ('d{number}', '{others.format(number)}', 'old', 1)" for number in range(10))
+    desks = "".join(f", ('d{number}', 'Desk {number}', 'old', 1)" for number in range(10))
     execute(erp, f"INSERT INTO items VALUES ('1', 'Lamp', 'old', 50){desks}")
     site.start(FLOWS, entities=ENTITIES)
     erp.go_down()
@@ -108,10 +108,8 @@ def test_only_a_unique_text_makes_a_new_row_in_a_lost_log_a_missing_one(site, ot
     site.wait(1)
     erp.come_up()
     site.wait(25)
-    assert bool(site.conflicts()) == (others == "Desk")
-    if site.conflicts():
-        site.answer("erp")
-        site.wait(10)
+    site.answer(side)
+    site.wait(10)
     assert [[row for row in rows(each) if "Lamp" in row] for each in (erp, branch)] == [
         [("3", "Lamp", "old", left)]
     ] * 2

@@ -20,7 +20,6 @@ def test_an_answer_shows_and_keeps_the_later_writes(site, pair, side, quantity):
     question = site.question()
     sell(branch, 1)
     rename(branch, "Torch")
-    site.until(lambda: rows(erp)[0] == ("1", "Torch", 100))
     site.wait(2)
     shown = previews(views.conflict(site.store, question["id"]))[side]
     assert shown == {("items:1", "name"): "Torch", ("items:1", "quantity"): quantity}

@@ -7,7 +7,7 @@ from crdtsync.devtools.hub_sim.systems.queue import Queue
 from crdtsync.hub import Unavailable
 from crdtsync.hub.kit import codec
 from crdtsync.hub.operations import Rejected, actions, views
-from crdtsync.hub.safety.verification.source_pass import SourcePass
+from crdtsync.hub.safety.verification.repairs import Repairs
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, NEVER, Edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
@@ -172,9 +172,7 @@ def test_a_sale_in_a_restored_database_does_not_spread_its_older_total(site, pai
     sell(erp, 1)
     site.wait(5)
     assert rows(branch)[0][2] == 70
-    for conflict in site.conflicts():
-        answer = {"side": "hub"} if conflict["flow"] else {"value": 69}
-        actions.resolve(site.store, conflict["id"], by="test", reason="Checked.", **answer)
+    site.answer("hub")
     until_quantity(site, pair, 69)
 
 
@@ -189,10 +187,8 @@ def test_sales_that_repeat_the_totals_of_a_restored_database_are_asked_about(sit
     site.question()
     for _ in range(2):
         sell(erp, 1)
-    site.until(lambda: "quantity" in [each["field"] for each in site.conflicts()])
-    site.wait(1)
-    (conflict,) = (each for each in site.conflicts() if each["field"])
-    assert {side["system"]: side["value"] for side in conflict["sides"]} == {"erp": 98, "branch": 96, "hub": 96}
+    site.wait(2)
+    assert totals(site) == {"erp": 98, "branch": 96, "hub": 96, "merge": 96}
 
 
 @pytest.mark.long
@@ -229,7 +225,8 @@ def test_one_answer_keeps_the_sales_of_both_sites_after_each_restore(site, pair,
         site.wait(5)
         for database, backup in backups.items():
             database.restore(backup)
-        site.until(lambda: len(site.conflicts()) == restored)
+        site.question()
+        site.wait(3)
         for database, units in [(pair[1], 1), (pair[0], 2), (pair[1], 4)]:
             sell(database, units)
             site.wait(2)
@@ -296,16 +293,15 @@ def test_a_sale_during_the_comparison_is_not_taken_back_by_the_row_that_was_read
     rename(erp, "Light")
     site.wait(5)
     erp.restore(backup)
-    judge = SourcePass._judge
+    take = Repairs.take
 
-    def sell_after_the_read(*arguments):
-        monkeypatch.setattr(SourcePass, "_judge", judge)
+    def sell_after_the_read(*arguments, **options):
+        monkeypatch.setattr(Repairs, "take", take)
         sell(erp, 1)
-        yield 1
-        yield from judge(*arguments)
+        take(*arguments, **options)
 
-    monkeypatch.setattr(SourcePass, "_judge", sell_after_the_read)
-    site.until(lambda: len(site.conflicts()) == 2)
+    monkeypatch.setattr(Repairs, "take", sell_after_the_read)
+    site.question()
     sell(branch, 2)
     site.wait(2)
     assert answer_all(site, "erp") == 97
@@ -324,7 +320,7 @@ def test_a_reverted_value_waits_although_the_change_log_has_lost_it(site, pair):
     site.question()
     sell(erp, 1)
     site.wait(3)
-    assert rows(branch)[0] == ("1", "Light", 99)
+    assert rows(branch)[0] == ("1", "Light", 100)
     site.answer("hub")
     site.until(lambda: rows(erp)[0] == ("1", "Light", 99) and not site.status())
 
@@ -336,10 +332,9 @@ def test_two_databases_that_go_back_together_take_a_sale_back_once(site, pair):
     site.wait(5)
     for database, backup in zip(pair, backups, strict=True):
         database.restore(backup)
-    site.until(lambda: len(site.conflicts()) == 2)
-    for conflict in site.conflicts():
-        actions.resolve(site.store, conflict["id"], side=conflict["sides"][0]["system"], by="test", reason="Checked.")
-        site.wait(0.5)
+    site.question()
+    site.wait(3)
+    site.answer("erp")
     until_quantity(site, pair, 100)
 
 
@@ -384,7 +379,8 @@ def test_the_answers_about_a_restored_database_show_their_values(site, pair, sid
     site.wait(5)
     erp.restore(backup)
     name, row = ("Light", "kept") if side == "hub" else ("Lamp", "deleted")
-    assert previews(site.question())[side] == {("items:1", "name"): name, ("items:3", ""): row}
+    shown = previews(site.question())[side]
+    assert (shown["items:1", "name"], shown["items:3", ""]) == (name, row)
     site.answer(side)
     site.until(lambda: rows(erp) == rows(branch) and not site.status())
     assert (rows(erp)[0][1], len(rows(erp))) == (name, 3 if row == "kept" else 2)
@@ -455,9 +451,9 @@ def test_a_count_since_an_unnoticed_restore_is_decided_apart_from_the_lost_write
     site.start(flow("erp", direction), entities=entities)
     site.wait(3)
     parts = {each["key"]: each["id"] for each in site.conflicts()}
-    assert parts.keys() == {"", "1"}
+    assert parts.keys() == {"", "1", "2"}
     assert site.record("1")["quantity"] == 50
-    for key, side in ("", "hub"), ("1", "erp"):
+    for key, side in ("", "hub"), ("1", "erp"), ("2", "hub"):
         actions.resolve(site.store, parts[key], side=side, by="test", reason="Checked.")
         site.wait(5)
     assert [(site.record(key)["name"], site.record(key)["quantity"]) for key in "12"] == [("Torch", 700), ("Desk", 50)]

@@ -201,8 +201,8 @@ def test_a_shipment_with_the_id_of_one_that_the_erp_has_lost_is_another_shipment
     backup, lines, store = business.erp.back_up(), business.erp.rows("order_lines"), business.hubs["a"].pipeline.state
     id = ship("Lost", lines[0])
     business.erp.restore(backup)
-    business.until(lambda: views.incident(store))
-    actions.resolve(store, views.incident(store)["id"], side="hub", by="ada", reason="It has shipped", wait=0)
+    business.until(lambda: views.questions(store))
+    actions.resolve(store, views.questions(store)[0]["id"], side="hub", by="ada", reason="It has shipped", wait=0)
     business.time.sleep(10)
     assert ship("New", lines[1]) == id
     assert {each["carrier"]: each["lines"] for each in business.site.shipments()} == {"Lost": {"A": 1}, "New": {"B": 1}}

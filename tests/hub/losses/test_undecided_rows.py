@@ -6,7 +6,6 @@ from crdtsync.devtools.hub_sim.systems import Cache
 from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnector
 from crdtsync.hub import Unavailable
 from crdtsync.hub.connectors.sql import delivery_numbers
-from crdtsync.hub.operations import actions
 from crdtsync.hub.recovery.open_gaps import note_gap, open_gap
 from tests.hub.losses.site import execute, flow, rows
 
@@ -69,11 +68,8 @@ def test_a_parent_that_a_restore_has_brought_back_goes_only_after_its_child(site
     replace_ada(erp)
     site.wait(3)
     branch.restore(backup)
-    site.until(lambda: len(site.conflicts()) == 2)
-    for entity in ("people", "orders"):
-        (conflict,) = (each for each in site.conflicts() if each["entity"] == entity)
-        actions.resolve(site.store, conflict["id"], side="hub", by="test", reason="Checked.")
-        site.wait(3)
+    assert site.question()["held"] == {"people": 1, "orders": 1}
+    site.answer("hub")
     assert_order_has_moved(site, erp, branch)
 
 
@@ -284,6 +280,7 @@ def test_a_change_of_key_in_a_replaced_table_keeps_the_other_databases_edit(site
     branch.lineage.log.pop()  # as if the table were in no publication
     note_gap(site.store, "branch.items.items", "lost", "", is_replaced=True, is_only_of_table=True)
     execute(erp, "UPDATE items SET price = 11 WHERE id = 'a'")
+    site.answer("merge")
     site.wait(15)
     assert rows(erp) == rows(branch)
     assert (len(rows(erp)), rows(erp)[-1], site.conflicts()) == (12, ("z", "Lamp a", 11), [])

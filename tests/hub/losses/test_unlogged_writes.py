@@ -1,12 +1,11 @@
-"""A write that no log has, after a restore or in a replaced table, counts like one in a lost log."""
+"""A write that no log has, after a restore or in a replaced table, counts once a person has said so."""
 
 import pytest
 
 from crdtsync.hub.operations import views
-from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.records.flow_conflicts import RESULTS_MAX
 from crdtsync.hub.recovery.open_gaps import note_gap
-from crdtsync.hub.store.logs.change_log import STARTS, ChangeLog
+from crdtsync.hub.store.logs.change_log import ChangeLog
 from tests.hub.cases.dimensions import Setting
 from tests.hub.cases.operations import pairs_of
 from tests.hub.cases.reports import check
@@ -38,28 +37,36 @@ def restore(site, database, backup, *statements, entities=ENTITIES):
 
 
 @pytest.mark.parametrize("name", ["erp", "branch"])
-def test_a_value_that_the_row_never_had_is_an_edit(site, pair, name):
+def test_a_value_that_the_row_never_had_waits_for_the_answer(site, pair, name):
     database = site.network[name]
     restore(site, database, database.back_up(), "UPDATE items SET name = 'Torch', quantity = 97 WHERE id = '1'")
-    assert ([rows(each)[0] for each in pair], site.conflicts()) == ([("1", "Torch", 97)] * 2, [])
+    assert sorted(rows(each)[0] for each in pair) == [("1", "Lamp 1", 100), ("1", "Torch", 97)]
+    site.answer(name)
+    site.until(lambda: [rows(each)[0] for each in pair] == [("1", "Torch", 97)] * 2 and not site.status())
 
 
-@pytest.mark.parametrize(("side", "quantity"), [("hub", 70), ("branch", 100)])
-def test_only_the_reverted_part_of_an_edited_row_waits_for_the_answer(site, pair, side, quantity):
+@pytest.mark.parametrize(
+    ("side", "name", "quantity"), [("hub", "Light", 70), ("merge", "Torch", 70), ("branch", "Torch", 100)]
+)
+def test_merge_keeps_the_edits_since_a_restore_and_takes_the_restore_back(site, pair, side, name, quantity):
     erp, branch = pair
     backup = branch.back_up()
     sell(erp, 30)
     rename(erp, "Light")
+    rename(erp, "Rug", "a")
     restore(site, branch, backup, "UPDATE items SET name = 'Torch' WHERE id = '1'")
-    assert rows(erp)[0] == ("1", "Torch", 70)
-    assert previews(site.question())[side] == {("items:1", "quantity"): quantity}
+    assert rows(erp)[0] == ("1", "Light", 70)
+    other = "Lamp a" if side == "branch" else "Rug"
+    shown = {("items:1", "quantity"): quantity, ("items:1", "name"): name, ("items:a", "name"): other}
+    assert previews(site.question())[side] == shown
     site.answer(side)
-    site.until(lambda: rows(erp)[0] == rows(branch)[0] == ("1", "Torch", quantity))
+    site.until(lambda: rows(erp)[:2] == rows(branch)[:2] == [("1", name, quantity), ("a", other, 100)])
 
 
 def assert_name_waits(site, other, name, found):
     assert rows(other)[0][1] == name
-    assert [each["items:1", "name"] for each in previews(site.question()).values()] == [found, name]
+    restored = next(iter(shown := previews(site.question())))
+    assert [shown[side]["items:1", "name"] for side in (restored, "hub")] == [found, name]
 
 
 def test_a_value_of_a_backup_from_before_the_first_copy_is_no_edit(site):
@@ -85,8 +92,8 @@ def test_a_key_of_a_backup_from_before_the_first_copy_is_no_change_of_key(site):
     site.answer("erp")  # it lacks the hub's mark, and is the known database all the same
     site.wait(10)
     assert rows(branch)[0] == ("2", "Lamp", 100)
-    (question,) = (each for each in site.conflicts() if each["kind"] == "restore")
-    assert previews(question)["hub"]["items:2", ""] == "kept"
+    shown = previews(site.question())["hub"]
+    assert (shown["items:1", ""], shown["items:2", ""]) == ("deleted", "kept")
 
 
 def test_a_value_from_before_the_hub_file_had_its_column_is_no_edit(site):
@@ -102,7 +109,7 @@ def test_a_value_from_before_the_hub_file_had_its_column_is_no_edit(site):
     site.start(FLOWS, entities=entities)
     site.until(lambda: rows(branch)[0] == ("1", "Lamp", "new", 100))
     restore(site, erp, backup, entities=entities)
-    assert (rows(branch)[0], site.question()["kind"]) == (("1", "Lamp", "new", 100), "restore")
+    assert (rows(branch)[0], site.question()["kind"]) == (("1", "Lamp", "new", 100), "held")
 
 
 def test_a_value_between_two_edits_that_were_read_together_is_no_edit(site, pair):
@@ -126,44 +133,22 @@ def test_an_uncertain_value_is_not_overwritten_by_an_edit_that_may_be_older(site
     site.until(lambda: rows(erp)[0][1] == "Torch")
 
 
-@pytest.mark.parametrize(("name", "is_edit"), [("Rug", True), ("Chair", False)])
-def test_a_row_from_after_the_first_copy_needs_its_name_to_show_that_it_is_no_new_one(site, pair, name, is_edit):
-    erp, branch = pair
-    backup = branch.back_up()
-    execute(branch, "INSERT INTO items VALUES ('0', 'Rug', 5)")
-    restore(site, branch, backup, f"INSERT INTO items VALUES ('0', '{name}', 8)")
-    assert (rows(erp)[0], bool(site.conflicts())) == (("0", "Rug", 8 if is_edit else 5), not is_edit)
-
-
-def test_a_new_value_waits_if_the_change_log_has_lost_the_earlier_ones(site, pair):
-    erp, branch = pair
-    backup = branch.back_up()
-    rename(erp, "Light")
-    site.store.rows.put(STARTS + "items", site.store.clock.time())
-    restore(site, branch, backup, "UPDATE items SET name = 'Torch' WHERE id = '1'")
-    assert_name_waits(site, erp, "Light", "Torch")
-
-
 def test_a_question_with_more_rows_than_its_preview_names_the_command_that_lists_them(site, pair):
     erp, _ = pair
     backup, keys = erp.back_up(), [f"new {number}" for number in range(RESULTS_MAX + 1)]
     execute(erp, "INSERT INTO items VALUES " + ", ".join(f"('{key}', '{key}', 1)" for key in keys))
     restore(site, erp, backup)
-    assert "`crdtsync hub reconcile FILE erp.items.items --limit 0`" in site.question()["reason"]
-    (listing,) = Reconciler(site.store, site.hubs["a"].pipeline.config, limit=0).with_store("erp.items.items")
-    assert {each["key"]: each["kind"] for each in listing["differences"]} == dict.fromkeys(keys, "missing")
+    assert "`crdtsync hub conflicts list --entity ENTITY`" in site.question()["reason"]
+    assert {each["key"] for each in views.conflict_log(site.store, status="open", entity="items")} == {"", *keys}
 
 
-def test_a_change_of_key_after_a_restore_keeps_the_record_and_asks_about_its_counter(site, pair):
+def test_a_change_of_key_after_a_restore_deletes_nothing_before_the_answer(site, pair):
     erp, branch = pair
-    backup = branch.back_up()
-    sell(erp, 30)
-    restore(site, branch, backup, "UPDATE items SET id = '2' WHERE id = '1'")
-    assert (len(rows(erp)), rows(erp)[0]) == (12, ("2", "Lamp 1", 70))
-    assert previews(site.question())["hub"] == {("items:2", "quantity"): 70}
-    site.answer("hub")
-    site.until(lambda: rows(erp) == rows(branch))
-    assert rows(erp)[0] == ("2", "Lamp 1", 70)
+    restore(site, branch, branch.back_up(), "UPDATE items SET id = '2' WHERE id = '1'")
+    assert (len(rows(erp)), rows(erp)[0]) == (12, ("1", "Lamp 1", 100))
+    site.answer("branch")
+    site.until(lambda: rows(erp) == rows(branch) and not site.status(), 90)
+    assert rows(erp)[0] == ("2", "Lamp 1", 100)
 
 
 def test_a_key_that_a_restore_has_set_back_is_no_change_of_key(site, pair):
@@ -171,7 +156,7 @@ def test_a_key_that_a_restore_has_set_back_is_no_change_of_key(site, pair):
     backup = branch.back_up()
     execute(branch, "UPDATE items SET id = '2' WHERE id = '1'")
     restore(site, branch, backup)
-    assert (site.question()["kind"], rows(erp)[0]) == ("restore", ("2", "Lamp 1", 100))
+    assert (site.question()["kind"], rows(erp)[0]) == ("held", ("2", "Lamp 1", 100))
 
 
 @pytest.mark.slow
@@ -222,8 +207,8 @@ def test_an_update_does_not_spread_a_value_that_is_older_than_the_change_log(sit
     log = ChangeLog(site.store)
     log.remove(list(log.expired(site.store.clock.time(), 0)))
     update_before_comparison(site, erp, backup)
-    assert previews(site.question())["erp"] == {("items:1", "name"): "Lamp"}
-    assert rows(branch) == [("1", "Light", 99)]
+    assert previews(site.question())["erp"] == {("items:1", "name"): "Lamp", ("items:1", "quantity"): 99}
+    assert rows(branch) == [("1", "Light", 100)]
 
 
 @pytest.mark.parametrize(("side", "name"), [("erp", "Torch"), ("hub", "Lantern")])
@@ -236,8 +221,7 @@ def test_an_edit_from_before_a_restore_that_arrives_late_waits_for_the_answer(si
     restore(site, erp, erp.back_up(), "UPDATE items SET name = 'Torch' WHERE id = '1'")
     site.until(site.conflicts, 200)  # the comparison waits a while for the branch
     branch.come_up()
-    site.until(lambda: site.record("1")["name"] == "Lantern", 90)
-    site.wait(3)
+    site.wait(90)
     assert (rows(erp)[0][1], previews(views.conflict(site.store, site.question()["id"]))[side]["items:1", "name"]) == (
         "Torch",
         name,
@@ -261,4 +245,4 @@ def test_an_update_does_not_spread_a_value_from_before_the_first_start(site):
     site.time.may_step = lambda task: True
     site.wait(10)
     assert [rows(each)[0][1] for each in (erp, branch)] == ["Candle", "Lamp"]
-    assert "restore" in [each["kind"] for each in site.conflicts()]
+    assert "held" in [each["kind"] for each in site.conflicts()]

@@ -89,6 +89,23 @@ def test_a_deleted_row_without_a_key_stays_deleted_however_late_its_table_is_com
     all_end_with(trial, LINES, [("B", "lamp")])
 
 
+def test_restored_rows_without_a_key_wait_for_the_answer_although_a_cascade_has_changed_them(start):
+    trial = start(*ORDERS)
+    office, branch = trial.sites
+    backup = backups.dump(branch)
+    office.run("UPDATE line SET article = 'rug' WHERE article = 'desk'")
+    all_end_with(trial, LINES, [("A", "lamp"), ("A", "rug")])
+    trial.hub.stop()
+    backups.restore(branch, backup, in_place=False)
+    trial.start_hub()
+    clock.sleep(10)
+    branch.run("UPDATE sale SET code = 'B'")
+    clock.sleep(10)
+    assert "desk" not in str(office.run(LINES))
+    answer(trial, "hub")
+    all_end_with(trial, LINES, [("B", "lamp"), ("B", "rug")])
+
+
 def test_a_new_row_does_not_overwrite_one_that_the_first_copy_delivered_late(start):
     trial = start(ITEM, LAMP_AND_DESK, "INSERT INTO item VALUES (9, 'Mat', 5)", is_started=False)
     _, branch = trial.sites

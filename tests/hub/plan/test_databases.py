@@ -163,7 +163,7 @@ def test_a_two_way_table_that_has_vanished_deletes_nothing_unasked(site, databas
     site.start()
     target.run("DROP TABLE sale")
     found = site.plan()
-    assert kinds(found) == ["restore"] and counted(found, waiting=True) == {("a", "sale", "delete"): 3}
+    assert kinds(found) == ["held"] and counted(found, waiting=True) == {("a", "sale", "delete"): 3}
 
 
 @pytest.mark.long

@@ -12,7 +12,6 @@ from decimal import Decimal, InvalidOperation
 
 from crdtsync.hub.kit.spelling import split_key
 from crdtsync.hub.recovery import doubled_rows
-from crdtsync.hub.recovery.questions import BLOCKING_ROW
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.clock import clock
 from tests.hub.randomised import commands, rows
@@ -218,7 +217,7 @@ class Incidents:
         """
         record = json.loads(self._trial.hub.command("why", name).out or '{"fields": [], "state": "unknown"}')
         values = {each["field"]: each["value"] for each in record["fields"]}
-        return values | {"": "kept" if record["state"] == "exists" else "deleted", BLOCKING_ROW: "absent"}
+        return values | {"": "kept" if record["state"] == "exists" else "deleted"}
 
     def _locate(self, part):
         """Return the table and the tag of the row that a part is about.  A key's columns are not fields of a record."""

@@ -227,7 +227,7 @@ class Questions:
                     self._answer_about_rename(conflict)
                 elif self.is_about_writes(conflict):
                     self.answer_about_writes(conflict)
-                elif conflict["kind"] in ("deletions", "restore"):
+                elif conflict["kind"] in ("deletions", "held"):
                     self._answer_about_replacement(conflict)
                 elif self.moved_rows.explain(conflict):
                     self._answer_about_moved_rows(conflict)

@@ -40,9 +40,7 @@ def test_the_cascade_of_a_recovered_key_does_not_bring_former_rows_back(start, e
     for each in trial.sites if loses_all_logs else [site]:
         backups.remove_log(each, commands.system_of(trial, each))
     trial.start_hub()
-    clock.sleep(3)
-    assert rows_of(trial, "SELECT * FROM remark") == [[("desk", "kept"), ("light", "kept"), ("light", "new")]] * 2
-    assert not trial.hub.conflicts()
+    assert answer_much_later(trial, "merge") == [[("desk", "kept"), ("light", "kept"), ("light", "new")]] * 2
 
 
 def answer_much_later(trial, answer):

@@ -26,6 +26,7 @@ TABLES = (
         ((1, 6), "source", "copy"),
         ((1, 6), "copy", "hub"),
         ((2, 5), "copy", "hub"),
+        ((2, 5), "source", "copy"),
     ],
 )
 def test_a_reverted_reference_that_follows_its_parent_is_no_edit(start, shelf, renamer, answer):
@@ -37,9 +38,10 @@ def test_a_reverted_reference_that_follows_its_parent_is_no_edit(start, shelf, r
     trial.hub.stop()
     backups.restore(copy, backup, in_place=False)
     (source if renamer == "source" else copy).run("UPDATE shelf SET place = 3 WHERE (room, place) = (1, 5)")
-    copy.run("UPDATE box SET size = 1")
     trial.start_hub()
     clock.sleep(SETTLING_SECONDS)
+    copy.run("UPDATE box SET size = 1")
+    clock.sleep(3)
     assert source.run("SELECT room, place FROM box WHERE tag = 'moved'") == [shelf]
     (question,) = trial.hub.conflicts()
     trial.hub.resolve(question, answer)

@@ -72,7 +72,7 @@ def test_the_question_about_a_restored_branch_previews_the_rows_that_had_left_it
         sides = json.loads(trial.hub.command("conflicts", "show", question["id"]).out)["sides"]
         results = next(side["results"] for side in sides if side["system"] == answer)
         shown += [(each["record"], each["field"], each["value"]) for each in results]
-    assert sorted(shown) == [("item:a", "", "kept"), ("sale:moves", "shop", shop)]
+    assert sorted(shown) == [("sale:moves", "shop", shop), ("sale:moves", "size", 5)]
     for question in questions:
         trial.hub.resolve(question, answer)
     row = [("a", shop, 5)]

@@ -23,7 +23,7 @@ KEY_CHANGES = {
 }
 
 
-@pytest.mark.parametrize("answer", ["source", "hub"])
+@pytest.mark.parametrize("answer", ["source", "hub", "merge"])
 @pytest.mark.parametrize("later", ["nothing", "update", "rename"])
 @pytest.mark.parametrize("changes", KEY_CHANGES)
 def test_the_values_of_the_row_that_had_a_key_in_the_backup_are_no_edits(start, changes, later, answer):
@@ -40,10 +40,9 @@ def test_the_values_of_the_row_that_had_a_key_in_the_backup_are_no_edits(start, 
     if later == "rename":
         copy.run("UPDATE item SET id = 7 WHERE id = 2")
     expected = {"source": source.run(EVERYTHING), "hub": copy.run(EVERYTHING)}
-    if later == "update":
-        expected["hub"] = [(id, colour, 5 if id == 2 else price) for id, colour, price in expected["hub"]]
     if later == "rename":
         expected["source"] = [(1, "red", 10), (7, "blue", 20)]
+    expected["merge"] = expected["hub"]  # no value is known to be new under a key that another row has had
     trial.start_hub()
     clock.sleep(SETTLING_SECONDS)
     assert copy.run(EVERYTHING) == expected["hub"]
@@ -53,8 +52,7 @@ def test_the_values_of_the_row_that_had_a_key_in_the_backup_are_no_edits(start, 
     assert not trial.hub.conflicts()
 
 
-@pytest.mark.parametrize("answer", ["source", "hub"])
-def test_the_question_about_a_restore_covers_a_row_that_blocks_a_change_of_key(start, answer):
+def test_a_restored_row_that_blocks_a_change_of_key_is_reported_and_does_not_spread(start):
     trial = start(ITEMS, "INSERT INTO item VALUES (1, 'red', 10), (2, 'blue', 20)")
     source, copy = trial.sites
     backup = backups.dump(source)
@@ -66,14 +64,10 @@ def test_the_question_about_a_restore_covers_a_row_that_blocks_a_change_of_key(s
     trial.start_hub()
     clock.sleep(SETTLING_SECONDS)
     assert source.run(EVERYTHING) == [(1, "red", 10), (2, "blue", 20)]
-    (question,) = trial.hub.conflicts()
-    trial.hub.resolve(question, answer)
-    if answer == "source":  # two rows want one key
-        clock.until(trial.dead_letters, SETTLING_SECONDS)
-        trial.hub.settle()
-        (letter,) = trial.dead_letters()
-        assert "Delete that row" in letter["reason"]
-        source.run("DELETE FROM item WHERE id = 2")
+    assert copy.run(EVERYTHING) == [(2, "red", 10)]
+    (letter,) = trial.dead_letters()
+    assert "Delete that row" in letter["reason"]
+    source.run("DELETE FROM item WHERE id = 2")
     assert rows_of(trial, EVERYTHING) == [[(2, "red", 10)]] * 2
     assert not trial.dead_letters()
 

@@ -14,14 +14,6 @@ from crdtsync.hub.store.state import State
 KNOWN = state.IDENTITIES  # + system: a `Known`
 RETURNED = state.ROOT + "returned/"  # + system, until the node that replaces its lost one has read its mark
 NEIGHBOURS_MAX = 200
-MILESTONES_MAX = 20  # the latest are kept
-
-
-class Milestone(Struct, frozen=True):
-    """A system that has this mark, or a later one, has the rows of all backfills that had ended by a time."""
-
-    counter: int
-    backfilled_until: float
 
 
 class Known(Struct, frozen=True):
@@ -37,19 +29,10 @@ class Known(Struct, frozen=True):
     left: int = 0  # the counter of the last mark that the system has taken; 0 if it has none
     neighbours: list[str] = []  # the other hubs whose marks it has had
     busy: float = 0  # it has had changes after this time.  0 once it has failed
-    milestones: list[Milestone] = []  # the latest is last.  Those above the mark of a restored system are dropped
 
     @staticmethod
     def new(random: Random) -> Known:
         return Known(random.randbytes(8).hex())
-
-    @property
-    def backfilled_until(self) -> float:
-        """Return the time of the system's latest milestone, or 0."""
-        return self.milestones[-1].backfilled_until if self.milestones else 0
-
-    def with_milestone(self, milestone: Milestone) -> Known:
-        return msgspec.structs.replace(self, milestones=[*self.milestones, milestone][-MILESTONES_MAX:])
 
     def counter_in(self, found: Identity) -> int:
         """Return the counter of this hub's mark in an identity, or 0."""
@@ -66,7 +49,6 @@ class Known(Struct, frozen=True):
             history=found.history or self.history,  # a former primary has none while it is a standby
             counter=max(self.counter, counter),
             left=counter,
-            milestones=[each for each in self.milestones if each.counter <= counter],
             neighbours=sorted({mark.hub for mark in found.marks} - {self.hub})[:NEIGHBOURS_MAX],
         )
 

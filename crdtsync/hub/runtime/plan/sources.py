@@ -128,7 +128,7 @@ class SourceReading:
         flow, route, keys = self._flow, self._side.route, [*vanished, *outside]
         table_rows = comparison.read + len(vanished)
         is_changed = not (self._previous.is_unchanged(route) or self._intake.resumption.is_resumed(route))
-        if not is_changed and (waiting := open_conflicts_of(self._store, flow.name, "deletions", "restore")):
+        if not is_changed and (waiting := open_conflicts_of(self._store, flow.name, "deletions")):
             self._hold(keys, Question(waiting[0]["kind"], flow.system, flow.name, waiting[0]["cause"]))
             return
         if flow.resource in self._connector.new_tables:
@@ -143,7 +143,7 @@ class SourceReading:
         verdict = judge(flow, harm, allowances.allowed(self._store, flow, route.fingerprint))
         if verdict.action != "pass":
             reason = f"Records that {flow.name} no longer finds in {flow.system}: {len(keys):,}. {verdict.reason}"
-            kind: Kind = "restore" if flow.resource in self._connector.new_tables else "deletions"
+            kind: Kind = "held" if flow.resource in self._connector.new_tables else "deletions"
             self._hold(keys, Question(kind, flow.system, flow.name, reason))
 
     def _hold(self, keys: Iterable[str], question: Question) -> None:

@@ -298,7 +298,7 @@ class SourcePass(Pass):
 
     def _judge_vanished(self, vanished: dict[str, Vanished], doubtful: dict[str, Vanished]) -> Steps[None]:
         """The `doubtful` records are those whose insert may have been lost."""
-        if self._questions.is_restore or self._questions.answer:  # one question has covered both kinds
+        if self._questions.answer:  # one question has covered both kinds
             vanished, doubtful = vanished | doubtful, {}
         if vanished or self._left_filter:
             yield from self._judge_missing(vanished)

@@ -158,7 +158,7 @@ class Review:
             for flow in flows:
                 if flow.entity in returning and flow.inbound and flow.verify:
                     reason = f"The table {flow.resource} was dropped from {self._system}, and has been created again."
-                    note_gap(self._store, flow.name, "restored", reason, was_dropped=True)
+                    note_gap(self._store, flow.name, "restored", reason)
         self._store.node.sync()
         for addition in additions:
             self._log(before.get(addition.entity), addition)

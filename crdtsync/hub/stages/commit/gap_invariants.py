@@ -2,7 +2,8 @@
 
 1. A table gets no write between a known gap and its comparison.
 2. The hub ends a row's findings by itself only as `recovery/rule.py` allows.
-3. Only an answer releases a held row.  Until then its record stays as it is, and no two-way system is written.
+3. Only an answer releases a held row, unless all its sides have come to agree.
+   Until then its record stays as it is, and no two-way system is written.
 4. An answer gives what one of its previews has shown, unless a log has shown a change since.
 """
 
@@ -31,7 +32,7 @@ def broken_by_writes(config: HubConfig, store: State, route: Route, keys: Sequen
     """Check the writes that a two-way flow is about to send."""
     has_threads = threading.current_thread() is not threading.main_thread()
     for gap in (open_gap(store, flow.name) for flow in config.flows_on(route.flow.link) if flow.inbound):
-        if gap and is_observed(config, route, gap) and store.clock.time() >= gap.since + RACE_SECONDS * has_threads:
+        if gap and is_observed(route, gap) and store.clock.time() >= gap.since + RACE_SECONDS * has_threads:
             yield "a table gets no write between a gap and its comparison, but this one does"
     for key, row in zip(keys, store.rows.packed(state.merged_prefix(route.flow.entity), keys), strict=True):
         is_held = row is not None and read_merged(row).is_held
@@ -53,7 +54,8 @@ def broken_by_step(before: Merged, merged: Merged, counters: Iterable[str], link
     if before.is_held and merged.is_held and (before.exists, before.values) != (merged.exists, merged.values):
         yield "a held record stays as it is, but this one changes"
     is_released = before.is_held and not merged.is_held
-    if is_released and merged.correlation != before.correlation and not merged.correlation.startswith("conflict-"):
+    is_answer = merged.correlation == before.correlation or merged.correlation.startswith("conflict-")
+    if is_released and not (is_answer or all(_has_record(link, merged) for link in links if link.known)):
         yield "only an answer releases a held record, but this one is changed without any"
     ended = [each for each in merged.inputs.values() if each not in before.inputs.values()]
     found = [link for link in links if link.found and link.found.id in ended]
@@ -62,6 +64,11 @@ def broken_by_step(before: Merged, merged: Merged, counters: Iterable[str], link
             yield "a row that a comparison has found is deleted only after an answer, but this one is deleted without"
         if before.exists and merged.exists and any(before.values.get(n) != merged.values.get(n) for n in counters):
             yield "a counter without a base changes only after an answer, but this one changes without"
+
+
+def _has_record(link: Link, merged: Merged) -> bool:
+    found = link.found.base.keys() & link.known.keys() & merged.values.keys() if link.found else set()
+    return link.exists == merged.exists and all(link.has(name, merged.values[name]) for name in found)
 
 
 def broken_by_answer(conflict: Row, merged: Merged) -> Iterator[str]:

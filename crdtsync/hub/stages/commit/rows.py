@@ -163,7 +163,7 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
     branches = {info.name: links.pop(info.name) for prefix, info in layout.links.items() if prefix in record.apart}
     if any(link.found for link in (links | branches).values()):
         return None
-    has_doubts = any(link.marks or link.restated for link in links.values())
+    has_doubts = any(link.marks for link in links.values())
     if has_doubts and awaits_original((links | branches).values()):
         return None
     if has_doubts:

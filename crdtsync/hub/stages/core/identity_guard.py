@@ -17,7 +17,7 @@ from crdtsync.hub.recovery import restored_hub
 from crdtsync.hub.recovery.open_gaps import GapKind
 from crdtsync.hub.rules.identity import checks, judgement, known
 from crdtsync.hub.rules.identity.judgement import Verdict
-from crdtsync.hub.rules.identity.known import Known, Milestone
+from crdtsync.hub.rules.identity.known import Known
 from crdtsync.hub.rules.identity.questions import Question
 from crdtsync.hub.rules.identity.relocation import note_relocation
 from crdtsync.hub.rules.identity.witnesses import Witnesses
@@ -216,11 +216,6 @@ class Guard:
             if busy > before.busy:
                 known.save(self._store, self.system, replace(before, busy=busy))
             self._leave_mark(connector, may_wait=True, is_stopping=is_stopping)
-
-    def save_milestone(self, milestone: Milestone) -> None:
-        with self._lock:
-            if (before := known.load(self._store, self.system)) is not None and before.left >= milestone.counter:
-                known.save(self._store, self.system, before.with_milestone(milestone))
 
     def _leave_mark(self, connector: Connector, *, may_wait: bool, is_stopping: bool = False) -> None:
         """A counter is on disk, and with the standbys, before it is used.  Otherwise a crash would be a restore."""

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.record import Record
-from crdtsync.hub.store.links import assumptions, corrections, pending_writes
+from crdtsync.hub.store.links import assumptions, corrections
 from crdtsync.hub.store.links.edit import (
     EXISTS,
     INITIAL,
@@ -20,7 +20,6 @@ from crdtsync.hub.store.links.edit import (
     EchoedEdit,
     Edit,
     Snapshot,
-    Version,
     first_time,
     just_after,
 )
@@ -56,23 +55,6 @@ def note_echoed_edits(record: Record, prefix: str, before: dict[str, Edit]) -> N
             if noted is not None and replaced is not None and noted.time == replaced.time:
                 replaced = noted.replaced
             record.echoed[prefix, name] = EchoedEdit(prefix, name, edit.time, replaced)
-
-
-def take_forgotten_writes(route: Route, record: Record, echo: Snapshot, version: Version) -> list[str]:
-    """Let the values that a restored hub does not know of replace the system's edits.  Returns their fields."""
-    link = record.links[route.link_prefix]
-    names = [
-        name
-        for name, value in echo.items()
-        if name != EXISTS and route.rules.policies.get(name, "lww") == "lww"
-        if value not in (link.known.get(name, UNKNOWN), link.present(name)) and not link.is_written_after(name, version)
-    ]
-    for name in names:
-        after = max(link.last_certain(name), record.merged.deleted_at)
-        pending_writes.take_echo(link, name, echo[name])
-        corrections.take_edit(link, name, Edit(just_after(after), echo[name], None, after))
-    backdate(route, link, names)
-    return names
 
 
 def take_false_cascades(route: Route, record: Record, snapshot: Snapshot, arrival: Arrival) -> None:

@@ -23,6 +23,7 @@ from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.merged import WHOLE_RECORD
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.rules.privacy.screen import Screen
 from crdtsync.hub.rules.storage_classes import has_other_class
 from crdtsync.hub.spec import SUCCESSOR
@@ -98,6 +99,7 @@ class EditFinder:
         self._route, self._flow, self._fields = route, route.flow, route.mapper.fields
         readers = [each for each in routes if each.flow.inbound]
         self._other_links = other_links = sorted({each.link_prefix for each in readers} - {route.link_prefix})
+        self.has_other_links = bool(other_links)
         self.writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
         self.removals = Removals(route) if self.writer and self.writer.flow.has_subset else None
         self.counters, self.openings = Counters(route, readers), Openings(route, routes)
@@ -109,6 +111,10 @@ class EditFinder:
         self._has_other_editors = bool(route.two_way or other_links or self._fields.ledgers)
 
     def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
+        if not (self._route.two_way or arrival.origin.attempts):  # no write brings a kept record's row back
+            link = work.link(record, self._route.link_prefix)
+            if snapshot[EXISTS] and held_rows.replaces_lost_row(record, link, snapshot):
+                raise held_rows.reused_key(self._route)
         if self.removals is not None:
             self.removals.take_back_return(work, record, arrival)
             self.removals.check_key(work, record, snapshot, arrival)
@@ -138,6 +144,8 @@ class EditFinder:
         if self.removals is not None and self.removals.take(work, record, snapshot, arrival):
             return None
         prefix = self._route.link_prefix
+        if not self._route.two_way:  # otherwise the next write does it
+            held_rows.end_finding(record, self._route, work.link(record, prefix))
         follows_deletion = prefix + record.key in work.before_deletion
         is_reinserted = self._reinsertions.take_back_deletion(work, record, snapshot, arrival, is_entered=is_entered)
         link = work.link(record, prefix)

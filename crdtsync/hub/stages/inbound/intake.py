@@ -64,7 +64,7 @@ class Intake:
                 each.flow.name: reader_for(config, each, pipeline.routes, connector) for each in self.routes
             }
             self._dates_rows = connector.coarse_versions  # a shop's rows have the time of their last change
-        self._recovering = RecoveringReaders(config, self._readers, pipeline.routes)
+        self._recovering = RecoveringReaders(self._readers, pipeline.routes)
         self._page_reader = extension_of(config).page_reader(config, self.routes, self._readers)
         self._mappings = [
             FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._page_reader.flows
@@ -129,13 +129,6 @@ class Intake:
         if events:
             self._is_quick[origin.kind] = staged < len(events) / 10
         return staged
-
-    def note_stream(self, read_until: float) -> None:
-        """Call it once the stream's position has every change from before that time, and before others learn that."""
-        for flow, deletions in self._recovering.postponed_deletions(self._pipeline.state, read_until):
-            origin = Origin("stream", self._pipeline.clock.time(), flow)
-            self.apply(list(deletions.values()), origin, dict.fromkeys(deletions))
-        self.gaps.note_stream(read_until)
 
     def _apply_page(
         self, events: list[Event], origin: Origin, rows: Rows | None = None, before_effects: Hook | None = None

@@ -353,7 +353,7 @@ class PageReader:
                 page.backlog.seconds, self._pipeline.clock.monotonic() - self._calm_at
             )
             worker.details["backlog"] = dataclasses.asdict(page.backlog) | {"seconds": seconds}
-        self._intake.note_stream(read_until := max(self.read_until, read_until or 0))
+        self._intake.gaps.note_stream(read_until := max(self.read_until, read_until or 0))
         self.read_until = read_until
         if self._transactions is not None:
             self._ahead.note_page(read_until)

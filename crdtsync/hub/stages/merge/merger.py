@@ -132,7 +132,7 @@ class Merger:
             self._service_edits.note(record, editors, stored)
         else:
             stored = dict(before)  # which tells JSON's true from 1
-        held_rows.list_if_undecided(record, self._routes)
+        is_undecided = held_rows.list_if_undecided(record, self._routes)
         if not merged.is_held:
             self._merge_rows(work, record, editors, before)
         if merged.exists:
@@ -146,7 +146,7 @@ class Merger:
             for name in stored.keys() & self.fields.ledgers if merged.moved else ():
                 self._ledgers.forward(work, record, name)
                 record.delete = True
-        has_turned = self._merge_withdrawal(record)
+        has_turned = not (is_undecided and merged.withdrawn and merged.exists) and self._merge_withdrawal(record)
         if merged.mirrored and record.dirty.keys() >= record.links.keys():  # its link is stored in full now
             merged.mirrored, record.merged_changed = None, True
         if not equal_fields(merged.values, before) or merged.exists != existed or levels or has_turned:
@@ -324,7 +324,6 @@ class Merger:
         if names is None:
             names = {name for editor in active for name in editor.edits} | merged.decisions.keys()
         undisputed = len(active) == 1 and merged.deleted_at == NEVER and not (merged.conflicts or merged.decisions)
-        undisputed = undisputed and not any(link.restated for link in record.links.values())
         for name in names - {EXISTS} - self.fields.ledgers:
             if undisputed and name in active[0].edits and name not in self._computed:
                 self._take_only_edit(record, name, active[0].system, active[0].edits[name])

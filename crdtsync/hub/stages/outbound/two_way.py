@@ -21,7 +21,7 @@ from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged, with_unmerged_edits
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
-from crdtsync.hub.recovery.reverted import awaits_answer, is_lost_row, note_unseen_fields
+from crdtsync.hub.recovery.loaded_rows import is_lost_row, note_unseen_fields
 from crdtsync.hub.rules.extension import Levels, extension_of
 from crdtsync.hub.rules.migrations.column_notes import note_delivery
 from crdtsync.hub.rules.privacy.dependents import Dependents
@@ -324,14 +324,10 @@ class TwoWay:
             values |= self._mapper.select(dict.fromkeys(merged.dropped_fields))
         lacking = {name: value for name, value in values.items() if name not in levels and not link.has(name, value)}
         lacking |= {name: level for name, level in levels.items() if level is not None}
-        if (link.reverted or link.reverted_digests) and self._has_open_question():
-            store, reader = self._pipeline.state, self._route.reading.flow.name
-            kept = {*link.reverted, *(name for name in lacking if awaits_answer(store, reader, merged, link, name))}
-            lacking = {name: value for name, value in lacking.items() if name not in kept}
         return {name: value for name, value in lacking.items() if not merged.held_in(flow.link, name)}
 
     def _has_open_question(self) -> bool:
-        """Return whether a person has yet to decide about the rows that the system lacks or has reverted."""
+        """Return whether a person has yet to decide about the rows that the system lacks."""
         reader = self._pipeline.routes[self._route.reading.flow.name]
         report = verifications.load_report(self._pipeline.state, reader.flow.name, reader.fingerprint)
         return report is not None and report.question is not None

@@ -6,8 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from crdtsync.hub.kit.equality import equal
-from crdtsync.hub.store.links import pending_writes
-from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules, Time, next_edit, time_of, without_reinsertions
+from crdtsync.hub.store.links.edit import EXISTS, Edit, Rules, Time, next_edit, time_of, without_reinsertions
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis, Mark
 
@@ -29,13 +28,11 @@ def date_edit(link: Link, name: str, time: Time, *, after: Time | None = None) -
     edit.time, edit.after = time, edit.after if after is None else after
 
 
-def mark(
-    link: Link, name: str, basis: Basis, time: Time | None = None, *, share: Any = None, setback: Any = None
-) -> None:
+def mark(link: Link, name: str, basis: Basis, time: Time | None = None, *, share: Any = None) -> None:
     """Say what the field's last edit rests on, and give it another time if that follows.  See `Mark`."""
     if time is not None:
         date_edit(link, name, time)
-    link.marks[name] = Mark(basis, link.edits[name].time, share, setback)
+    link.marks[name] = Mark(basis, link.edits[name].time, share)
 
 
 def mark_cascade(link: Link, name: str) -> None:
@@ -56,14 +53,6 @@ def repeat_edit(link: Link, rules: Rules, name: str, time: Time) -> None:
     )
     if name == EXISTS:  # see `is_reinsertion`
         link.edits[name].after = time_of(without_reinsertions(previous))
-
-
-def take_found_level(link: Link, name: str, level: int, time: Time) -> None:
-    """Take one stock level of a row whose other fields wait for a person."""
-    link.edits[name] = next_edit("ledger", link.edits.get(name), link.known.get(name), level, time, NEVER)
-    link.known[name] = level
-    pending_writes.end_pending(link, name, is_echoed=False)
-    mark(link, name, Basis.FOUND)
 
 
 def attribute_edits(link: Link, correlation: str) -> None:

@@ -1,32 +1,40 @@
-"""Notes in a link what a gap in its system's log has hidden.  `recovery/rows.py` decides when that applies."""
+"""Notes in a link what a gap in its system's log has hidden.  The recovery decides when that applies."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-
 from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.store.links import observation, pending_writes
-from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, REMOVED, Snapshot, Time, Version, fields_of, time_of
+from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, Snapshot, Time, Version, fields_of
 from crdtsync.hub.store.links.link import Finding, Link, Written
 from crdtsync.hub.store.links.marks import Basis, Mark
 
 
-def note_finding(link: Link, snapshot: Snapshot, version: Version, id: str, has_gone_back: bool) -> None:
-    """Take what the system has as no edit, and keep what the hub had thought.  No echo is awaited any more."""
+def note_finding(
+    link: Link, snapshot: Snapshot, version: Version, id: str, has_gone_back: bool, knows_base: bool
+) -> None:
+    """Take what the system has as no edit, and keep what the hub had thought."""
     had = {EXISTS: False} | link.known | link.pending
     row = had | snapshot if snapshot[EXISTS] else {EXISTS: False}
     base = {name: had.get(name) for name in had | row if not equal(had.get(name), row.get(name))}
-    earlier = link.found or Finding("", {}, False)
-    link.found, link.version = Finding(id, base | earlier.base, has_gone_back or earlier.has_gone_back), version
+    earlier = link.found or Finding("", {}, False, True)
+    has_gone_back |= earlier.has_gone_back
+    link.found = Finding(id, base | earlier.base, has_gone_back, knows_base and earlier.knows_base)
+    take_row(link, snapshot, version)
+
+
+def take_row(link: Link, snapshot: Snapshot, version: Version) -> None:
+    """Take what the system has as no edit.  No echo is awaited any more."""
+    row = link.known | link.pending | snapshot if snapshot[EXISTS] else {EXISTS: False}
+    link.version = version
     observation.rewind(link, AS_IT_IS, row)
     is_same_row = row[EXISTS] and not link.was_deleted_by_hub
     written = link.written.items() if is_same_row else ()
     link.written = {name: Written(each.value, each.stored, each.time, each.time) for name, each in written}
 
 
-def doubt_row(link: Link, id: str) -> None:
+def doubt_row(link: Link, id: str, *, knows_base: bool) -> None:
     """Note that the row under this key, or its absence, may be older than the record."""
-    link.found = Finding(id, link.found.base if link.found else {}, True)
+    link.found = Finding(id, link.found.base if link.found else {}, True, knows_base)
 
 
 def end_finding(link: Link, deleted_at: Time) -> None:
@@ -45,43 +53,10 @@ def note_absence(link: Link, time: Time) -> None:
     link.doubted[EXISTS] = time
 
 
-def note_restated(link: Link, names: Iterable[str], time: Time) -> None:
-    """Note that an update has shown these fields unchanged, and may have taken back a delivery from before `time`."""
-    link.restated |= dict.fromkeys(names, time)
-
-
-def keep_restated_across_cascades(link: Link, edited: Iterable[str], earlier: Mapping[str, Time]) -> None:
-    """Put back the `earlier` state of `restated` for those of the edits that have only followed a parent's key.
-
-    A cascade cannot take a delivery back, and does not settle whether an update before it has.
-    """
-    for name in edited:
-        if (mark := link.marks.get(name)) and mark.followed and mark.time == time_of(link.edits.get(name)):
-            link.restated.pop(name, None)
-            if name in earlier:
-                link.restated[name] = earlier[name]
-
-
-def note_reverted(link: Link, totals: Mapping[str, object], digests: Mapping[str, str]) -> None:
-    """Note all that a restored row has in place of the known values: its counters, and digests of its other fields."""
-    link.reverted, link.reverted_digests = dict(totals), dict(digests)
-
-
-def take_reverted(link: Link, names: Iterable[str]) -> Snapshot:
-    """Remove and return the reverted totals of these counters, which an event has shown again."""
-    return {name: link.reverted.pop(name) for name in names if name in link.reverted}
-
-
 def assume_creation(link: Link, values: Snapshot) -> None:
     """Take it that the hub's unanswered creation of the row was applied, with these values."""
     link.pending = {**values, EXISTS: True}
     link.synced = 0  # which tells it from a creation that was answered
-
-
-def assume_return(link: Link, names: Iterable[str], created_at: Time) -> None:
-    """Take it that the hub has set out to put a removed row back with these fields, and has lost its note of that."""
-    link.written = {name: Written() for name in names}
-    link.written[EXISTS] = Written(True, True, created_at, REMOVED)
 
 
 def take_hidden_creation(link: Link) -> None:

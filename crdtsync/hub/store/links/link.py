@@ -55,6 +55,7 @@ class Finding(Struct, array_like=True, gc=False):
     id: str
     base: Snapshot  # the values that they have replaced
     has_gone_back: bool  # the table may show an earlier state, or the row may have missed a change of key
+    knows_base: bool = False  # the hub has kept its state, so `base` is what it had given the system
 
 
 class Link(Struct, array_like=True):
@@ -97,10 +98,8 @@ class Link(Struct, array_like=True):
     skipped: Snapshot = {}  # the counters as of the row's last event, if that was quarantined or filtered
     # RULE: a mark is about the field's edit with its time, which a later one may have replaced.
     marks: dict[str, Mark] = {}
-    reverted: Snapshot = {}  # what the row has in place of the `known` counters, while a person decides about a restore
-    reverted_digests: dict[str, str] = {}  # the same for its other fields, whose values may be personal or large
-    # RULE: these fields still have the `known` values that an update has shown after a gap.  It may have taken back a
-    # delivery which the hub has forgotten, and which would have been made before this time.
+    reverted: Snapshot = {}  # these three are of earlier releases, and empty once unpacked
+    reverted_digests: dict[str, str] = {}
     restated: dict[str, Time] = {}
     # RULE: it is None or at least 2.  So many creations and deletions, which alternate, await their echoes.
     unechoed: int | None = None
@@ -130,6 +129,11 @@ class Link(Struct, array_like=True):
     def has_lost_row(self) -> bool:
         """Return whether the system's events have shown the row's deletion, and the hub has not created it since."""
         return self.known.get(EXISTS) is False and not self.may_exist
+
+    @property
+    def has_missed_row(self) -> bool:
+        """Return whether a comparison has missed a row that the system had, and no write has followed."""
+        return self.found is not None and bool(self.found.base.get(EXISTS)) and not self.may_exist
 
     @property
     def created_at(self) -> Time:
@@ -265,6 +269,8 @@ class Link(Struct, array_like=True):
             link.marks |= {name: Mark(Basis.ECHOED, time) for name, time in link.forgotten.items()}
             link.marks |= {name: Mark(Basis.FOUND, link.doubted.pop(name)) for name in fields_of(link.doubted)}
             link.forgotten, link.only_copied = {}, {}
+        if link.reverted or link.reverted_digests or link.restated:  # their gap is open, and is compared again
+            link.reverted, link.reverted_digests, link.restated = {}, {}, {}
         return link
 
 

@@ -29,7 +29,7 @@ class Mark(Struct, array_like=True, frozen=True):
     basis: Basis
     time: Time  # of the edit.  The mark says nothing about an edit with another time
     share: Any = None  # of a counter: the total of the system's changes, up to and including the marked one
-    setback: Any = None  # of a counter: the change that was found, if a restore of the system may have made it
+    setback: Any = None  # only earlier releases have used this place
     # Of a reference that has only followed its parent to a new key: the time and the value of the last real edit.
     followed: tuple[Any, Any] | None = None
 

@@ -91,7 +91,6 @@ def _forget_fields(link: Link, rules: Rules, version: Version, own: bool) -> Non
     for name in () if own else link.known.keys() & link.pending_versions.keys():
         _note_foreign_change(link, rules, name, link.known[name], None, version)
     link.known = {name: value for name, value in link.known.items() if name == EXISTS}
-    link.reverted, link.reverted_digests, link.restated = {}, {}, {}
     # If the hub has created the record again before this echo, the deletion is no later than that creation.
     written = link.written.get(EXISTS, Written())
     deleted_by_hub_at = written.time if own and written.value is not None else None
@@ -112,10 +111,6 @@ def _compare(
         if old is value or equal(old, value):
             continue
         link.known[name] = value
-        if link.reverted_digests:
-            link.reverted_digests.pop(name, None)
-        if link.restated:
-            link.restated.pop(name, None)
         if own and link.is_written_after(name, version):  # it is the echo of an earlier write
             continue
         if own or (baseline and _is_scanned_write(link, name, old, value)):
@@ -205,8 +200,7 @@ def rewind(link: Link, rules: Rules, snapshot: Snapshot) -> None:
     totals = {name: value for name, value in link.known.items() if rules.policies.get(name) in ACCUMULATING}
     link.known, link.pending, link.versions, link.intent = totals | snapshot, {}, {}, None
     link.doubted.pop(EXISTS, None)
-    link.stamped_write, link.pending_versions, link.skipped, link.reverted = None, {}, {}, {}
-    link.reverted_digests, link.restated, link.unechoed = {}, {}, None
+    link.stamped_write, link.pending_versions, link.skipped, link.unechoed = None, {}, {}, None
     if rules.history:
         values = {name: [value] for name, value in link.known.items()}
         link.history = History(Summary(link.version, values, dict(link.edits)))

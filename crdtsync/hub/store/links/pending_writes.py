@@ -71,8 +71,6 @@ def take_earlier_echo(link: Link, snapshot: Snapshot) -> None:
 
 def take_echo(link: Link, name: str, value: Any) -> None:
     """Note that the system has a value from the hub, although no echo has said so."""
-    if link.restated and link.known.get(name, UNKNOWN) != value:
-        link.restated.pop(name, None)
     link.known[name] = value
     if equal(link.pending.get(name, UNKNOWN), value):
         end_pending(link, name, is_echoed=True)

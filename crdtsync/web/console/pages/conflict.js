@@ -17,7 +17,7 @@ export const CAUSES = {
   unexplained: "A system's stock level differs from the ledger, and no order explains it. Choose the level that is right, or enter a count.",
   concurrent: "Several systems edited this field at the same time, and its policy decided.",
   deletions: "Many records are gone from a system. The hub deletes none of them until a person decides.",
-  restore: "A system has gone back to an earlier state. New writes flow, and the rest waits for a person.",
+  held: "After a restore or a takeover, the hub cannot prove which side has some rows right. Those wait for a person.",
   gap: "Changes of a system were lost, and the hub cannot read the system to find them.",
   existing: "A target has rows of its own under the keys of records. The hub overwrites none of them until a person decides.",
   removals: "The hub would delete rows that no system has asked it to delete. It waits until a person decides.",

@@ -8,6 +8,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from crdtsync.devtools.hub_sim.held import HeldRow
 from crdtsync.devtools.hub_sim.plan import Action, Plan
 from crdtsync.devtools.hub_sim.scenario import Scenario
 from crdtsync.devtools.hub_sim.scenarios.shop.receiver import Receiver
@@ -15,7 +16,7 @@ from crdtsync.devtools.hub_sim.systems import Database
 from crdtsync.devtools.hub_sim.systems.shop import Shop, WebhookFaults
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import status, views
-from crdtsync.hub.store.state import GAPS
+from crdtsync.hub.store.state import GAPS, State
 from crdtsync.hub.tasks.steps import Steps, Task
 
 ERP = "erp"
@@ -189,6 +190,10 @@ class ShopScenario(Scenario):
             yield REST_SECONDS
             state = self.world.state()
             calm = calm + REST_SECONDS if state and not (any(state.bucket.keys(GAPS)) or self.problems()) else 0
+
+    def side_for(self, row: HeldRow, state: State) -> str:
+        """The ERP's backup has no claim to be right.  After any other gap, both sides' changes are to count."""
+        return "hub" if row.restored else "merge"
 
     def note_restore(self) -> None:
         """Tell the oracle that the ERP has just gone back to its backup."""

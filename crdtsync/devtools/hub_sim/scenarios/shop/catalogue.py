@@ -13,6 +13,7 @@ from decimal import Decimal
 from random import Random
 from typing import Any, NamedTuple
 
+from crdtsync.devtools.hub_sim.held import HeldRow
 from crdtsync.devtools.hub_sim.plan import Action, Plan
 from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft
 from crdtsync.devtools.hub_sim.scenarios.shop import base
@@ -21,6 +22,7 @@ from crdtsync.devtools.hub_sim.scenarios.tables.base import WITHOUT_RESTORE
 from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.recovery.undated_keys import KEY
+from crdtsync.hub.store.state import State
 
 SHOP = "woo"
 SCHEMA = "CREATE TABLE products (sku TEXT PRIMARY KEY, name TEXT, price DECIMAL(12, 2))"
@@ -95,6 +97,7 @@ class Catalogue(ShopScenario):
         super().__init__(world, plan, SCHEMA)
         self._shop, self._site = self.shops[SHOP], self.shops[SHOP].site
         self._edits: dict[int, list[Edit]] = defaultdict(list)  # by product, oldest first
+        self._given_up: dict[tuple[int, str], float] = {}  # by product and field, when an answer has left an edit out
         self.writers = {"create": self._create, "edit": self._edit, "rename": self._rename, "delete": self._delete}
         for number, system in enumerate(plan.setup["origins"]):
             self._create(system, number)
@@ -159,8 +162,9 @@ class Catalogue(ShopScenario):
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """The operator knows which of two values is the later one, and confirms every deletion."""
-        if conflict["kind"] in ("restore", "deletions"):
-            return {"side": "hub" if conflict["kind"] == "restore" else self._lost_or_deleted(conflict)}
+        if conflict["kind"] == "deletions":
+            is_joined = any(side["system"] == "merge" for side in conflict["sides"])  # no two products are alike
+            return {"side": "merge" if is_joined else self._lost_or_deleted(conflict)}
         if conflict["kind"] != "manual":
             return None
         if not conflict["field"]:
@@ -169,6 +173,21 @@ class Catalogue(ShopScenario):
         if conflict["field"] == KEY:
             return {"side": next(edit.system for edit in reversed(edits) if edit.field == "sku")}
         return {"value": next(edit.value for edit in reversed(edits) if edit.field == conflict["field"])}
+
+    def side_for(self, row: HeldRow, state: State) -> str:
+        """Choose the side whose preview has most of the product's last edits, and give up the others."""
+        number = int(row.key.partition("-")[0])
+        latest = {edit.field: edit.value for edit in self._edits[number]}
+        is_kept = latest.get("exists", True) and latest.get("sku", row.key) in (row.new_keys or [row.key])
+
+        def wrong(side: str) -> list[str]:
+            shown = (row.previews[side] or {}).items()
+            return [name for name, value in shown if str(value) != str(latest.get(name, value))]
+
+        sides = [each for each, preview in row.previews.items() if (preview is not None) == is_kept] or [*row.previews]
+        side = min(reversed(sides), key=lambda each: len(wrong(each)))
+        self._given_up |= {(number, name): self.world.clock.time() for name in wrong(side)}
+        return side
 
     def _lost_or_deleted(self, conflict: Mapping[str, Any]) -> str:
         """A product can also be missing because the hub's insert has never arrived."""
@@ -232,5 +251,7 @@ class Catalogue(ShopScenario):
         for loser in own[own.index(winner) + 1 :]:
             if loser.is_unguarded:
                 self.world.count("excused: the hub overwrote an edit between its read and its write")
+            elif loser.time < self._given_up.get((number, field), 0):
+                self.world.count("excused: no answer had all edits")
             else:
                 raise Violation(f"lost edit: product {number} has {winner}, and not the later {loser}")

@@ -8,6 +8,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any, TypeVar
 
+from crdtsync.devtools.hub_sim.held import HeldRow
 from crdtsync.devtools.hub_sim.plan import Action, Plan
 from crdtsync.devtools.hub_sim.scenario import Draft
 from crdtsync.devtools.hub_sim.scenarios.shop import base
@@ -18,6 +19,7 @@ from crdtsync.devtools.hub_sim.systems.journal import Row
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import letters
 from crdtsync.hub.operations.errors import NotFound
+from crdtsync.hub.store.state import State
 
 IN_SHOPS = {"order": 8, "account": 1, "shop cancellation": 1, "refund": 1, "order edit": 1}
 IN_ERP = {"shipment": 7, "cancellation": 1.5, "note": 1.5, "tracking": 1}
@@ -175,13 +177,18 @@ class Orders(ShopScenario):
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """A restored hub asks which of two values is the later one.  The ERP edits nothing but to cancel."""
-        if conflict["kind"] in ("deletions", "restore"):
+        if conflict["kind"] == "deletions":
             return {"side": "hub"}
         if conflict["kind"] != "manual":
             return None
         sides = {side["system"]: side["value"] for side in conflict["sides"]}
         shop = next(system for system in sides if system in self.shops)
         return {"side": base.ERP if sides.get(base.ERP) == "cancelled" else shop}
+
+    def side_for(self, row: HeldRow, state: State) -> str:
+        """An order that staff have cancelled in the ERP stays so."""
+        is_cancelled = (row.previews[base.ERP] or {}).get("status") == "cancelled"
+        return base.ERP if is_cancelled else super().side_for(row, state)
 
     # -- the oracle
 

@@ -225,8 +225,6 @@ class Stock(ShopScenario):
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """The operator looks at the shelf, and chooses the side that shows that level, or else gives it."""
-        if conflict["kind"] == "restore":
-            return {"side": "hub"}
         if conflict["kind"] != "unexplained" or (state := self.world.state()) is None:
             return None
         level, now = self._levels[conflict["key"]], self.world.clock.time()

@@ -191,13 +191,12 @@ class Tables(Scenario):
         system = conflict["flow"].partition(".")[0]
         if conflict["sides"][0]["value"] == WENT_BACK:
             return {"side": system} if system in self._gone_back else None
-        if conflict["kind"] == "restore":
-            self._decisions.restores[system] = self.world.clock.time()
-            return {"side": "hub" if self.layout.directions[system] == "both" else system}
         if conflict["kind"] == "gap" and system == CACHE:
             self.cache.flush()
         if conflict["kind"] == "gap" and self.layout.directions.get(system) == "out":
             return self._delete_leftovers(self.databases[system], conflict["entity"])
+        if any(side["system"] == "merge" for side in conflict["sides"]) and LOST_OR_DELETED not in conflict["why"]:
+            return {"side": "merge"}  # each row has a tag of its own, so two that are alike are one
         if LOST_OR_DELETED in conflict["why"]:
             return {"side": self._lost_or_deleted(system, conflict)}
         sides = {"deletions": system, "removals": "hub", "existing": "hub", "gap": "hub"}
@@ -206,6 +205,11 @@ class Tables(Scenario):
     def side_for(self, row: HeldRow, state: State) -> str:
         """Choose the side whose preview has the most of the applications' last writes, and give up the others."""
         tag, now = row.values.get("tag", ""), self.world.clock.time()
+        self._decisions.restores |= dict.fromkeys(row.restored, now)
+        if row.restored and self.layout.directions[row.restored[0]] == "in":
+            return row.restored[0]
+        if row.restored and row.previews["hub"] is None:  # whatever has been done to it since, it was deleted
+            return "hub"
         steps = steps_by_tag(self.databases)
 
         def present(tag: str) -> Row | None:

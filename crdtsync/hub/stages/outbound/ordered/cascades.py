@@ -22,7 +22,7 @@ from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.claims import Claims
-from crdtsync.hub.recovery import waits
+from crdtsync.hub.recovery import held_rows, waits
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
@@ -145,6 +145,8 @@ class Cascades:
         """Return a flow whose verification may find changes of the child's rows, or has found unwritten ones."""
         pipeline, part = self._pipeline, parts.get(child.flow.name)
         written_until = part.due.began if part is not None and part.due.is_all else child.delivered_until
+        if pipeline.state.rows.get(held_rows.RELEASED + child.flow.entity, 0) > written_until:
+            return child.flow.name
         for flow in pipeline.config.flows_about(child.flow.entity):
             if (flow.inbound and not flow.dry_run) or flow.name == child.flow.name:
                 reason = waits.reason_to_wait(pipeline.state, "delete parent", [flow])

@@ -1,0 +1,65 @@
+"""A restore meets a dump that is still being loaded, a flow's filter, or an id that is used again."""
+
+import pytest
+
+from tests.hub.losses.site import execute, flow, rows
+
+pytestmark = pytest.mark.long
+
+LAMP, DESK, RUG = ("1", "Lamp", 10), ("2", "Desk", 90), ("3", "Rug", 5)
+
+
+def start(site, direction="in", extra=""):
+    erp, copy = site.database("erp"), site.database("copy")
+    site.start(flow("erp", direction, extra) + flow("copy", "out" if direction == "in" else "both"))
+    site.wait(3)
+    return erp, copy
+
+
+def insert(site, database, *new):
+    execute(database, "INSERT INTO items VALUES " + ", ".join(map(str, new)))
+    site.wait(5)
+
+
+@pytest.mark.parametrize("direction", ["in", "both"])
+@pytest.mark.parametrize(("side", "kept"), [("erp", [LAMP, DESK]), ("hub", [LAMP, RUG])])
+def test_rows_that_a_restore_loads_late_correct_the_question(site, direction, side, kept):
+    erp, copy = start(site, direction)
+    empty = erp.back_up()
+    insert(site, erp, LAMP, DESK, RUG)
+    execute(erp, "DELETE FROM items WHERE id = '2'")
+    site.wait(5)
+    erp.restore(empty)
+    assert site.question()["held"] == {"items": 2}
+    insert(site, erp, LAMP, DESK)
+    assert (rows(copy), site.letters(), site.question()["held"]) == ([LAMP, RUG], [], {"items": 2})
+    site.answer(side)
+    site.wait(5)
+    assert rows(copy) == kept
+
+
+@pytest.mark.parametrize(("side", "kept"), [("erp", [LAMP, DESK]), ("hub", [LAMP])])
+def test_a_row_that_a_restore_takes_back_into_the_filter_waits_for_the_answer(site, side, kept):
+    erp, copy = start(site, extra='where = "price < `100`"')
+    insert(site, erp, LAMP, DESK)
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET price = 200 WHERE id = '2'")
+    site.wait(5)
+    erp.restore(backup)
+    assert (site.question()["held"], rows(copy)) == ({"items": 1}, [LAMP])
+    site.answer(side)
+    site.wait(90)
+    assert rows(copy) == kept
+
+
+def test_a_new_row_replaces_no_record_that_an_answer_has_kept(site):
+    erp, copy = start(site)
+    insert(site, erp, LAMP)
+    backup = erp.back_up()
+    insert(site, erp, DESK)
+    erp.restore(backup)
+    site.answer("hub")
+    site.wait(5)
+    insert(site, erp, ("2", "Chair", 7))
+    (letter,) = site.letters()
+    assert (rows(copy), "the key of a record that it lost" in letter["reason"]) == ([LAMP, DESK], True)
