@@ -5,10 +5,13 @@ The log has no trace of that, and the column may even keep its type.  See `rules
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from decimal import Decimal
 from typing import Any, NamedTuple
 
+from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.rules.migrations.column_notes import ColumnNote, editing_copies, load_notes, store_note
@@ -17,6 +20,7 @@ from crdtsync.hub.rules.migrations.questions import PATIENCE_SECONDS
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 
+FLOAT_PRECISION = 1e-6  # of one with four bytes
 REPLACED_VALUES_MIN = 3  # that one new value has to replace, to count as assigned and not computed
 
 
@@ -37,9 +41,9 @@ class ComputedColumns:
             for name, changes in _changes_by_field(rows).items():
                 self._changed[name] += len(changes)
                 self._assigned[name] += 0 if self._gap.is_log_whole else _count_assigned(changes)
-                self._note(name, max(read, 1))
+                self._note(name, changes, max(read, 1))
 
-    def _note(self, field: str, read: int) -> None:
+    def _note(self, field: str, changes: Sequence[_Change], read: int) -> None:
         store, flow = self._store, self._flow
         notes = (each for each in load_notes(store, flow.system, flow.entity) if each.topic == "converted")
         recent = (each for each in notes if each.field == field and each.time > self._gap.since - PATIENCE_SECONDS)
@@ -51,6 +55,8 @@ class ComputedColumns:
             note = ColumnNote(store.clock.unique_id(), "converted", flow.entity, field, store.clock.time(), column)
         computed = self._changed[field] - (0 if note.former else self._assigned[field])
         note.unlogged_share = max(note.unlogged_share, computed / read)
+        if not self._gap.is_replaced and (note.former or self._gap.is_log_whole):  # so no application has made them
+            note.is_computed |= any(_is_more_than_rounded(each, note.column) for each in changes)
         store_note(store, flow.system, note)
 
 
@@ -68,6 +74,13 @@ def _changes_by_field(rows: Sequence[Mismatch]) -> dict[str, list[_Change]]:
             if (old := row.link.known.get(each.field)) and not row.link.has(each.field, each.found):
                 changes[each.field].append(_Change(old, each.found, each.personal))
     return changes
+
+
+def _is_more_than_rounded(change: _Change, column: Column) -> bool:
+    """Return whether a number has changed by more than its new type explains, which proves a formula."""
+    if not all(type(each) in (int, float, Decimal) for each in (change.old, change.new)):
+        return False
+    return not math.isclose(change.old, change.new, rel_tol=FLOAT_PRECISION, abs_tol=10.0 ** -(column.scale or 0))
 
 
 def _count_assigned(changes: Sequence[_Change]) -> int:

@@ -260,6 +260,28 @@ def test_values_that_are_computed_without_another_type_are_noticed(away):
     assert values(sites) == [("price", 5), ("price", 7)]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("change", "oil", "tea", "reported"),
+    [
+        ("int USING CASE code WHEN 'oil' THEN price * 100 ELSE price END", 775, 2, {"tea": 9}),
+        ("decimal(8, 2) USING CASE code WHEN 'oil' THEN price * 100 ELSE price END", 775, 2, {"tea": 9}),
+        ("int", 8, 9, {}),
+    ],
+    ids=["another type", "the same type", "only rounded"],
+)
+def test_a_formula_that_changes_few_values_is_noticed(request, change, oil, tea, reported):
+    statements = [SHOP[2], "INSERT INTO goods VALUES ('tea', 2, 'Tea'), ('jam', 3, 'Jam'), ('oil', 7.75, 'Oil')"]
+    sites, (office, branch) = leave(request, "postgres", DIRECT, statements, "SELECT count(*) FROM goods")
+    office.run(f"ALTER TABLE goods ALTER price TYPE {change}")
+    clock.sleep(8)
+    branch.run("UPDATE goods SET price = 9, title = 'Chai' WHERE code = 'tea'")
+    sites.return_again()
+    wanted = [(3, "Jam"), (oil, "Oil"), (tea, "Chai")]
+    sites.have([office, branch], "SELECT price, title FROM goods ORDER BY code", wanted)
+    assert prices(sites) == reported
+
+
 def test_a_copy_has_followed_computed_values_once_it_has_them_although_its_next_look_is_late(request):
     sites, both = leave(request, "sqlite", DIRECT, [f"CREATE TABLE items ({ITEMS})", ROWS], "SELECT name FROM items")
     office, branch = both
