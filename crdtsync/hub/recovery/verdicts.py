@@ -86,8 +86,8 @@ class Verdict:
         """
         if self._record.merged.erased or not (self._found or self._record.merged.is_held):
             return False
-        row = rule.decide(self._row, self._sides(), self._counters)
-        if row is None or (self._record.merged.is_held and not self._is_moot(row)):
+        is_held = self._record.merged.is_held
+        if (row := self._only_outcome() if is_held else rule.decide(self._row, self._sides(), self._counters)) is None:
             self._note_undone(earlier)
             return self._hold(references)
         finder = next(route.flow.system for route in self._readers if route.flow.link in self._found)
@@ -96,10 +96,13 @@ class Verdict:
         self._release(row, finder, CORRELATION)
         return self._conflict is not None
 
-    def _is_moot(self, row: Snapshot) -> bool:
-        """Return whether every answer would give a held row what all its sides have by now."""
-        outcomes = (self._with_relatives(choice, self._outcome(choice)) for choice in self._choices)
-        return bool(self._found) and not self._is_keyless and all(equal_fields(each, row) for each in outcomes)
+    def _only_outcome(self) -> Snapshot | None:
+        """Return the row that every answer gives, if all sides have it by now.  The question is then moot."""
+        if self._is_keyless or not self._found:
+            return None
+        row, *others = (self._with_relatives(choice, self._outcome(choice)) for choice in self._choices)
+        is_everywhere = all(equal(value, row.get(name)) for side in self._sides() for name, value in side.row.items())
+        return row if is_everywhere and all(equal_fields(each, row) for each in others) else None
 
     @property
     def _choices(self) -> list[str]:

@@ -80,6 +80,8 @@ def resolve(
             log.warning("Conflict %s is no longer open, so the resolution by %s is not applied", id, by)
             return
         if flow_conflicts.is_about_flow(row):
+            # The text of a side counts the held rows, which other answers may have reduced meanwhile.
+            value = next((each["value"] for each in row["sides"] if each["system"] == side), value)
             flow_conflicts.resolve(pipeline.state, row, value, by, reason, always=always)
             return
         if row["kind"] == level_conflicts.KIND:
