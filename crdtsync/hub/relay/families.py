@@ -51,7 +51,7 @@ FAMILIES = [
         """format config key links/ reload had-branches invited/file invited/office/ counter-answers counter-forms/
         last-closed erased/ erasures/ unread-moves merge-requests-answered undecided/ held-question held-answer
         counter-log/accepted/ ids/ ranges-allotted inventory/retired inventory/draining inventory/review
-        inventory/dropped/ purge""",
+        inventory/dropped/ released/ purge""",
         "none", "all", is_writable=False,
     ),
     *_families("~hub/purge", "none", "all", is_writable=False, is_log=True),
@@ -68,7 +68,7 @@ FAMILIES = [
     *_families(
         """nodes/ identities/ paused/ gaps/ copied/ went-back/ additions/ additions/names/ known-tables/ table-models/
         migrations/ column-notes/ followed-notes/ described/ tables/ successions/ recopies/ generated/ readings/
-        mapped/ renewed/ adapted/ untranslated/ former/ in-step/""",
+        mapped/ renewed/ adapted/ untranslated/ former/ in-step/ compared-gaps/""",
         "names", "office",
     ),
     # What concerns only one system.
@@ -76,7 +76,7 @@ FAMILIES = [
         """positions/ deliveries/ notes/ progress/ backfill-requests/ redeliveries/ verify/ runs/*/ runs-wanted/ brakes/
         allowed/ previews/ returned/ identity-questions/ copy-questions/ successor-notices/ rights/ schemas/
         foreign-keys-at-risk/ stray-ids/ renamed-ids/ ids-wanted/*/ ids/*/set-up/ ids/*/doubts/ ids/*/searched/
-        unmerged-spans/ merge-requests/ scanned-ahead/ postponed-deletions/ places/ keys-changed/ spellings/ mirrored/
+        unmerged-spans/ merge-requests/ scanned-ahead/ places/ keys-changed/ spellings/ mirrored/
         claims/ claimed/ withheld/ surveys/ subsets/ renames/notices/ renames/office/positions/
         renames/office/receipts/ counter-log/pages/ counter-log/unfinished/ inventory/systems/ inventory/objects/
         inventory/own-rows/ inventory/retained/ discarded/ withdrawn/""",

@@ -63,7 +63,7 @@ def test_a_server_goes_back_to_before_its_table_of_ids(hub, office, kind):
         if kind is MariaDBServer:  # which only the hub's mark identifies
             answer(running, "branch", "identity")
         answer(running, "branch", "pairing")
-        answer(running, "hub", "held")
+        answer(running, "merge", "held")
         until_names(both, "Ada L", "Ben", "Cleo", "Dev")
         assert letters(running) == []
         running.stop()
