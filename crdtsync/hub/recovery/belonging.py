@@ -16,7 +16,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.rules.privacy.joins import KEY, Join, Row, Texts, key_fields, row_of, stored_rows, texts
 from crdtsync.hub.rules.privacy.references import References
-from crdtsync.hub.rules.subsets.selection import matches
+from crdtsync.hub.rules.subsets.rows import matches
 from crdtsync.hub.rules.subsets.shape import origins, stored_tables
 from crdtsync.hub.stages.core.pipeline import Pipeline
 

@@ -233,7 +233,7 @@ class Exchange:
         notice = _decode_notice(packed)
         entity = notice.link.removeprefix(state.ENTITIES).partition("/")[0]
         link, copy = (Row(False, prefix + notice.key) for prefix in (notice.link, state.merged_prefix(entity)))
-        is_known = notice.inherited or notice.answers or link.read(self._hub) or copy.read(self._copy.store)
+        is_known = bool(notice.inherited or notice.answers or link.read(self._hub) or copy.read(self._copy.store))
         is_known = is_known or (entity, notice.key) in self._records.needed  # an earlier notice moves its link there
         if present not in (None, packed) or not (present or is_known):
             return codec.pack(Notice("", "", number=notice.number, previous=notice.previous))
