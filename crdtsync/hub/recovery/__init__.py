@@ -16,7 +16,8 @@ rows go by one rule.  Start with `rule.py`.
 | `restored_tables` | does that for a table that has gone back, and lets its logged edits through           |
 | `comparing`       | reads all rows of such a table                                                        |
 | `held_rows`       | stores which records wait, and keeps the merge and the writes away from them          |
-| `verdicts`        | gives one record to the rule, and holds or releases it                                |
+| `case`            | puts one record's links into the rule's terms                                         |
+| `verdicts`        | holds that record with its previews, or releases it                                   |
 | `earlier_values`  | knows which values look like a restore's, for the preview of `merge`                  |
 | `relatives`       | says what an answer does to a row through others: a joined key, a deleted parent      |
 | `belonging`       | says which subsets a held row belongs to                                              |

@@ -1,347 +1,91 @@
-"""Puts a record's links into the terms of `rule.py`, and carries out what that decides, on the node that merges."""
+"""Carries out what `rule.py` or a person decides about a record: holds it with its previews, or releases it."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from contextlib import suppress
-from functools import cached_property
-from typing import Any
 
-from crdtsync.hub.config.checks import copies_json_null
-from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
-from crdtsync.hub.kit.equality import equal, equal_fields
-from crdtsync.hub.mapping.sameness import same
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records import flow_conflicts
-from crdtsync.hub.records.members import Members
-from crdtsync.hub.records.merged import WHOLE_RECORD, ConflictMark, TakenEdit, next_version
+from crdtsync.hub.records.merged import WHOLE_RECORD, ConflictMark, next_version
 from crdtsync.hub.records.record import Record
-from crdtsync.hub.records.unmerged import as_taken, is_merged, new_edits
+from crdtsync.hub.records.unmerged import as_taken, is_merged
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows, rule
+from crdtsync.hub.recovery.case import Case
 from crdtsync.hub.recovery.earlier_values import EarlierValues
-from crdtsync.hub.recovery.held_rows import QUESTION, Row, open_finding
-from crdtsync.hub.recovery.proofs import key_fields
-from crdtsync.hub.recovery.rule import Change, Side
+from crdtsync.hub.recovery.held_rows import QUESTION, Row
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.edits import cascades
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import (
-    EXISTS,
-    INITIAL,
-    NEVER,
-    UNKNOWN,
-    Edit,
-    Snapshot,
-    counts,
-    fields_of,
-    just_after,
-    moved,
-)
-from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.links.marks import Basis
+from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Snapshot, just_after
 from crdtsync.hub.store.logs.verifications import CORRELATION
 
 REASON = "After a restore or a takeover, the hub cannot prove which database has this row right."
 BEFORE_FIRST_VALUES = -0.25  # dates the deletion of a row without a record, which a cascade may rightly bring again
-_decode_taken = codec.decoder(dict[str, dict[str, TakenEdit]])  # by link and field, a record's edits when it was held
 
 
 class Verdict:
-    """Decides one record in one unit of work."""
+    """Decides one record in one unit of work, on the node that merges."""
 
     def __init__(self, pipeline: Pipeline, work: Work, record: Record) -> None:
         self._work, self._record, self._merger = work, record, pipeline.mergers[record.entity]
-        routes = [pipeline.routes[flow.name] for flow in pipeline.config.flows_about(record.entity)]
-        routes = [route for route in routes if not (route.flow.dry_run or route.flow.movements)]
-        self._readers = [route for route in routes if route.flow.inbound]
-        self._writers = {route.flow.link: route for route in routes if route.flow.outbound and route.two_way}
-        self._editors = self._merger.editors(work, record)
-        self._links = {route.flow.link: record.links[route.link_prefix] for route in self._readers}
-        self._found = {
-            name: found for name, link in self._links.items() if (found := open_finding(record.merged, name, link))
-        }
-        self._knows_bases = bool(self._found) and all(found.knows_base for found in self._found.values())
-        self._counters, self._id = pipeline.layouts[record.entity].counters, held_rows.id_of(record.entity, record.key)
-        self._conflict: Row | None = work.get(held_rows.ROWS + self._id) if record.merged.is_held else None
-        self._undone: dict[str, list[str]] = self._conflict["undone"] if self._conflict else {}  # by system
-        is_back_in_filter = record.merged.withdrawn and all(EXISTS in each.base for each in self._found.values())
-        is_present = record.merged.exists and not (is_back_in_filter and self._knows_bases and len(self._readers) == 1)
-        self._row = self._without_levels(record.merged.values) | {EXISTS: True} if is_present else rule.ABSENT
-        self._has_json_null = copies_json_null(pipeline.config, routes[0].flow)
-        self._is_keyless = any(route.flow.is_keyless for route in self._readers)
-        self._forms: dict[str, list[Any]] = {name: [value] for name, value in record.merged.values.items()}
+        self._id, self._case = held_rows.id_of(record.entity, record.key), Case(pipeline, work, record)
 
     @property
     def is_ready(self) -> bool:
         """Return whether the record has all edits that the sides' logs have shown."""
         merged = self._record.merged
-        return merged.is_held or all(is_merged(merged, name, link) for name, link in self._links.items())
+        return merged.is_held or all(is_merged(merged, name, link) for name, link in self._case.links.items())
 
     def decide(self, references: Collection[str], earlier: EarlierValues) -> bool:
         """End the record's findings, or hold it.  Return whether that changes the question.
 
         `references` are the fields with a foreign key.
         """
-        if self._record.merged.erased or not (self._found or self._record.merged.is_held):
+        case, merged = self._case, self._record.merged
+        if merged.erased or not (case.found or merged.is_held):
             return False
-        is_held = self._record.merged.is_held
-        if (row := self._only_outcome() if is_held else rule.decide(self._row, self._sides(), self._counters)) is None:
-            self._note_undone(earlier)
+        row = case.only_outcome() if merged.is_held else rule.decide(case.row, case.sides(), case.counters)
+        if row is None:
+            case.note_undone(earlier)
             return self._hold(references)
-        finder = next(route.flow.system for route in self._readers if route.flow.link in self._found)
-        if self._conflict is not None:
+        finder = next(route.flow.system for route in case.readers if route.flow.link in case.found)
+        if case.conflict is not None:
             self._record.rows[held_rows.ROWS + self._id] = None
         self._release(row, finder, CORRELATION)
-        return self._conflict is not None
-
-    def _only_outcome(self) -> Snapshot | None:
-        """Return the row that every answer gives, if all sides have it by now.  The question is then moot."""
-        if self._is_keyless or not self._found:
-            return None
-        row, *others = (self._with_relatives(choice, self._outcome(choice)) for choice in self._choices)
-        is_everywhere = all(equal(value, row.get(name)) for side in self._sides() for name, value in side.row.items())
-        return row if is_everywhere and all(equal_fields(each, row) for each in others) else None
-
-    @property
-    def _choices(self) -> list[str]:
-        return [*dict.fromkeys(route.flow.system for route in self._readers), rule.HUB, rule.MERGE]
-
-    def _note_undone(self, earlier: EarlierValues) -> None:
-        if self._conflict is None or self._conflict["findings"] != self._finding_ids:
-            links = {route.flow.system: route.flow.link for route in self._readers if route.flow.link in self._found}
-            sides = (side for side in self._as_held[0] if side.knows_base and side.system in links)
-            self._undone = {side.system: self._undone_in(side, links[side.system], earlier) for side in sides}
-
-    def _undone_in(self, side: Side, link: str, earlier: EarlierValues) -> list[str]:
-        """Return all differences of a restored row but the values that its record is known never to have had.
-
-        A total says nothing about the sales in it, and a row that has gone or come back is more often the restore's.
-        """
-        merged = self._record.merged
-        if EXISTS in side.base:
-            return sorted(side.base) if merged.version else []
-
-        def is_new(name: str) -> bool:
-            if (values := earlier.of(self._record.key, name)) is None:
-                return False
-            values = [self._form(self._links[link], name, each) for each in values]
-            is_known = bool(values) or merged.time_of(name) <= max(merged.time_of(EXISTS), INITIAL)
-            return is_known and not any(equal(side.row[name], each) for each in values)
-
-        return sorted(name for name in side.base.keys() & side.row.keys() if name in self._counters or not is_new(name))
-
-    @property
-    def _finding_ids(self) -> dict[str, str]:
-        return {name: found.id for name, found in self._found.items()}
+        return case.conflict is not None
 
     def answer(self, choice: str, conflict: str) -> None:
         """Carry out a person's choice, which they have made in the conflict with this id."""
         self._work.late[held_rows.ROWS + self._id] = None
         if self._record.merged.is_held:
-            self._release(self._with_relatives(choice, self._outcome(choice)), RESOLUTION, f"conflict-{conflict}")
-
-    # -- the sides
-
-    def _without_levels(self, row: Snapshot) -> Snapshot:
-        """A stock level is no part of any verdict; see `observer.py`."""
-        return {name: value for name, value in row.items() if name not in self._merger.fields.ledgers}
-
-    def _sides(self, amounts: dict[str, Snapshot] | None = None) -> list[Side]:
-        """`amounts` are by link.  They are left out of the counters, since the logs have shown them."""
-        changed = {name for found in self._found.values() for name in found.base}
-        sides = (self._side(route, changed, (amounts or {}).get(route.flow.link, {})) for route in self._readers)
-        return [side for side in sides if side is not None]
-
-    def _side(self, route: Route, changed: set[str], amounts: Snapshot) -> Side | None:
-        """Return None if the system has no say, because it lacks a row that it need not have."""
-        link, writer, merged = self._links[route.flow.link], self._writers.get(route.flow.link), self._record.merged
-        found = self._found.get(route.flow.link)
-        base, policies = self._without_levels(found.base) if found else {}, route.rules.policies
-        base = self._own_cascades(route.flow.link) | base
-        has_subset = writer is not None and self._may_withhold(writer)
-        if not link.exists:
-            is_deletion = base.get(EXISTS) and counts(policies.get(EXISTS), False)
-            is_due = writer and writer.flow.creates and (writer.flow.deletes or not link.known)
-            if not (is_deletion or (is_due and not (has_subset and merged.exists and found is None))):
-                return None
-        row: Snapshot = {EXISTS: link.exists}
-        for name, value in self._without_levels(fields_of(link.known | link.pending)).items() if link.exists else ():
-            is_written = writer is not None and writer.mapper.sends(name) and not merged.open_conflict(name)
-            if (is_written or name in changed) and counts(policies.get(name), value):
-                row[name] = self._form(link, name, moved(value, amounts[name], 0) if name in amounts else value)
-        base = {name: value if name == EXISTS else self._form(link, name, value) for name, value in base.items()}
-        is_outside = has_subset and not (self._conflict and route.flow.system in self._conflict["within"])
-        has_left = bool(merged.version) and not merged.exists  # the row may be from before its deletion or its new key
-        has_gone_back = has_left or bool(found and found.has_gone_back)
-        is_followed = found is None and (self._knows_bases or not (route.exact and route.two_way))
-        return Side(route.flow.system, row, base, has_gone_back, is_outside, self._knows_bases, is_followed)
-
-    def _may_withhold(self, writer: Route) -> bool:
-        flow = writer.flow
-        if members := Members.of(self._work.state, flow):
-            return members.is_divided(flow.entity)
-        return flow.restriction is not None
-
-    def _form(self, link: Link, name: str, value: Any) -> Any:
-        """Return one form for equal values.  A database may have a time as text, or have rounded what it was given."""
-        written, forms = link.written.get(name), self._forms.setdefault(name, [])
-        if written is not None and written.time > NEVER and name not in self._counters and equal(written.stored, value):
-            value = written.value
-        for form in forms:
-            if self._has_json_null and (form is None) != (value is None):
-                continue
-            in_clear = (self._merger.fields.unseal({name: each})[name] for each in (value, form))
-            with suppress(ValueError):  # the pieces of an earlier large value may be gone
-                if equal(form, value) or same(*in_clear):
-                    return form
-        forms.append(value)
-        return value
-
-    @cached_property
-    def _taken(self) -> dict[str, dict[str, TakenEdit]]:
-        return _decode_taken(self._conflict["taken"]) if self._conflict else {}
-
-    @cached_property
-    def _new_edits(self) -> dict[str, dict[str, Edit]]:
-        """Return by link the edits that the hub has read since the record was held."""
-        editors = self._editors if self._conflict else ()
-        return {each.link: new_edits(Link(edits=dict(each.edits)), self._taken.get(each.link, {})) for each in editors}
-
-    def _own_cascades(self, name: str) -> Snapshot:
-        """Return the former values of a restored row's references that have followed a parent since it was held.
-
-        That parent may not be the record's, so the new values are only that side's.
-        """
-        found, link = self._found.get(name), self._links.get(name)
-        if link is None or found is None or not self._knows_bases:
-            return {}
-        flow = next(route.flow for route in self._readers if route.flow.link == name)
-        references = {field for field, _ in cascades.references(self._work, flow)}
-        edits = self._new_edits.get(name, {}) if references & found.base.keys() else {}
-        marks = ((field, link.marks.get(field)) for field in references & edits.keys())
-        followed = (field for field, mark in marks if mark and (mark.followed or mark.basis is Basis.ECHOED))
-        return {field: edits[field].old for field in followed}
-
-    @cached_property
-    def _shared_edits(self) -> dict[str, dict[str, Edit]]:
-        """Return those of the new edits that may count whichever side is chosen."""
-        return {
-            link: {name: edit for name, edit in edits.items() if name not in self._own_cascades(link)}
-            for link, edits in self._new_edits.items()
-        }
-
-    def _later_changes(self) -> list[tuple[str, Change]]:
-        """Return with its link each change that the logs have shown since the record was held, the earliest first.
-
-        A late site's earlier edit is only that side's value, or no answer could overrule it.  An amount always counts.
-        Without a key, a changed row looks like a new one and may have old values.  So a restored hub sets none apart.
-        """
-        if self._conflict is None or (self._is_keyless and not self._knows_bases):
-            return []
-        found = []
-        for editor, edits in self._shared_edits.items():
-            earlier, link = self._taken.get(editor, {}), self._links.get(editor)
-            values = {name: edit.value for name, edit in edits.items()} if link is None else link.known
-            is_late = {name: self._is_late(editor, name, edit, self._conflict["time"]) for name, edit in edits.items()}
-            if EXISTS in edits and not is_late[EXISTS]:
-                found.append((edits[EXISTS].time, editor, Change(dict(values), {})))
-            for name, edit in () if EXISTS in edits else edits.items():
-                if name in self._counters:
-                    change = Change({}, {name: moved(0, earlier[name].share if name in earlier else None, edit.share)})
-                else:
-                    change = Change({} if is_late[name] else {name: values.get(name, edit.value)}, {})
-                found.append((edit.time, editor, change))
-        found.sort(key=lambda each: each[:2])
-        return [(link, Change(self._without_levels(values), amounts)) for _, link, (values, amounts) in found]
-
-    def _is_late(self, editor: str, name: str, edit: Edit, held_at: float) -> bool:
-        """A system that is only read is no side, so every answer would lose the edits that its log brings late."""
-        is_only_read = editor in self._links and editor not in self._writers
-        return edit.time < held_at // 1 and not (is_only_read and edit.time > self._record.merged.time_of(name))
-
-    @cached_property
-    def _as_held(self) -> tuple[list[Side], list[Change]]:
-        """Return the sides, whose counters are as they were held, and the changes since."""
-        later, amounts = self._later_changes(), dict[str, Snapshot]()
-        for link, change in later:
-            amounts.setdefault(link, {}).update(change.amounts)
-        return self._sides(amounts), [change for _, change in later]
-
-    @cached_property
-    def _with_late_edits(self) -> Snapshot:
-        """Return the record with the earlier edits that a late site has brought, if the hub has missed no others."""
-        if not (self._conflict and self._knows_bases and self._row[EXISTS]):
-            return self._row
-        edits = [
-            (edit.time, name, edit.value)
-            for editor, some in self._shared_edits.items()
-            for name, edit in some.items()
-            if name not in self._counters and edit.time > self._record.merged.time_of(name)
-            if self._is_late(editor, name, edit, self._conflict["time"])
-        ]
-        edits.sort(key=lambda each: each[0])
-        return rule.changed(self._row, [Change(self._without_levels({name: value}), {}) for _, name, value in edits])
-
-    def _outcome(self, choice: str) -> Snapshot:
-        sides, later = self._as_held
-        sides = [side._replace(undone=self._undone.get(side.system, ())) for side in sides]
-        return rule.answer(choice, self._with_late_edits, sides, self._counters, later)
-
-    def _with_relatives(self, choice: str, row: Snapshot) -> Snapshot:
-        if not (row[EXISTS] and self._conflict and choice in self._conflict["related"]):
-            return row
-        values, amounts = self._conflict["related"][choice]
-        fields, key = self._merger.fields, self._record.key
-        values = values | {name: fields.stored_form(key, name, each) for name, each in fields_of(values).items()}
-        return rule.changed(row, [Change(values, amounts)])
-
-    def _likeness(self) -> Row:
-        """Return what `relatives.py` needs to join this row with another, if a side has lost it or newly has it."""
-        (sides, later), route = self._as_held, self._readers[0]
-        left_out = {EXISTS, *key_fields(route), *self._counters, *self._merger.fields.personal}
-
-        def digests(system: str, *rows: Snapshot) -> set[str]:
-            kept = ({name: row[name] for name in row.keys() - left_out if row[name] is not None} for row in rows)
-            return {state.digest(system, sorted(each.items())) for each in kept if each and not self._is_keyless}
-
-        present = [side for side in sides if side.row[EXISTS]]
-        lost = [side for side in sides if side.had(EXISTS) and side not in present and not side.is_outside]
-        missing = {each for side in lost for each in digests(side.system, side.base, *(one.row for one in present))}
-        new = {each for side in present if not side.had(EXISTS) for each in digests(side.system, side.row)}
-        kept = rule.answer(rule.MERGE, self._row, present, self._counters, later) if missing else {}
-        changed = {name: each for name, each in fields_of(kept).items() if not equal(each, self._row.get(name))}
-        amounts = {name: moved(0, self._row.get(name), changed.pop(name)) for name in self._counters & changed.keys()}
-        return {"missing_like": sorted(missing), "new_like": sorted(new), "changes": [changed, amounts]}
-
-    # -- the consequences
+            row = self._case.with_relatives(choice, self._case.outcome(choice))
+            self._release(row, RESOLUTION, f"conflict-{conflict}")
 
     def _hold(self, references: Collection[str]) -> bool:
         """Store the row's conflict with its previews.  A further finding makes it new to any answer."""
-        record, store, earlier = self._record, self._work.state, self._conflict
+        case, record, store, earlier = self._case, self._record, self._work.state, self._case.conflict
         if earlier is None:
             self._merger.conflicts.close(record, WHOLE_RECORD, "lapsed", None, reason="The row is held.")
             record.merged.conflicts[WHOLE_RECORD] = ConflictMark(self._id, held_rows.KIND)
             record.merged_changed = True
-        alone = {choice: self._outcome(choice) for choice in self._choices}
-        outcomes = {choice: self._with_relatives(choice, row) for choice, row in alone.items()}
+        alone = {choice: case.outcome(choice) for choice in case.choices}
+        outcomes = {choice: case.with_relatives(choice, row) for choice, row in alone.items()}
         fates = {choice: "kept" if row[EXISTS] else "deleted" for choice, row in outcomes.items()}
-        conflict = flow_conflicts.new_row(store, self._readers[0].flow, held_rows.KIND, REASON, fates)
-        now = {side.system: side.row for side in self._sides()} | {rule.HUB: self._row}
+        conflict = flow_conflicts.new_row(store, case.readers[0].flow, held_rows.KIND, REASON, fates)
+        now = {side.system: side.row for side in case.sides()} | {rule.HUB: case.row}
         for side in conflict["sides"]:
             side["results"] = list(self._results(now, outcomes, side["system"]))
         del conflict["flow"]
-        conflict |= self._likeness() | {"id": self._id, "key": record.key, "field": WHOLE_RECORD}
-        conflict |= {"findings": self._finding_ids, "undone": self._undone}
-        conflict["references"] = {
-            choice: {name: row.get(name) for name in references} for choice, row in alone.items()
-        }
+        conflict |= case.likeness() | {"id": self._id, "key": record.key, "field": WHOLE_RECORD}
+        conflict |= {"findings": case.finding_ids, "undone": case.undone}
+        conflict["references"] = {choice: {name: row.get(name) for name in references} for choice, row in alone.items()}
         record.rows[held_rows.ROWS + self._id] = conflict
-        if self._is_keyless and (asked := store.rows.get(state.OPEN_CONFLICTS + store.rows.get(QUESTION, ""))):
+        if case.is_keyless and (asked := store.rows.get(state.OPEN_CONFLICTS + store.rows.get(QUESTION, ""))):
             conflict["time"] = asked["time"]  # the question is about the whole table
         if earlier is None:
-            taken = codec.pack({each.link: as_taken(each.edits) for each in self._editors})
+            taken = codec.pack({each.link: as_taken(each.edits) for each in case.editors})
             conflict |= {"taken": taken, "related": {}, "new_key": None, "within": []}
             return True
         conflict |= {name: earlier[name] for name in ("taken", "related", "new_key", "within")}
@@ -364,25 +108,25 @@ class Verdict:
 
     def _release(self, row: Snapshot, system: str, correlation: str) -> None:
         """Give the record a row in place of all edits so far.  It is dated just after them, so any later one wins."""
-        record, merged = self._record, self._record.merged
-        edited = {name for edits in self._new_edits.values() for name in edits}
-        times = [edit.time for editor in self._editors for edit in editor.edits.values()]
+        case, record, merged = self._case, self._record, self._record.merged
+        edited = {name for edits in case.new_edits.values() for name in edits}
+        times = [edit.time for editor in case.editors for edit in editor.edits.values()]
         at = just_after(max([merged.deleted_at, *times, *(winner.time for winner in merged.winners.values())]))
-        names = [name for name in row if name in edited or not equal(row[name], self._row.get(name, UNKNOWN))]
-        if not (row[EXISTS] or self._row[EXISTS]) and any(link.exists for link in self._links.values()):
+        names = [name for name in row if name in edited or not equal(row[name], case.row.get(name, UNKNOWN))]
+        if not (row[EXISTS] or case.row[EXISTS]) and any(link.exists for link in case.links.values()):
             names = [EXISTS]  # a row that the hub has never had goes only with a deletion
             at = at if merged.version else BEFORE_FIRST_VALUES
         if merged.is_held:
             merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", at)
-        has_coarse_times = self._conflict is not None and any(route.rules.history for route in self._readers)
+        has_coarse_times = case.conflict is not None and any(route.rules.history for route in case.readers)
         for name in names:
             self._merger.conflicts.close(record, name, "lapsed", None, reason="The row was decided as a whole.")
             self._merger.overrule(self._work, record, name, row[name], at)
-            if has_coarse_times and name != EXISTS and name not in self._counters:
+            if has_coarse_times and name != EXISTS and name not in case.counters:
                 merged.conflicts[name] = ConflictMark("", "", at)  # an unread edit of that second is then asked about
-        if names == [EXISTS] and not (row[EXISTS] or merged.version) and self._conflict is not None:
+        if names == [EXISTS] and not (row[EXISTS] or merged.version) and case.conflict is not None:
             merged.version = next_version(0, self._work.clock.time())  # so that the hub's forgotten copies go too
-        for name, link in self._links.items():
+        for name, link in case.links.items():
             held_rows.note_decision(merged, name, link)
         record.cause.system, record.cause.correlation, record.cause.time = system, correlation, self._work.clock.time()
         record.merged_changed = True
