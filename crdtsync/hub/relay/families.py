@@ -51,7 +51,7 @@ FAMILIES = [
         """format config key links/ reload had-branches invited/file invited/office/ counter-answers counter-forms/
         last-closed erased/ erasures/ unread-moves merge-requests-answered undecided/ held-question held-answer
         counter-log/accepted/ ids/ ranges-allotted inventory/retired inventory/draining inventory/review
-        inventory/dropped/ released/ purge""",
+        inventory/dropped/ released/ undone/ purge""",
         "none", "all", is_writable=False,
     ),
     *_families("~hub/purge", "none", "all", is_writable=False, is_log=True),
@@ -92,10 +92,11 @@ FAMILIES = [
     *_families("dead/ open/ conflicts/", "value", "owner"),
     *_families("held/ duplicates/", "record", "owner", is_writable=False),
     *_families(
-        """openings/ joins-added/ returning/ duplicate-edits/ overlaps/ reused/ renames/office/requests/ undos/
+        """openings/ joins-added/ returning/ duplicate-edits/ overlaps/ reused/ renames/office/requests/
         listed-edits/ inventory/former-places/ heads/ pieces/""",
         "first", "owner",
     ),
+    *_families("undos/", "first", "all"),  # a site puts its kept rows back only for an undo that it knows
     *_families("events/ minutes/ queues/merge/ ~hub/heads/ ~hub/pieces/", "first", "owner", is_log=True),
 ]  # fmt: skip
 # A site that was restored notes that for itself.  The office's later rows replace its own.

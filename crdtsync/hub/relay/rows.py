@@ -226,6 +226,10 @@ class Exchange:
             return views.description(self._hub, packed, {self._system, *self.owners.office})
         if row.key.startswith(state.HEARTBEATS):
             return views.heartbeat(packed, present)
+        if row.key.startswith(undo_log.REQUESTS):
+            return views.undo_request(packed)
+        if row.key.startswith(undo_log.OUTCOMES):
+            return views.undo_outcome(packed, self._holds)
         return views.backfill(packed, present) if row.key.startswith(state.BACKFILLS) else packed
 
     def _notice(self, packed: bytes, present: bytes | None) -> bytes:

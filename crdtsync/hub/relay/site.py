@@ -18,6 +18,7 @@ from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.relay.rows import Exchange, owner_key
 from crdtsync.hub.rules.ids.recorded import record_keys
 from crdtsync.hub.store import sites, state
+from crdtsync.hub.store.logs import undo_log
 from crdtsync.hub.store.logs.boundaries import OPEN, OPEN_UNMERGED, OpenSpan, Stamp
 from crdtsync.hub.store.sites import Site
 from crdtsync.hub.store.state import State
@@ -25,7 +26,8 @@ from crdtsync.hub.tasks.steps import Signal
 
 SERVED = sites.ROOT + "served/"  # + name: the system whose rows the site's buckets have
 RECORDS_AT_ONCE, LINKS_AT_ONCE = 2000, 5000
-FILE = Row(False, sites.FILE)
+# A new site starts its hub with the file, and a site takes an undo's outcome to mean that it has the undo's records.
+AFTER_RECORDS = (sites.FILE, undo_log.OUTCOMES)
 # A site that was a member has these positions in the hub's own change log, which says nothing about the site's.
 OF_CHANGE_LOG = (state.CURSORS, state.LOG_PLACES, state.CHANGES, state.SEGMENTS, state.ENTITIES)
 CONSUMER = "relay"
@@ -169,19 +171,18 @@ class ServedSite:
             return 0
         if readiness == "ready" and self._must_compare:
             self._begin_comparison()
-        has_file = FILE in self.due_rows
-        self.due_rows.pop(FILE, None)
+        last = {row: self.due_rows.pop(row) for row in list(self.due_rows) if row.key.startswith(AFTER_RECORDS)}
         count = self._give_rows()
         count += self._give_records(is_span_open=is_span_open) if readiness == "ready" else 0
         count += self._give_rows()  # which go with the records
         if readiness == "ready" and self.due_records:
-            self.due_rows |= {FILE: None} if has_file else {}
+            self.due_rows |= last
             return count
         if self._is_comparing:
             self._end_comparison()
         if self._span and not is_span_open:
             self._keep_span(None)
-        self.copy.write(self.exchange.changes([FILE] * has_file))  # last, since a new site starts its hub with it
+        self.copy.write(self.exchange.changes(last))
         return count
 
     def _give_rows(self) -> int:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import lru_cache
 from typing import Any
 
+from msgspec.structs import replace
+
 from crdtsync.hub.kit import codec
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import undo_log
 from crdtsync.hub.store.state import State
 
 Value = dict[str, Any]
@@ -17,6 +20,7 @@ ERROR = "See `crdtsync hub status` at the office."
 BEAT_SHARE = 0.5  # of the time for which the office's hub rests, after which a site gets a heartbeat without news
 
 _unpacked = lru_cache(16)(state.unpack_row)  # each site gets a view of the same row
+_decode_request, _decode_outcome = codec.decoder(undo_log.Request), codec.decoder(undo_log.Outcome)
 
 
 def description(store: State, packed: bytes, systems: Collection[str]) -> bytes:
@@ -35,6 +39,17 @@ def backfill(packed: bytes, present: bytes | None) -> bytes:
     if present and is_unchanged and bool(state.unpack_row(present)["done"]) == bool(row["done"]):
         return present
     return codec.pack(row | {"position": None})
+
+
+def undo_request(packed: bytes) -> bytes:
+    """Return somebody else's request without its texts, which can name any row."""
+    return codec.pack(replace(_decode_request(packed), by="", reason="", selection=""))
+
+
+def undo_outcome(packed: bytes, holds: Callable[[str, str], bool]) -> bytes:
+    """`holds` says for an entity and a key whether the site has that record."""
+    outcome = _decode_outcome(packed)
+    return codec.pack(replace(outcome, skipped=[each for each in outcome.skipped if holds(each.entity, each.key)]))
 
 
 def heartbeat(packed: bytes, present: bytes | None) -> bytes:

@@ -96,6 +96,7 @@ class Attempt:
             if record.erased or (self._job.page.follows and wanted_data(route, record) is None):
                 continue
             if reason := self._why_withheld(route, row.key):
+                self.waits |= self._may_enter_subset(route, row.key, record)
                 self._skip(row.key, reason)
                 continue
             step = _Step(row.key, row.content, route=route, key=row.key)
@@ -113,6 +114,12 @@ class Attempt:
         screen = Screen.of(self._store, route)
         reason = "" if screen is None else screen.present_verdict(key).reason
         return reason and f"it is withheld from {self._page.system}. {reason.rstrip('.')}"
+
+    def _may_enter_subset(self, route: Route | None, key: str, record: Published) -> bool:
+        """A restored record becomes a member only with its flow's next turn."""
+        if not (self._is_patient and route is not None and route.flow.has_subset):
+            return False
+        return self._is_on_its_way(route.flow, key, record)
 
     def _with_present(self, flow: Flow, rows: Sequence[Row]) -> Iterable[tuple[Row, Published, WholeRow | None]]:
         rows = [_with_present_names(flow, row) for row in rows] if flow.renamed else rows
