@@ -13,16 +13,17 @@ A deleted record has no values, and stays.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records.duplicates import forward_key
 from crdtsync.hub.records.merged import Published
-from crdtsync.hub.records.stored import read_merged, read_published
+from crdtsync.hub.records.stored import read_link, read_merged, read_published
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.recovery import held_rows
+from crdtsync.hub.relay import views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
 from crdtsync.hub.relay.graph import Name
@@ -173,8 +174,8 @@ class Records:
     def _put(self, entity: str, found: _Found, logged: Logged, leaving: Leaving | None, outcome: Outcome) -> None:
         key, writes = found.key, outcome.writes
         record, before = read_published(found.record), read_published(found.copy)
-        for prefix in self._other_links(entity, found, record):
-            if (link := (row := Row(False, prefix + key)).read(self._hub)) != row.read(self._copy.store):
+        for row, link in self._other_links(entity, found, record):
+            if link != row.read(self._copy.store):
                 writes[row] = link
         for prefix, own in found.links.items():
             row = Row(False, prefix + key)
@@ -191,15 +192,18 @@ class Records:
         if record.erased and not before.erased:
             outcome.forgotten.append(key)
 
-    def _other_links(self, entity: str, found: _Found, record: Published) -> Iterable[str]:
+    def _other_links(self, entity: str, found: _Found, record: Published) -> Iterator[tuple[Row, bytes | None]]:
         """The gate has to know which database has deleted a record, also if that is another site's."""
         if entity not in self.layouts:
-            return ()
+            return
         prefixes = self.layouts[entity].of_office
-        if not (record.exists or record.values):
-            deleters = {each.system for each in read_merged(found.record).winners.values()} - {self._system}
+        deleted = None if record.exists or record.values else read_merged(found.record)
+        if deleted is not None:
+            deleters = {each.system for each in deleted.winners.values()} - {self._system}
             prefixes = [*prefixes, *(e for name in deleters for e in self.layouts[entity].by_site.get(name, ()))]
-        return prefixes
+        for row in (Row(False, prefix + found.key) for prefix in prefixes):
+            link = row.read(self._hub)
+            yield row, link if link is None or deleted is None else views.link_to_deleted(read_link(link, deleted))
 
     def _changes(self, entity: str, found: _Found, record: Published, before: Published, logged: Logged) -> Logged:
         """The site gets the hub's own entries only for a record that it has had all along.  Others show its past."""

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from crdtsync.hub.kit import codec
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import undo_log
 from crdtsync.hub.store.state import State
 
@@ -39,6 +41,16 @@ def backfill(packed: bytes, present: bytes | None) -> bytes:
     if present and is_unchanged and bool(state.unpack_row(present)["done"]) == bool(row["done"]):
         return present
     return codec.pack(row | {"position": None})
+
+
+def link_to_deleted(link: Link) -> bytes:
+    """Return what another system's link says about a deletion.
+
+    The rest has values that the row may have got outside the site's subset, and so has the key of its successor.
+    """
+    parts = {name: getattr(link, name) for name in ("known", "edits", "written", "pending", "marks")}
+    existence = {name: {EXISTS: part[EXISTS]} for name, part in parts.items() if EXISTS in part}
+    return replace(Link(link.version, synced=link.synced, unmerged=link.unmerged), **existence).pack({})
 
 
 def undo_request(packed: bytes) -> bytes:

@@ -165,3 +165,29 @@ def test_an_erasure_reaches_the_branch_and_a_large_value_goes_with_its_row(compa
     company.has(2, CUSTOMERS, [("c2", 0)])
     until(lambda: purges.outcome(company.store)[0] == "erased", 60, every=1)
     assert "secret-1@" not in all_rows(company, 2)
+
+
+@long
+def test_a_branch_that_is_away_gets_no_values_with_the_new_owners_deletion(company):
+    company = company()
+    company.cut_off(1)
+    move(company, "c1", 2)
+    company.has(2, CUSTOMERS, [("c1", 0), ("c2", 0)])
+    company.tills[2].run("UPDATE customer SET email = 'private' WHERE code = 'c1'")
+    company.has(0, "SELECT email FROM customer WHERE code = 'c1'", [("private",)])
+    company.tills[2].run("DELETE FROM customer WHERE code = 'c1'")
+    company.has(0, CUSTOMERS, [("c2", 0)])
+    company.cluster.heal()
+    company.has(1, CUSTOMERS, [])
+    assert "private" not in all_rows(company, 1)
+
+
+@long
+def test_a_row_without_a_key_leaves_without_naming_its_new_values(company):
+    company = company()
+    company.erp.run("CREATE TABLE tag (branch_id INTEGER, name TEXT)", "INSERT INTO tag VALUES (1, 'old')")
+    company.has(1, "SELECT name FROM tag", [("old",)])
+    company.erp.run("UPDATE tag SET branch_id = 2, name = 'private'")
+    company.has(2, "SELECT name FROM tag", [("private",)])
+    company.has(1, "SELECT name FROM tag", [])
+    assert "private" not in all_rows(company, 1)
