@@ -12,6 +12,7 @@ from collections.abc import Container, Mapping
 from msgspec.structs import replace
 
 from crdtsync.hub.records.merged import Merged, TakenEdit
+from crdtsync.hub.spec import COPIES
 from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Edit, moved, number_in
 from crdtsync.hub.store.links.link import Link
 
@@ -38,6 +39,8 @@ def with_unmerged_edits(merged: Merged, name: str, link: Link, counters: Contain
     if not (edits and link.exists) or EXISTS in edits:
         return None
     if merged.exists and not edits.keys() <= values.keys():
+        return None
+    if not merged.exists and COPIES in edits:  # the merge may ask a person whether the rows stay
         return None
     for field in edits.keys() & values.keys():
         before, total = taken.get(field), number_in(values[field])

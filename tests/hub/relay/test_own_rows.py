@@ -191,3 +191,21 @@ def test_a_row_without_a_key_leaves_without_naming_its_new_values(company):
     company.has(2, "SELECT name FROM tag", [("private",)])
     company.has(1, "SELECT name FROM tag", [])
     assert "private" not in all_rows(company, 1)
+
+
+@long
+def test_a_branch_that_was_away_keeps_its_copy_of_a_row_that_the_office_has_deleted(company):
+    company, tags = company(1), "SELECT name FROM tag"
+    company.erp.run("CREATE TABLE tag (name TEXT)", "INSERT INTO tag VALUES ('a')")
+    company.has(1, tags, [("a",)])
+    clock.sleep(2)
+    company.cut_off(1)
+    company.tills[1].run("INSERT INTO tag VALUES ('a')")
+    company.erp.run("DELETE FROM tag")
+    clock.sleep(2)
+    company.cluster.heal()
+    clock.sleep(10)
+    assert company.tills[1].rows(tags) == [("a",), ("a",)]
+    (conflict,) = views.conflicts_of_hub(company.store, status="open")
+    actions.resolve(company.store, conflict["id"], side="branch1", by="dana", reason="It is needed.")
+    company.has(0, tags, [("a",), ("a",)])
