@@ -279,4 +279,5 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
             elif busy is False:
                 yield Wait(arrived, WAKE)
             else:
+                worker.succeeded()  # nothing is left to do, so whatever has failed is done
                 yield from worker.rest(arrived)
