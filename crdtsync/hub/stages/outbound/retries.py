@@ -10,12 +10,14 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Sequence
 
+from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import EXISTS
 
 KEYS_MIN = 50  # of each flow in a batch
 KEYS_MAX = 800
@@ -84,16 +86,23 @@ class Retries:
             rows = self._pipeline.state.rows.packed(state.merged_prefix(delivery.flow.entity), keys)
             keys = [key for key, row in zip(keys, rows, strict=True) if not read_published(row).exists]
         work = Work(self._pipeline.state)
-        keys = [key for key in keys if not _awaits_answer(work, delivery, key)]
+        keys = [key for key in keys if not _is_still_refused(work, delivery, key)]
         for key in Places(work, delivery.route).writable(keys)[0]:
             delivery.failures.remove(work, key)
         self._pipeline.committer.commit(work)
 
 
-def _awaits_answer(work: Work, delivery: Delivery, key: str) -> bool:
-    """Whether a conflict holds a value that was refused.  Without its letter, that value would never be sent again."""
+def _is_still_refused(work: Work, delivery: Delivery, key: str) -> bool:
+    """Whether a refused value is held or still due.  Without its letter, that value would never be sent again.
+
+    It is due if an answer has released its record since the retry was planned.
+    """
     if not delivery.route.two_way:
         return False
     record = work.record(delivery.flow.entity, key)
-    refused = work.link(record, delivery.route.link_prefix).refused
-    return any(record.merged.held_in(delivery.flow.link, name) for name in refused)
+    merged, link = record.merged, work.link(record, delivery.route.link_prefix)
+    wanted = merged.values | {EXISTS: merged.exists}
+    return any(
+        merged.held_in(delivery.flow.link, name) or (equal(value, wanted.get(name)) and not link.has(name, value))
+        for name, value in link.refused.items()
+    )
