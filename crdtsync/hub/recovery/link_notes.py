@@ -9,11 +9,12 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.proofs import key_fields
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import cascades
 from crdtsync.hub.store.links import gaps, observation, pending_writes
-from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot
 
 
 class LinkNotes:
@@ -54,10 +55,21 @@ class LinkNotes:
                             record.dirty[route.link_prefix] = route.rules
                             record.touch(marked)
 
-    def has_unknown_move(self, lacks_row: Callable[..., bool]) -> bool:
-        """Return whether a row that was due to move may have done so, since there are rows under both its keys."""
-        places = Places(Work(self._pipeline.state), self._side.route)
-        return any((old := places.get(key).location) and not lacks_row(key, old) for key in places.all_keys())
+    def has_unknown_move(self, row_at: Callable[[str], Snapshot | None]) -> bool:
+        """Return whether a row that was due to move may have done so.
+
+        That is so if the row under its new key has one of its values, which the row under its old key no longer has.
+        """
+        route, work = self._side.route, Work(self._pipeline.state)
+        places = Places(work, route)
+        for key in places.all_keys():
+            if (old := places.get(key).location) and (former := row_at(old)) and (row := row_at(key)):
+                link = work.link(work.record(route.flow.entity, key), route.link_prefix)
+                had, has = (route.mapper.fields.comparable(key, each, link.known) for each in (former, row))
+                names = has.keys() - key_fields(route)
+                if any(link.has(name, has[name]) and not link.has(name, had.get(name)) for name in names):
+                    return True
+        return False
 
     def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
         """Note that rows have the keys which the hub has given them, although no echo has said so.

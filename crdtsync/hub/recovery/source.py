@@ -6,11 +6,12 @@ import dataclasses
 from collections import deque
 from contextlib import suppress
 
-from crdtsync.hub.connector import Event
+from crdtsync.hub.connector import Event, Write
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import unanswered_increments
 from crdtsync.hub.recovery.changed_keys import find_similar_rows
@@ -26,7 +27,7 @@ from crdtsync.hub.recovery.unmerged_edits import await_merges
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
 from crdtsync.hub.safety.verification.repairs import Repairs
 from crdtsync.hub.safety.verification.source_pass import SourcePass, Suspects
-from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, Snapshot
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
@@ -114,10 +115,19 @@ class SourceRecovery(SourcePass):
             yield from self._timing.catch_up(now := self._clock.time())
             self._notes.finish_moves(now, self._lacks_row)
             is_log_lost = self._gap.lost_at and self._side.route.two_way and not self._gap.is_only_of_table
-            if is_log_lost and self._notes.has_unknown_move(self._lacks_row):
+            if is_log_lost and self._notes.has_unknown_move(self._row_at):
                 with self._job.pipeline.lock:
                     note_gap(self._job.pipeline.state, self._flow.name, "lost", UNKNOWN_MOVE, at_takeover=True)
                 raise Abandoned
+
+    def _row_at(self, key: str) -> Snapshot | None:
+        """Return the fields of the system's row with this key, if it has a valid one."""
+        connector, route = self._job.connector, self._side.route
+        key_data = route.mapper.key_data(Spellings(Work(self._job.pipeline.state), route).of(key))
+        (row,) = connector.look_up(self._flow, [Write(key, key_data, {}, {})]) if connector.can("look_up") else [None]
+        with suppress(Invalid):
+            return None if row is None else route.mapper.read(row.data)
+        return None
 
     # -- the rows that the table has
 
