@@ -187,8 +187,9 @@ class Orders(ShopScenario):
 
     def side_for(self, row: HeldRow, state: State) -> str:
         """An order that staff have cancelled in the ERP stays so."""
-        is_cancelled = (row.previews[base.ERP] or {}).get("status") == "cancelled"
-        return base.ERP if is_cancelled else super().side_for(row, state)
+        usual = super().side_for(row, state)
+        cancelling = (side for side in (usual, base.ERP) if (row.previews[side] or {}).get("status") == "cancelled")
+        return next(cancelling, usual)
 
     # -- the oracle
 

@@ -70,13 +70,18 @@ def _steps(system: str, database: Database) -> Iterator[Step]:
 
 
 def latest_row(steps: Mapping[str, list[Step]], tag: str) -> Row | None:
-    """Return the applications' last value of each column, or None if they have deleted the row or its parent."""
+    """Return the applications' last value of each column, or None if they have deleted the row or its parent.
+
+    A value that a restore has undone counts if the hub had copied it.
+    """
     row: Row = {}
-    for step in steps.get(tag, ()):
-        if step.by == "application" and not step.is_undone:
-            if step.after is None:
-                return None
-            row |= {name: value for name, value in step.after.items() if step.alters(name)}
+    copies = [step.after for step in steps.get(tag, ()) if step.by == "hub" and step.after and not step.is_undone]
+    for step in (each for each in steps.get(tag, ()) if each.by == "application"):
+        if step.after is None and not step.is_undone:
+            return None
+        for name, value in (step.after or {}).items():
+            if step.alters(name) and (not step.is_undone or any(each.get(name) == value for each in copies)):
+                row[name] = value
     return row if row and (REFERENCE not in row or latest_row(steps, row[REFERENCE])) else None
 
 
