@@ -3,6 +3,8 @@
 import itertools
 from random import Random
 
+from crdtsync.devtools.hub_sim import held
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations import letters, views
 from tests.hub.catalogue import oracle
 from tests.hub.catalogue.claims import MOVEMENTS, Claim, Claims
@@ -140,6 +142,9 @@ class Trial:
 
     def _operate(self):
         for question in self.site.questions():
+            if question["kind"] == "held":
+                self._answer_about_held_rows(question)
+                continue
             choice = {"side": self._side_for(question)} if question["flow"] else self._true_answer(question)
             self.note(
                 f"operator: {choice} for {question['kind']} {question['flow'] or question['key']} {question['field']}"
@@ -153,6 +158,22 @@ class Trial:
                 self._answer_about_receipt(letter)
             elif "that level includes this receipt" in letter["reason"]:
                 self._answer_about_receipt(letter, is_booked=letter["payload"]["id"] not in self._unbooked)
+
+    def _answer_about_held_rows(self, question):
+        sides = {row.id: self._side_for_row(row) for row in held.held_rows(self.site.state, question)}
+        for id, side in held.answers(question, sides):
+            self.note(f"operator: {side} for {id}")
+            self.site.answer({"id": id}, side=side)
+
+    def _side_for_row(self, row):
+        """Merge, unless another side's preview has more of a product's true values."""
+        truth = self.oracle.catalogue.get(Key(PRODUCTS, row.key), {}) if row.entity == "product" else {}
+
+        def wrong(side):
+            return sum(not same(value, truth[name]) for name, value in row.previews[side].items() if name in truth)
+
+        sides = [side for side in ("merge", *row.previews) if row.previews[side] is not None]
+        return min(sides, key=wrong) if truth and "merge" in sides else "merge"
 
     def _side_for(self, question):
         """Both systems' changes count, but no row that a restore has reverted, and no deletion that nobody made."""
