@@ -16,7 +16,7 @@ from crdtsync.hub.store.logs.verifications import load_report
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle.conditions import CHILD_ROWS, GAP, Reason
 
-Step = Literal["rely on records", "compute", "delete parent", "disown rows", "follow drop", "drop key"]
+Step = Literal["rely on records", "compute", "delete parent", "end move", "disown rows", "follow drop", "drop key"]
 
 
 def reason_to_wait(store: State, step: Step, flows: Iterable[Flow]) -> Reason | None:
@@ -59,6 +59,8 @@ def _holds_up(store: State, step: Step, flow: Flow) -> bool:
             return "lost" in gap.kinds
         case "delete parent":  # the children may have moved to another one
             return gap.hides_edits
+        case "end move":  # the row that it has not found may have another key
+            return gap.lost_at > 0
         case "disown rows":  # a copy's own cascade may just have made them
             return has_unread_cascade(store, [flow])
         case "follow drop":  # an older dump may merely lack the column or the table

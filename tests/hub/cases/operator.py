@@ -165,7 +165,13 @@ class Operator:
 
     def _about_incident(self, question, truth):
         def wrong(side):
-            return [each for each in side.get("results", ()) if not self._is_true(each, truth)]
+            results = side.get("results", ())
+            return [each for each in results if not (self._is_true(each, truth) or is_only_joined(each))]
+
+        def is_only_joined(result):
+            """Two sites have changed the key.  The hub asks which it is to be once the rows are one record."""
+            is_join = question["kind"] == "deletions" and result["field"] == KEY
+            return is_join and self._true_row(result["record"], truth) is not None
 
         record, sides = f"{question['entity']}:{question['key']}", self._with_listing(question)
         best = min(sides, key=lambda side: (len(wrong(side)), side["system"] != "merge"))  # which keeps the record
@@ -215,7 +221,8 @@ class Operator:
 
     def broken_promises(self):
         """Yield the pair and a text for each preview that has not come true, and forget them all."""
-        bucket, promises = self._run.hubs.store.bucket, {each[:2]: each for each in self.promises}
+        bucket = self._run.hubs.store.bucket
+        promises = {(self.pair_of(each.record), KEY) if each.field == KEY else each[:2]: each for each in self.promises}
         self.promises = []
         for record, field, value in promises.values():
             if field == KEY:

@@ -34,7 +34,7 @@ from crdtsync.hub.records.places import Move, Place, Places, Refusal
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery import blocked_moves
+from crdtsync.hub.recovery import blocked_moves, waits
 from crdtsync.hub.recovery.held_rows import is_listed
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
@@ -206,6 +206,8 @@ class Mover:
         answered = max((move.answered for move in moves.values() if move), default=0)
         if (answered and not self._source.has_read_until(answered)) or any(before.get(key).carried for key in keys):
             return False
+        if any(move and self._awaits_gap(move) for move in moves.values()):
+            return False
         for some in chunks(moves.items(), KEYS_AT_ONCE):
             with self._pipeline.work() as work:
                 work.atomic, places = True, Places(work, self._route)
@@ -352,9 +354,16 @@ class Mover:
             self._unechoed.add(key)
         return None
 
+    def _awaits_gap(self, move: Move) -> bool:
+        """A move that has found no row lasts as long as a lost log may hide another change of that row's key."""
+        readers = (flow for flow in self._pipeline.config.flows_on(self._flow.link) if flow.inbound)
+        is_in_vain = move.answered and move.to and move.version is None
+        return bool(is_in_vain and waits.reason_to_wait(self._pipeline.state, "end move", readers))
+
     def _will_have_no_echo(self, move: Move) -> bool:
         patience = SILENCE_SECONDS if self._route.rules.history else ECHO_SECONDS
-        return 0 < move.answered < self._clock.time() - patience and self._source.has_read_until(move.answered)
+        is_silent = 0 < move.answered < self._clock.time() - patience and self._source.has_read_until(move.answered)
+        return is_silent and not self._awaits_gap(move)
 
     def _is_deleted(self, work: Work, key: str) -> bool:
         merged = work.record(self._flow.entity, key).merged
