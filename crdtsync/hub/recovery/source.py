@@ -10,7 +10,7 @@ from crdtsync.hub.connector import Event, Write
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.places import Places, present_key
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import unanswered_increments
@@ -191,10 +191,13 @@ class SourceRecovery(SourcePass):
         held, self._unknown = self._unknown, []
         new = {each.key: each for each in self._compare_again(held) if _is_unknown(each)} if missing else {}
         similar = find_similar_rows(self._job.pipeline.state, self._side, list(new.values()), sorted(missing))
-        similar |= {old: [key] for key, old in self._gap.former_keys.items() if key in new and old in missing}
+        work, entity = Work(self._job.pipeline.state), self._flow.entity
+        # Another site may have renamed a record since the hub has asked about it.
+        asked = {key: present_key(work, entity, old) or old for key, old in self._gap.former_keys.items()}
+        similar |= {old: [key] for key, old in asked.items() if key in new and old in missing}
         former = questions.about_similar_rows(similar)
         if questions.joins_rows:
-            former = {key: old for key, old in former.items() if self._gap.former_keys.get(key) == old}
+            former = {key: old for key, old in former.items() if asked.get(key) == old}
             self._change_keys({old: new[key].event for key, old in former.items()})
         elif former.items() - self._gap.former_keys.items():
             with self._job.pipeline.lock:
