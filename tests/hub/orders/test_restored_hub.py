@@ -5,8 +5,9 @@ import shutil
 import pytest
 
 import crdtsync
+from crdtsync.hub.operations import actions
 from tests.hub.helpers import ready
-from tests.hub.identity.support import until_healthy
+from tests.hub.identity.support import questions, until_healthy
 from tests.hub.orders.cycle import hub_file
 from tests.system.integration.waiting import eventually
 
@@ -26,4 +27,8 @@ def test_a_line_that_the_shop_has_removed_since_leaves_the_erp(hub, erp, woo, tm
 
     with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
         eventually(lambda: list(erp.orders().values()), [{"C": 1}, {"A": 2}])
+        (question,) = questions(running)
+        assert question["held"] == {"order": 1}  # its total differs, and the backup does not know either one
+        actions.resolve(running.pipeline.state, question["id"], by="me", reason="It was edited there.", side="woo")
         until_healthy(running)
+        assert list(erp.orders().values()) == [{"C": 1}, {"A": 2}]
